@@ -14,7 +14,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-flights upstream memory overhead write-speed size scans hypertable-copy many-chunks compression encodings gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -95,6 +95,9 @@ bench-updates: ## race TPC-H with a twentieth of the rows updated against the ta
 bench-tpcds: ## race TPC-DS beside a heap and DuckDB
 	@scripts/gauge bench_tpcds $(ARGS)
 
+bench-cluster: ## race TPC-H on a cluster of three beside one server
+	@scripts/gauge bench_cluster $(ARGS)
+
 bench-flights: ## measure columnar tables against heaps (OROCHI_BENCH_SCALE years of flights)
 	@scripts/bench-flights
 
@@ -106,6 +109,9 @@ overhead: ## count what Orochi adds to statements on heaps: fails above 1 %
 
 write-speed: ## measure small writes, point reads and COPY beside a heap: fails below the bars
 	@scripts/gauge writes
+
+cluster-speed: ## measure a cluster of three beside one plain server: fails below the bars
+	@scripts/gauge cluster_speed $(ARGS)
 
 size: ## measure bytes of columnar tables beside DuckDB's file: fails above the bars
 	@scripts/gauge size

@@ -29,8 +29,8 @@ def table_size(server, name):
     """Bytes of a compacted table, without what its index entries take."""
     server.query(f"CALL orochi.columnar_compact('{name}')")
     server.query(f"VACUUM {name}")
-    companion = server.scalar(f"SELECT reltoastrelid::regclass FROM pg_class WHERE oid = '{name}'::regclass")
-    live = server.scalar(f"SELECT pg_relation_size('{name}') + pg_relation_size('{companion}')")
+    storage = server.scalar(f"SELECT reltoastrelid::regclass FROM pg_class WHERE oid = '{name}'::regclass")
+    live = server.scalar(f"SELECT pg_relation_size('{name}') + pg_relation_size('{storage}')")
     return int(live)
 
 

@@ -1573,6 +1573,9 @@ END $$;
 CREATE FUNCTION orochi_internal.attach_shard(table_name regclass, part regclass, shard int) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'attach_shard_wrapper';
 
+CREATE FUNCTION orochi_internal.set_index_valid(index_name regclass, is_valid boolean) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'set_index_valid_wrapper';
+
 CREATE FUNCTION orochi.create_distributed_table(table_name regclass, distribution_column TEXT, shard_count INT DEFAULT NULL, colocate_with TEXT DEFAULT 'default') RETURNS void
     VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_table_wrapper';
 
@@ -1609,6 +1612,15 @@ CREATE FUNCTION orochi_internal.create_shard(table_name regclass, access_method 
 
 CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'run_here_wrapper';
+
+CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'run_statement_wrapper';
+
+CREATE FUNCTION orochi_internal.explain_next(instruments int) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'explain_next_wrapper';
+
+CREATE FUNCTION orochi_internal.last_explained() RETURNS text
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'last_explained_wrapper';
 
 CREATE FUNCTION orochi_internal.shard_nodes() RETURNS TABLE (colocation_group text, shard int, node int)
     LANGUAGE c STABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'shard_nodes_wrapper';

@@ -4,19 +4,22 @@
 //! [`unguarded`] gives. What it does itself is in guarded functions.
 
 use crate::ann;
-use crate::cluster::tables::statements;
+use crate::cluster::read::analyzed;
+use crate::cluster::tables::{indexes, statements};
 use crate::cluster::{self, write};
-use crate::columnar::{self, am, summaries, write_buffer};
+use crate::columnar::stripe::summaries;
+use crate::columnar::write::write_buffer;
+use crate::columnar::{self, am};
 use crate::execution;
 use crate::hypertable::{self, guard};
 use crate::jobs::{owners, renames};
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::{identity, rights};
 use crate::pg::copy::Statement;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, compat, error_fields, label, prewarm, reserve, truncate, unguarded};
+use crate::pg::error::OrRaise;
+use crate::pg::{compat, error_fields, label, prewarm, reserve, truncate, unguarded};
 use crate::pipelines;
-use crate::planner;
+use crate::planner::{self, one_partition};
 use crate::workers;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
@@ -150,6 +153,10 @@ unsafe fn finish_plan(plan: *mut PlannedStmt) {
     summaries::forget_lists();
     // SAFETY: the caller's promise.
     unsafe {
+        if one_partition::may_concern(plan) {
+            reserve::require();
+            one_partition::count_one(plan);
+        }
         if guard::concerns(plan) {
             reserve::require();
             guard::add(plan);
@@ -172,6 +179,9 @@ unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
             reserve::require();
             cluster::snapshot::before_start(query)
         });
+        if analyzed::is_wanted() {
+            analyzed::begin(query);
+        }
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
         next(query, flags);
         if let Some(before) = snapshots {
@@ -233,6 +243,10 @@ unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             true => guard::names::translated(finish),
             false => finish(),
         }
+        if analyzed::is_noting(query) {
+            reserve::require();
+            analyzed::end(query);
+        }
     }
 }
 
@@ -287,6 +301,12 @@ unsafe extern "C-unwind" fn process_utility(
         {
             reserve::require();
             cluster::transaction::before_prepare(node.cast());
+        }
+        if tag == NodeTag::T_IndexStmt && (*node.cast::<IndexStmt>()).concurrent {
+            reserve::require();
+            if indexes::create(statement, text, context) {
+                return;
+            }
         }
         let pending = match statements::may_concern(tag) {
             true => statements::before(statement, text, context),
@@ -412,6 +432,9 @@ unsafe fn copies(
         if !write::is_alone() {
             reserve::require();
             if let Ok(rows) = u64::try_from(copy_to_nodes(statement)) {
+                if !write_buffer::is_empty() {
+                    flush_current();
+                }
                 report_copied(completion, rows);
                 return true;
             }
@@ -557,6 +580,10 @@ unsafe extern "C-unwind" fn set_join_pathlist(
         if execution::planning::has_scans() {
             execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
         }
+        if cluster::read::may_concern_join() {
+            reserve::require();
+            cluster::read::add_join_paths(root, output, outer, inner, kind, extra);
+        }
     }
 }
 
@@ -578,9 +605,12 @@ unsafe extern "C-unwind" fn create_upper_paths(
                 | UpperRelationKind::UPPERREL_DISTINCT
                 | UpperRelationKind::UPPERREL_ORDERED
         );
-        if stage == UpperRelationKind::UPPERREL_GROUP_AGG && cluster::read::has_scan(input) {
+        if stage == UpperRelationKind::UPPERREL_GROUP_AGG && cluster::read::may_concern_groups(input) {
             reserve::require();
             cluster::read::add_group_path(root, input, output, extra.cast());
+        }
+        if stage == UpperRelationKind::UPPERREL_FINAL {
+            cluster::read::allow_pruning(root);
         }
         if ours && execution::planning::has_scans() {
             plan_upper(root, stage, input, output, extra.cast());
@@ -697,7 +727,9 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
     unsafe {
         match (*node).type_ {
             NodeTag::T_SecLabelStmt => label::before_statement(node.cast()),
-            NodeTag::T_CreatePublicationStmt | NodeTag::T_AlterPublicationStmt => check_publication(node),
+            NodeTag::T_CreatePublicationStmt | NodeTag::T_AlterPublicationStmt => {
+                columnar::statements::check_publication(node)
+            }
             NodeTag::T_VacuumStmt => compat::stop_prefetch(),
             NodeTag::T_GrantStmt => rights::before_grant(node.cast()),
             NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
@@ -711,62 +743,6 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
     }
 }
 
-/// Refuses to publish columnar tables: their changes are not decoded.
-///
-/// # Safety
-/// `node` must be a CREATE or ALTER PUBLICATION statement.
-unsafe fn check_publication(node: *mut Node) {
-    // SAFETY: the caller's promise; lists hold what the grammar puts there.
-    unsafe {
-        let (objects, dropping) = if (*node).type_ == NodeTag::T_CreatePublicationStmt {
-            ((*node.cast::<CreatePublicationStmt>()).pubobjects, false)
-        } else {
-            let alter = &*node.cast::<AlterPublicationStmt>();
-            (alter.pubobjects, alter.action == AlterPublicationAction::AP_DropObjects)
-        };
-        if dropping {
-            return;
-        }
-        for object in compat::pointers::<PublicationObjSpec>(objects) {
-            if (*object).pubtable.is_null() {
-                continue;
-            }
-            let relation = (*(*object).pubtable).relation;
-            let oid = RangeVarGetRelidExtended(
-                relation,
-                NoLock as i32,
-                RVROption::RVR_MISSING_OK,
-                None,
-                std::ptr::null_mut(),
-            );
-            if oid != InvalidOid && is_columnar_table(oid) {
-                let table = OpenRel::table(oid, AccessShareLock);
-                OrochiError::Unsupported {
-                    what: format!("cannot add columnar table \"{}\" to a publication", table.rel().name()),
-                    hint: Some("Changes of columnar tables are not decoded; publish a heap table."),
-                }
-                .raise();
-            }
-        }
-    }
-}
-
-fn is_columnar_table(oid: Oid) -> bool {
-    // SAFETY: opened and closed here; relations of other kinds have no table access method.
-    unsafe {
-        let relation = try_relation_open(oid, AccessShareLock as LOCKMODE);
-        if relation.is_null() {
-            return false;
-        }
-        let columnar = am::is_columnar(relation);
-        relation_close(relation, NoLock as LOCKMODE);
-        columnar
-    }
-}
-
-/// A heap table without wide columns has no TOAST relation, and an empty one becomes a columnar table without companion. A
-/// columnar table that becomes a heap leaves options behind that pg_dump would not be able to restore.
-///
 /// # Safety
 /// `statement` must be an ALTER TABLE statement that has been executed.
 #[pg_guard]
@@ -774,26 +750,6 @@ unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
     // SAFETY: the caller's promise.
     unsafe {
         identity::after_alter_table(&*statement);
-        let commands = compat::pointers::<AlterTableCmd>((*statement).cmds);
-        if !commands.iter().any(|c| (**c).subtype == AlterTableType::AT_SetAccessMethod) {
-            return;
-        }
-        let oid = RangeVarGetRelidExtended(
-            (*statement).relation,
-            NoLock as i32,
-            RVROption::RVR_MISSING_OK,
-            None,
-            std::ptr::null_mut(),
-        );
-        if oid == InvalidOid {
-            return;
-        }
-        CommandCounterIncrement();
-        if is_columnar_table(oid) {
-            columnar::ensure_companion(oid);
-        } else {
-            columnar::forget_options(oid);
-        }
-        columnar::rewrites::note(oid);
+        columnar::statements::after_alter_table(statement);
     }
 }

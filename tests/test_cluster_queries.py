@@ -1,13 +1,16 @@
-"""The queries of TPC-H and random ones return from every node of a cluster what they return where all rows are in one place."""
+"""The queries of TPC-H and TPC-DS and random ones return from every node of a cluster what they return where all rows are in one place."""
 
 import random
+import re
 import sys
+import time
 from collections import Counter
 from pathlib import Path
 
+import psycopg2
 import pytest
 
-from harness import settings
+from harness import settings, shards
 from harness.querygen import Queries
 from harness.querygen_compare import difference
 from harness.querygen_condition import plain
@@ -20,14 +23,18 @@ from test_query_fuzz import copy_in, execute, has_icu
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
 import queries_tpch  # noqa: E402
 import results  # noqa: E402
+import tpcds  # noqa: E402
 import tpch  # noqa: E402
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="needs Orochi")]
 
-CONFIG = {"autovacuum": "off", "orochi.mover_enabled": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "work_mem": "1MB"}
+CONFIG = {**shards.CONFIG, "autovacuum": "off", "orochi.mover_enabled": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "work_mem": "1MB"}
 SCALE = settings.size(0.01, 0.1)
 KEYS = {"lineitem": "l_orderkey", "orders": "o_orderkey", "customer": "c_custkey", "part": "p_partkey", "partsupp": "ps_partkey",
         "supplier": "s_suppkey"}
+DS_SCALE = 0.01
+DS_KEYS = {"store_sales": "ss_ticket_number", "store_returns": "sr_ticket_number", "catalog_sales": "cs_order_number", "catalog_returns": "cr_order_number",
+           "web_sales": "ws_order_number", "web_returns": "wr_order_number", "inventory": "inv_item_sk", "customer": "c_customer_sk"}
 RANDOM = settings.size(100, 2000)
 PER_SCHEMA = 50
 
@@ -56,23 +63,62 @@ def test_tpch(nodes):
         connection = server.connect()
         tpch.load(connection, "heap", "heap", SCALE)
         connection.close()
-    nodes.everywhere("CREATE SCHEMA d")
-    for table, key in KEYS.items():
-        nodes.distribute(f"heap.{table}", f"d.{table}", key)
-    nodes.everywhere(*(f"ANALYZE d.{table}" for table in KEYS))
+    distribute(nodes, "heap", "d", tpch.TABLES, KEYS)
+    compare_all(nodes, "heap", "d", [(query.title, query.sql, query.ordered) for query in queries_tpch.queries(SCALE)])
+
+
+@pytest.mark.skipif(settings.SIZE != "full", reason="takes minutes")
+def test_tpcds(nodes):
+    """All 99, each from another node. Facts and customers are distributed, all others whole on all nodes."""
+    definitions = tpcds.definitions(DS_SCALE)
+    for server in nodes.servers:
+        with server.connect() as connection:
+            ok(connection, "CREATE SCHEMA ds")
+            for table, (columns, key, path) in definitions.items():
+                ok(connection, f"CREATE TABLE ds.{table} ({columns}, PRIMARY KEY ({key}))")
+                ok(connection, f"COPY ds.{table} FROM '{path}' (FORMAT csv, HEADER)")
+                ok(connection, f"ANALYZE ds.{table}")
+    distribute(nodes, "ds", "dsd", definitions, DS_KEYS)
+    # Without LIMIT, for ORDER BY leaves open which of equal rows come first.
+    whole = [(f"Q{number}", re.sub(r"\bLIMIT\s+\d+\s*;?\s*$", "", text), False) for number, text in tpcds.queries(DS_SCALE)]
+    compare_all(nodes, "ds", "dsd", whole)
+
+
+def distribute(nodes, source, target, tables, keys):
+    """Makes a schema with the distributed tables of another one, whose other tables are reference tables."""
+    nodes.everywhere(f"CREATE SCHEMA {target}")
+    for table in tables:
+        if table in keys:
+            nodes.distribute(f"{source}.{table}", f"{target}.{table}", keys[table], group="benchmark:8")
+            nodes.everywhere(f"ANALYZE {target}.{table}")
+        else:
+            nodes.everywhere(f"SECURITY LABEL FOR orochi_cluster ON TABLE {source}.{table} IS 'reference'")
+
+
+def compare_all(nodes, source, target, queries):
+    """Compares results of queries on whole and on distributed tables, and says how long both took."""
     sessions = [nodes.connect(number, options={"statement_timeout": "300s"}) for number in (1, 2, 3)]
-    for number, query in enumerate(queries_tpch.queries(SCALE)):
+    wrong = []
+    for number, (title, sql, ordered) in enumerate(queries):
         session = sessions[number % 3]
-        found = []
-        for path in ("heap", "d, heap"):
+        found, times = [], []
+        for path in (source, f"{target}, {source}"):
             ok(session, f"SET search_path = {path}")
+            start = time.monotonic()
             with session.cursor() as cursor:
-                cursor.execute(query.sql)
-                found.append(results.of_postgres(cursor.fetchall(), cursor.description))
-        different = results.difference(*found, query.ordered)
-        assert different is None, f"{query.title}: {different}"
+                try:
+                    cursor.execute(sql)
+                    found.append(results.of_postgres(cursor.fetchall(), cursor.description))
+                except psycopg2.Error as error:
+                    wrong.append(f"{title}: {error}")
+            times.append(time.monotonic() - start)
+        print(f"{title}: {times[0]:.1f} s and {times[1]:.1f} s", flush=True)
+        different = results.difference(*found, ordered) if len(found) == 2 else None
+        if different is not None:
+            wrong.append(f"{title}: {different}")
     for session in sessions:
         session.close()
+    assert not wrong, "\n".join(wrong)
 
 
 def test_random_queries(nodes):
@@ -111,7 +157,7 @@ def make(nodes, schema):
                     copy_in(session, step.sql, step.data)
         session.close()
     for table in schema.tables:
-        nodes.distribute(f"h.{table.name}", f"d.{table.name}", "id")
+        nodes.distribute(f"h.{table.name}", f"d.{table.name}", "id", group="random:8")
 
 
 def compare(session, query, chances, counts, where):

@@ -2,6 +2,7 @@
 
 import json
 import signal
+import statistics
 import time
 
 import pytest
@@ -124,6 +125,7 @@ def test_tables_before_the_cluster(installation):
         perform(session, "DROP TABLE new")
         assert perform(session, remove).error is None
         session.close()
+        process.wait_until(lambda: agreed(first) == agreed(second), PATIENCE, "the others have the same map")
         assert second.scalar("SELECT count(*) FROM old") == "101"
         assert not made.disasters()
     finally:
@@ -148,14 +150,23 @@ def test_nodes_come_and_go(cluster):
     assert [server.scalar("SELECT string_agg(node::text, ',' ORDER BY node) FROM orochi.nodes") for server in cluster.servers] == ["1,2,4"] * 3
 
 
+def leads(server):
+    """Whether a server leads, as it says itself."""
+    return server.scalar("SELECT role FROM orochi.raft_node_status()") == "leader"
+
+
 def test_killed_nodes(cluster):
-    """Each node is killed in turn, the leader first: the others agree on what is asked of them, and all have it in the end."""
-    acknowledged = set()
-    for number in range(settings.size(2, 20)):
+    """Nodes are killed, most often the leader: the others agree on what is asked of them, and all have it in the end."""
+    acknowledged, times = set(), []
+    for number in range(settings.size(2, 60)):
         lead = agree(cluster.servers)
-        victim = lead if number % 2 == 0 else next(server for server in cluster.servers if server is not lead)
+        victim = lead if number % 6 != 1 else next(server for server in cluster.servers if server is not lead)
         left = [server for server in cluster.servers if server is not victim]
         victim.crash()
+        if victim is lead:
+            began = time.monotonic()
+            process.wait_until(lambda left=left: any(leads(server) for server in left), PATIENCE, "another one leads", 0.02)
+            times.append(time.monotonic() - began)
         for step, server in enumerate(left):
             group = f"round_{number}_{step}"
             process.wait_until(lambda server=server, group=group: place(server, group), PATIENCE, "the others agree", 0.2)
@@ -164,6 +175,7 @@ def test_killed_nodes(cluster):
         process.wait_until(lambda left=left: all(health(server) for server in left), PATIENCE, "a check names the dead node", 0.2)
         victim.start()
         agree(cluster.servers)
+    print(f"{len(times)} leaders killed; the next one leads after {statistics.median(times):.2f} s, {max(times):.2f} s at most")
     one, two, three = cluster.servers
     process.wait_until(lambda: agreed(one) == agreed(two) == agreed(three), PATIENCE, "all have the same map", 0.2)
     assert acknowledged <= set(agreed(one)["groups"])
@@ -205,6 +217,10 @@ def test_who_cannot_take_part(cluster, copies):
     assert "the log of the cluster is lost" in health(third)[0][2]
     agree([first, second])
     assert place(first, "without_the_third")
+    first.query("SELECT orochi.remove_node(4)")
+    assert first.scalar("SELECT orochi.add_node('127.0.0.1', %s)", (third.port,)) == "5"
+    process.wait_until(lambda: not health(third), PATIENCE, "it takes part again", 0.2)
+    third.stop()
     second.stop()
     process.wait_until(lambda: ("fail",) in [row[1:2] for row in health(first)], PATIENCE, "the last node says that it is cut off", 0.2)
     assert set(first.query("SELECT quorum, reachable FROM orochi.cluster_health() WHERE node > 1")) == {("f", "f")}

@@ -1,15 +1,19 @@
 """A SELECT from any node of a cluster returns what it returns on one server that has all rows."""
 
+import json
+import random
+
 import pytest
 
-from harness import settings
+from harness import randomjoins, settings, shards
 from harness.server import Server
 from harness.session import ok, perform
 from harness.shards import Nodes
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="needs Orochi")
 
-CONFIG = {"autovacuum": "off", "orochi.mover_enabled": "off", "shared_buffers": "32MB", "jit": "off"}
+CONFIG = {**shards.CONFIG, "autovacuum": "off", "orochi.mover_enabled": "off", "shared_buffers": "32MB", "jit": "off"}
+JOINS = settings.size(100, 5000)
 #: The same statement for the whole tables in schema `w` and the distributed ones in schema `d`, which are first in the search path.
 TABLES = """
     CREATE SCHEMA w; CREATE SCHEMA d;
@@ -147,14 +151,25 @@ def test_refused(sessions):
     """What cannot be had of rows of other nodes is an error."""
     ok(sessions[0], "SET search_path = d, w, public")
     for query in ("SELECT ctid FROM orders", "SELECT id FROM orders WHERE tableoid = 1", "SELECT xmin FROM orders",
-                  "SELECT * FROM orders TABLESAMPLE SYSTEM (10)",
                   "SELECT * FROM orders WHERE id > 5 * random() FOR UPDATE"):
         assert perform(sessions[0], query).error[0] == "0A000", query
+
+
+def test_samples(sessions):
+    """Each node takes a sample of its own rows."""
+    for session in sessions:
+        ok(session, "SET search_path = d, w, public")
+        assert ok(session, "SELECT count(*) FROM orders TABLESAMPLE SYSTEM (100)") == [("1000",)]
+        assert ok(session, "SELECT count(*) FROM orders TABLESAMPLE BERNOULLI (0) JOIN orders o USING (id)") == [("0",)]
+        found = [ok(session, "SELECT id FROM orders TABLESAMPLE BERNOULLI (50) REPEATABLE (7) WHERE customer < 30 ORDER BY id") for _ in range(2)]
+        assert found[0] == found[1] and 200 < len(found[0]) < 600
 
 
 def test_other_map(nodes, sessions):
     """A node with another version of the map refuses to answer for its part, and does again when the asking node has the same."""
     query = "SELECT count(*) FROM d.orders"
+    # Nodes keep its plan.
+    ok(sessions[0], query)
     nodes.publish(only=[2, 3])
     assert perform(sessions[0], query).error[0] == "40001"
     nodes.publish()
@@ -197,6 +212,7 @@ def test_rights(nodes):
         with nodes.connect(number, user="clerk") as session:
             expected = [(str(i),) for i in range(1, 1001) if i % 37 == 5]
             assert ok(session, "SELECT id FROM d.orders ORDER BY id") == expected
+            assert ok(session, "SELECT id FROM d.orders JOIN d.orders o USING (id) WHERE o.customer > 0 ORDER BY id") == expected
             assert ok(session, "SELECT * FROM d.prices") == [("625625.00",)]
             assert perform(session, "SELECT price FROM d.orders").error[0] == "42501"
     for statement in ("DROP POLICY own ON d.orders", "ALTER TABLE d.orders DISABLE ROW LEVEL SECURITY"):
@@ -289,6 +305,39 @@ def test_foreign_keys(nodes):
         assert ok(session, "SELECT count(*), sum(order_id) FROM d.items") == [("700", "35350")]
 
 
+def test_random_joins(nodes):
+    """Joins of distributed, reference and local tables, of which nodes execute what they can."""
+    nodes.everywhere("CREATE SCHEMA j", "CREATE SCHEMA jd", *randomjoins.tables("j"))
+    chances = random.Random(settings.SEED)
+    holders = chances.choice([(1, 2, 3), (1, 2), (2, 3)])
+    places = [chances.choice(holders) for _ in range(8)]
+    for table, key in randomjoins.KEYS.items():
+        if key:
+            nodes.distribute(f"j.{table}", f"jd.{table}", key, places, group="joined:8")
+    nodes.everywhere("SECURITY LABEL FOR orochi_cluster ON TABLE j.r IS 'reference'", "ANALYZE")
+    # PostgreSQL's planner looks for joins in different ways.
+    ways = [{}, {"geqo_threshold": "2"}, {"min_parallel_table_scan_size": "0", "parallel_setup_cost": "0", "parallel_tuple_cost": "0"}]
+    # Asking costs nothing then, so rows are looked up one by one.
+    ways.append({"seq_page_cost": "0", "random_page_cost": "0", "enable_hashjoin": "off", "enable_mergejoin": "off"})
+    sessions = [nodes.connect(number, options={"statement_timeout": "60s", **way}) for number, way in zip((1, 2, 3, 2), ways, strict=True)]
+    maker = randomjoins.Joins(chances)
+    sent = 0
+    for number in range(JOINS):
+        session, query = sessions[number % len(sessions)], maker.statement()
+        found = []
+        for path in ("j", "jd, j"):
+            ok(session, f"SET search_path = {path}")
+            outcome = perform(session, query)
+            assert outcome.error is None, f"OROCHI_SEED={settings.SEED}, query {number}:\n{query}\n{outcome}"
+            found.append(sorted(outcome.rows, key=str))
+        assert found[0] == found[1], f"OROCHI_SEED={settings.SEED}, query {number}:\n{query}\n{found[0][:20]}\n{found[1][:20]}"
+        sent += any("Remote Statement" in line and (" JOIN " in line or "EXISTS" in line) for line in explained(session, query))
+    for session in sessions:
+        session.close()
+    print(f"\n{sent} of {JOINS} sent a join")
+    assert sent > JOINS / 5
+
+
 GROUPS = """
     SELECT count(*), count(note), sum(id), sum(id::bigint), sum(id::smallint), sum(price), min(price), max(note) FROM orders
     SELECT avg(id), avg(id::bigint), avg(id::smallint), avg(price) FROM orders
@@ -322,5 +371,20 @@ def test_groups_are_made_there(sessions):
     """Other nodes send states, not rows."""
     ok(sessions[0], "SET search_path = d, w, public")
     plan = "\n".join(explained(sessions[0], "SELECT customer, avg(price) FROM orders WHERE id > 3 GROUP BY customer"))
-    assert "Finalize HashAggregate" in plan and "Partial HashAggregate" in plan, plan
+    assert "Finalize HashAggregate" in plan and "Plan Here" in plan, plan
     assert "SELECT customer, pg_catalog.count(price), pg_catalog.sum(price) FROM d.orders" in plan and plan.count("GROUP BY 1") == 1, plan
+
+
+def test_how_nodes_execute(nodes, sessions):
+    """EXPLAIN ANALYZE has each node's own plan with what came of it, executed once; otherwise nodes are not asked for it."""
+    statement = "SELECT count(*), max(price) FROM d.orders WHERE price > 1"
+    lines = [line for (line,) in ok(sessions[0], f"EXPLAIN (ANALYZE, TIMING OFF, SUMMARY OFF) {statement}")]
+    begins = [number for number, line in enumerate(lines) if "Plan on Node" in line]
+    assert [lines[number].strip() for number in begins] == ["Plan on Node 2:", "Plan on Node 3:"], lines
+    for number in begins:
+        assert "rows=1" in lines[number + 1] and "loops=1" in lines[number + 1], lines
+    found = json.loads(ok(sessions[1], f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement}")[0][0])
+    assert "Buffers: shared" in str(found) and "Plan on Node 1" in str(found)
+    assert "Plan on Node" not in str(ok(sessions[0], f"EXPLAIN {statement}"))
+    by_key = [ok(session, "EXPLAIN (ANALYZE) SELECT * FROM d.orders WHERE id = 7") for session in sessions[:2]]
+    assert str(by_key).count("Plan on Node") in (1, 2)

@@ -24,7 +24,8 @@ def shards(db, table):
 
 def test_new_table(db):
     """Rows go to the shards, and all of them are found."""
-    ok(db, "CREATE TABLE orders (id int, customer_id int)")
+    # pgbench and others write this parameter, which says nothing.
+    ok(db, "CREATE TABLE orders (id int, customer_id int) WITH (fillfactor = 100)")
     ok(db, "SELECT orochi.create_distributed_table('orders', 'customer_id', 8)")
     ok(db, "INSERT INTO orders SELECT 1, i FROM generate_series(1, 1000) i")
     assert ok(db, "SELECT count(*), avg(customer_id) FROM orders") == [("1000", "500.5000000000000000")]
@@ -215,8 +216,7 @@ def connection_to_a_node(cluster):
 
 def test_on_every_node(cluster, node):
     """A table with rows and all that belongs to it is made on every node, and its rows are where the map says."""
-    for number in (1, 2, 3):
-        cluster.query("CREATE ROLE all_reader LOGIN", node=number)
+    ok(node, "CREATE ROLE all_reader LOGIN")
     ok(node, """CREATE TABLE "All" (id int, k text COLLATE "C" DEFAULT 'x', v numeric(8, 2) CHECK (v >= 0), at timestamptz, parts int[], PRIMARY KEY (k, id));
         CREATE INDEX "an index" ON "All" (v DESC) WHERE v > 3; COMMENT ON TABLE "All" IS 'it''s whole'; GRANT SELECT ON "All" TO all_reader;
         ALTER TABLE "All" ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; CREATE POLICY few ON "All" TO all_reader USING (id < 10);
@@ -305,7 +305,7 @@ CHANGES = [
     "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
 ]
 NOT_YET = [
-    "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ADD COLUMN at timestamptz DEFAULT now()", "CREATE INDEX CONCURRENTLY ON t (w)",
+    "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ADD COLUMN at timestamptz DEFAULT now()", "ALTER TABLE t ALTER w TYPE int USING random()",
     "CREATE TRIGGER g BEFORE TRUNCATE ON t FOR EACH STATEMENT EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 ]
 
@@ -332,15 +332,29 @@ def test_statements_on_tables(cluster, node):
 
 
 def test_dropped_with_others(cluster, node):
-    """What would change a table on one node alone, because something else is dropped there, is refused."""
-    for number in (1, 2, 3):
-        cluster.query("CREATE SCHEMA s; CREATE DOMAIN s.small AS int", node=number)
-    ok(node, "CREATE TABLE s.t (k int, v s.small); SELECT orochi.create_distributed_table('s.t', 'k', 3); CREATE VIEW seen AS SELECT k FROM s.t")
+    """What would change a table on one node alone, because something else is dropped there, is refused; on all nodes it goes."""
+    ok(node, "CREATE SCHEMA s; CREATE DOMAIN s.small AS int; CREATE TABLE s.t (k int, v s.small); SELECT orochi.create_distributed_table('s.t', 'k', 3)")
+    ok(node, "SET orochi.enable_ddl_propagation = off")
     for statement in ("DROP SCHEMA s CASCADE", "DROP DOMAIN s.small CASCADE"):
         assert perform(node, statement).error[0] == "0A000"
-    ok(node, "DROP VIEW seen CASCADE; DROP TABLE s.t; DROP SCHEMA s CASCADE")
-    for number in (1, 3):
-        cluster.query("DROP SCHEMA s CASCADE", node=number)
+    ok(node, "RESET orochi.enable_ddl_propagation; CREATE VIEW seen AS SELECT k FROM s.t")
+    ok(node, "DROP DOMAIN s.small CASCADE")
+    assert same(cluster, "SELECT attname FROM pg_attribute WHERE attrelid = 's.t'::regclass AND attnum > 0 AND NOT attisdropped") == [("k",)]
+    ok(node, "DROP SCHEMA s CASCADE")
+    assert same(cluster, "SELECT to_regclass('s.t'), to_regclass('seen'), (SELECT count(*) FROM orochi.distributed_tables)") == [(None, None, "0")]
+
+
+def test_mixed_lists(cluster, node):
+    """Statements that name tables of the cluster and others do to each what they would do to it alone."""
+    ok(node, "CREATE TABLE t (k int); SELECT orochi.create_distributed_table('t', 'k', 3); CREATE TABLE mine AS SELECT 1 AS v")
+    cluster.query("CREATE TABLE mine AS SELECT 3 AS v", node=3)
+    ok(node, "INSERT INTO t SELECT generate_series(1, 20); GRANT SELECT ON t, mine TO PUBLIC; LOCK TABLE mine, t; TRUNCATE mine, t")
+    assert same(cluster, "SELECT count(*), (SELECT relacl::text FROM pg_class WHERE oid = 't'::regclass) FROM t")[0][0] == "0"
+    assert cluster.query("SELECT v, (SELECT relacl FROM pg_class WHERE oid = 'mine'::regclass) FROM mine", node=3) == [("3", None)]
+    ok(node, "DROP TABLE mine, t")
+    assert same(cluster, "SELECT to_regclass('t')") == [(None,)]
+    assert cluster.query("SELECT v FROM mine", node=3) == [("3",)]
+    cluster.query("DROP TABLE mine", node=3)
 
 
 def test_sequences(cluster, node):

@@ -268,9 +268,9 @@ def test_deadlocks(nodes, session):
 
 def test_roles(nodes, session):
     """A link belongs to a user. What one has written another does not see, so it may not look."""
+    nodes[0].query("DROP ROLE IF EXISTS clerk")
+    nodes[0].query("CREATE ROLE clerk LOGIN")
     for server in nodes:
-        server.query("DROP ROLE IF EXISTS clerk")
-        server.query("CREATE ROLE clerk LOGIN")
         server.query("GRANT SELECT ON account TO clerk")
     assert on(session, 2, "SELECT current_user") == [["postgres"]]
     run(session, "SET ROLE clerk")

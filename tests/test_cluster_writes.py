@@ -7,7 +7,7 @@ from random import Random
 import psycopg2
 import pytest
 
-from harness import settings
+from harness import settings, shards
 from harness.randomwrites import KEYS, TABLES, Writes
 from harness.server import Server
 from harness.session import ok, perform
@@ -16,7 +16,7 @@ from harness.shards import Nodes
 NODES = 3
 SHARDS = 8
 GROUPS = {"integer_ops:8": [1, 2, 3, 1, 2, 3, 1, 2]}
-CONFIG = {"max_prepared_transactions": "60", "shared_buffers": "32MB"}
+CONFIG = {**shards.CONFIG, "max_prepared_transactions": "60", "shared_buffers": "32MB"}
 STATEMENTS = settings.size(200, 20_000)
 
 
@@ -106,6 +106,41 @@ def test_insert_goes_to_the_node_that_has_the_shard(cluster):
     assert len(cluster.same("orders", columns)) == NODES * 295
 
 
+#: Statements for one value of the distribution column, with the parameters that they take.
+PREPARED = {
+    "found(int)": "SELECT id, v, note, at FROM singles WHERE id = $1",
+    "wide(bigint)": "SELECT v FROM singles WHERE id = $1 AND v > 100 / ($1 - 3)",
+    "added(int, numeric)": "UPDATE singles SET v = v + $2, at = at + interval '1 day' WHERE id = $1 RETURNING id, v, at",
+    "noted(int, text, timestamptz)": "UPDATE singles SET note = $2 || ' at ' || current_setting('app.place', true), at = $3 WHERE id = $1",
+    "gone(int, int)": "DELETE FROM singles WHERE id = $1 AND v > $2",
+    "made(int, float8)": "INSERT INTO singles (id, v) VALUES ($1, $2)",
+}
+
+
+def test_prepared_statements_for_one_key(cluster):
+    """They are planned once on each node, and give what they give on one server: for each key, from each node, with other settings, after errors."""
+    cluster.everywhere("CREATE TABLE singles (id int PRIMARY KEY, v numeric, note text, at timestamptz DEFAULT '2026-03-28 12:00+01') PARTITION BY HASH (id)")
+    cluster.distribute("singles")
+    cluster.both("INSERT INTO singles (id, v, note) SELECT i, i * 10, 'row ' || i FROM generate_series(1, 40) i")
+    cluster.everywhere("SET TimeZone = 'Europe/Berlin'; SET DateStyle = 'ISO, DMY'; SET app.place = 'x'")
+    for name, statement in PREPARED.items():
+        cluster.everywhere(f"PREPARE {name} AS {statement}")
+    for node in range(NODES):
+        for key in range(node * 12 + 1, node * 12 + 13):
+            if key % 5 == 0:
+                cluster.everywhere(f"SET app.place = 'it''s {key}'")
+            cluster.both(f"EXECUTE found({key})", node)
+            cluster.both(f"EXECUTE wide({key})", node)
+            cluster.both(f"EXECUTE added({key}, 0.{key})", node)
+            cluster.both(f"EXECUTE noted({key}, E'a\\\\ ''\\n', '05/04/2026 10:30')", node)
+            cluster.both(f"EXECUTE gone({key}, {key * 10 + 1})", node)
+            cluster.both(f"EXECUTE made({key + 100}, 1e-7)", node)
+        for call in ("wide(3)", "wide(30000000000)", "found(NULL)", "added(NULL, 1)", "gone(999, 0)", "made(1, 1)"):
+            cluster.both(f"EXECUTE {call}", node)
+    cluster.everywhere("DEALLOCATE ALL; RESET TimeZone; RESET DateStyle; RESET app.place")
+    assert len(cluster.same("singles")) > 36
+
+
 def test_large_insert_is_sent_in_batches(cluster):
     """More than one batch for each node."""
     cluster.everywhere("CREATE TABLE large (id int, filler text) PARTITION BY HASH (id)")
@@ -191,6 +226,30 @@ def test_copy(cluster):
     assert len(written[0]) == 201 and all(lines == written[0] for lines in written)
 
 
+def test_errors_of_copy_name_the_line(cluster):
+    """Whichever node refuses a row, the error is that of one server, and nothing stays."""
+    cluster.everywhere("""CREATE TABLE lines (id int PRIMARY KEY, v int CHECK (v < 9), at date DEFAULT '2026-01-02',
+        twice int GENERATED ALWAYS AS (v * 2) STORED, gone int)
+        PARTITION BY HASH (id); ALTER TABLE lines DROP COLUMN gone""")
+    cluster.distribute("lines")
+    for wrong in range(1, 12):
+        errors = []
+        for bad in (f"{wrong}\t9", f"{wrong + 20}\t1\n{wrong + 20}\t1", f"{wrong}\tx"):
+            text = "".join(f"{i}\t1\n" for i in range(1, wrong)) + bad + "\n"
+            for session in (cluster.sessions[wrong % NODES], cluster.plain):
+                with session.cursor() as cursor, pytest.raises(psycopg2.Error) as found:
+                    cursor.copy_expert("COPY lines (id, v) FROM STDIN", io.StringIO(text))
+                place = found.value.diag.context.splitlines()[-1].replace(f": \"{bad.splitlines()[-1]}\"", "")
+                errors.append((found.value.pgcode, found.value.diag.message_detail if "x" in bad else None, place))
+            assert errors[-1] == errors[-2], bad
+    assert cluster.same("lines") == []
+    text = "".join(f"{i}\t{i % 9}\n" for i in range(1, 200_000 if settings.SIZE == "full" else 5_000))
+    for session in (cluster.sessions[2], cluster.plain):
+        with session.cursor() as cursor:
+            cursor.copy_expert("COPY lines (id, v) FROM STDIN", io.StringIO(text))
+    cluster.same("lines")
+
+
 def test_reference_tables_are_equal_everywhere(cluster):
     """Each node has the same rows, whoever writes."""
     cluster.everywhere("CREATE TABLE ref (id int PRIMARY KEY, v float8, u uuid DEFAULT gen_random_uuid(), t text)")
@@ -256,13 +315,9 @@ def test_random_statements_do_what_one_server_does(cluster):
         cluster.everywhere(definition + (f" PARTITION BY HASH ({key})" if key else ""))
         cluster.distribute(name) if key else cluster.reference(name)
     source = Writes(random)
-    refused = 0
     for number in range(STATEMENTS):
         statement = source.statement()
         found = perform(cluster.sessions[random.randrange(NODES)], statement)
-        if found.error and found.error[0] == "0A000":
-            refused += 1
-            continue
         expected = perform(cluster.plain, statement)
         shown = f"statement {number}: {statement}\n{found}\nexpected:\n{expected}"
         # Of several rows that violate constraints, each node reports the first that it gets.
@@ -273,7 +328,6 @@ def test_random_statements_do_what_one_server_does(cluster):
             for name in TABLES:
                 for session in cluster.sessions:
                     assert ok(session, f"SELECT * FROM {name} ORDER BY 1, 2") == ok(cluster.plain, f"SELECT * FROM {name} ORDER BY 1, 2"), name
-    assert refused < STATEMENTS / 10
 
 
 def test_insert_from_distributed_tables(cluster):

@@ -12,6 +12,7 @@ ROUNDS = settings.size(3, 30)
 ROWS = 20_000
 WRITERS = 3
 DATABASE = "compaction"
+COMPACTIONS = ("SELECT orochi.compress_chunk('m_0')", "CALL orochi.columnar_compact('m_0')")
 #: So few rows are moved in one transaction that each stripe takes several.
 _CONFIG = {"orochi.mover_enabled": "off", "orochi.mover_batch_rows": "100", "orochi.mover_lock_target_ms": "1", "max_worker_processes": "16"}
 _SAME = "(TABLE m EXCEPT ALL TABLE copy) UNION ALL (TABLE copy EXCEPT ALL TABLE m)"
@@ -81,7 +82,7 @@ def test_beside_writers(server, session):
         cast = Cast([*(Writer(server, writer, seed) for writer in range(WRITERS)), Reader(server, DATABASE, "reader", seed)])
         with cast:
             cast.play(0.3)
-            ok(session, "SELECT orochi.compress_chunk('m_0')")
+            ok(session, COMPACTIONS[number % 2])
         assert all(actor.turns for actor in cast.actors), cast.summary()
         fill(session)
     assert ok(session, _SAME) == []
@@ -105,10 +106,11 @@ def test_rows_that_are_locked_stay(server, session):
     assert ok(session, _SAME) == [("1", "7", "1"), ("1", "7", "0")]
 
 
-def test_full_stripes_are_written_once(session):
+@pytest.mark.parametrize("statement", COMPACTIONS)
+def test_full_stripes_are_written_once(session, statement):
     """What was not cut short by others leaves neither small stripes nor worn ones to be written anew."""
     fill(session)
-    ok(session, "SELECT orochi.compress_chunk('m_0')")
+    ok(session, statement)
     written = "SELECT value::int FROM orochi.metrics() WHERE name = 'stripes_written_total'"
     assert len(stripes(session)) <= ROWS // 3000 + 2
     assert int(ok(session, written)[0][0]) <= ROWS // 3000 + 4
@@ -133,7 +135,7 @@ def test_the_index_shrinks_when_rows_have_left(server, session):
     other = server.connect(DATABASE, autocommit=False)
     with other.cursor() as cursor:
         cursor.execute("SELECT count(*) FROM m")
-        for statement in ("SELECT orochi.compress_chunk('m_0')", "CALL orochi.columnar_compact('m_0')"):
+        for statement in COMPACTIONS:
             ok(session, statement)
             assert pages() == full, statement
     other.close()

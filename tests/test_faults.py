@@ -128,7 +128,7 @@ def _places(content):
 
 @pytest.mark.parametrize("keep", [0, 1, 5])
 def test_truncated_file(fresh, keep):
-    """A companion cut short is an error, and other tables go on working."""
+    """A storage relation cut short is an error, and other tables go on working."""
     fill(fresh, 20000)
     path = companion_file(fresh)
     damage(fresh, path, lambda content: content.__delitem__(slice(keep * PAGE, None)))

@@ -270,7 +270,7 @@ def test_lookups_pass_over_what_the_mover_leaves_behind(server):
 
 
 def _pages(cursor):
-    """Pages of the companion of table t that were touched so far."""
+    """Pages of the storage relation of table t that were touched so far."""
     cursor.execute("SELECT pg_stat_force_next_flush()")
     cursor.execute("SELECT pg_sleep(0.1)")
     cursor.execute("SELECT toast_blks_hit + toast_blks_read + tidx_blks_hit + tidx_blks_read FROM pg_statio_user_tables WHERE relname = 't'")

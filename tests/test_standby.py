@@ -11,7 +11,7 @@ ROWS = settings.size(5_000, 500_000)
 @pytest.fixture
 def pair(make_server, copies):
     """A primary with a table, and a standby that cancels queries at once when they conflict."""
-    primary = make_server(config={"autovacuum": "off"}, name="primary")
+    primary = make_server(config={"autovacuum": "off", "orochi.mover_enabled": "off"}, name="primary")
     primary.create_database("standby")
     standby = primary.replica(config={"hot_standby_feedback": "off", "max_standby_streaming_delay": "0"})
     copies.append(standby)

@@ -12,12 +12,16 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 /// The number of a node. It stays the same when another server takes over.
 pub type NodeId = u32;
 
 /// Where the map is, seen from the data directory, which is every process's working directory.
 pub const FILE: &str = "orochi_cluster/map.json";
+
+/// So long a statement waits for a map that another node has already.
+const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// A node as others reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +36,9 @@ pub struct Node {
 pub struct ClusterMap {
     /// Grows with each change.
     pub version: u64,
+    /// So many of the last changes have only added a group.
+    #[serde(default)]
+    pub additions: u64,
     /// The node that reads this.
     pub me: NodeId,
     /// The database that is distributed: there is one on a server.
@@ -51,7 +58,28 @@ impl ClusterMap {
     pub fn alone(groups: impl IntoIterator<Item = (String, u32)>) -> Self {
         let node = Node { id: 1, host: "localhost".into(), port: server::port() };
         let groups = groups.into_iter().map(|(group, shards)| (group, vec![1; shards as usize]));
-        Self { version: 0, me: 1, database: String::new(), nodes: vec![node], groups: groups.collect() }
+        Self { version: 0, additions: 0, me: 1, database: String::new(), nodes: vec![node], groups: groups.collect() }
+    }
+
+    /// The asking node and this one have to agree on who holds what.
+    pub fn check_version(&self, asked: u64) -> Result<(), OrochiError> {
+        if self.stands_for(asked) || asked > self.version && awaited(asked)?.is_some_and(|map| map.stands_for(asked)) {
+            return Ok(());
+        }
+        Err(OrochiError::NotDone {
+            what: "could not use a part of a distributed table while shards move".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+            detail: format!(
+                "The statement was made for version {asked} of the cluster's map; this node has version {}.",
+                self.version
+            ),
+            hint: Some("Try the statement again."),
+        })
+    }
+
+    /// Whether all that the map of a version has said still holds.
+    fn stands_for(&self, version: u64) -> bool {
+        self.version.checked_sub(version).is_some_and(|changes| changes <= self.additions)
     }
 
     /// A node by its number.
@@ -84,6 +112,15 @@ thread_local! {
 /// The map of the cluster that this server belongs to; `None` if it is alone.
 pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     read(Path::new(FILE))
+}
+
+/// The same once it has a version at least, or after [`CATCHING_UP`].
+fn awaited(version: u64) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
+    let deadline = Instant::now() + CATCHING_UP;
+    while current()?.is_some_and(|map| map.version < version) && Instant::now() < deadline {
+        server::process::wait(Duration::from_millis(2));
+    }
+    current()
 }
 
 fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
@@ -125,6 +162,7 @@ mod unit {
         let node = |id| Node { id, host: "127.0.0.1".into(), port: 5432 };
         let mut map = ClusterMap {
             version: 1,
+            additions: 0,
             me: 2,
             database: "db".into(),
             nodes: vec![node(1), node(2)],

@@ -5,6 +5,7 @@
 //!
 //! - [`map`]: nodes, and which of them holds which shards. [`definition`]: what a table says of itself.
 //! - [`part`]: how a statement says that it asks for what a node has, not for the whole table.
+//! - [`place`]: which nodes have rows that meet conditions. [`parameters`]: values for statements on other nodes.
 //! - [`read`]: what a distributed table is to a query.
 //! - [`tables`]: making tables distributed, and what is known of them.
 //! - [`write`]: statements that write.
@@ -17,7 +18,9 @@ pub mod connection;
 pub mod deadlock;
 pub mod definition;
 pub mod map;
+mod parameters;
 pub mod part;
+mod place;
 pub mod raft;
 pub mod read;
 pub mod snapshot;

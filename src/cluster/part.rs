@@ -4,10 +4,19 @@
 //! mention of one table: whatever planning does to the statement, it does not get to tables that functions, views or policies mention; and INSERT,
 //! UPDATE and DELETE can have one, too. It has the version of the map by which the asking node knows who holds what.
 
+use super::map;
+use crate::pg::compat::pointers;
+use crate::pg::error::OrochiError;
+use pgrx::pg_sys::{self, PlannedStmt, RangeTblEntry};
+use std::ffi::CStr;
+
 /// What such an alias begins with.
 const PREFIX: &str = "orochi_part_";
 /// What it may end with.
 const BY_SNAPSHOT: &str = "s";
+
+/// COPY has no alias. It gets the version as an option, which PostgreSQL does not see.
+pub const COPY_OPTION: &str = "orochi_part";
 
 /// The alias for the table with this number in a statement.
 pub fn alias(version: u64, number: usize) -> String {
@@ -29,6 +38,21 @@ pub fn version(alias: &str) -> Option<u64> {
     let (version, number) = alias.strip_prefix(PREFIX)?.split_once('_')?;
     number.strip_suffix(BY_SNAPSHOT).unwrap_or(number).parse::<usize>().ok()?;
     version.parse().ok()
+}
+
+/// Refuses a plan that asks for parts by another map than the present one: it may have been kept since.
+///
+/// # Safety
+/// `plan` must be valid.
+pub unsafe fn check_plan(plan: *mut PlannedStmt) -> Result<(), OrochiError> {
+    // SAFETY: the caller's promise; a range table is a list of entries, and those of tables have names.
+    let asked = unsafe {
+        let entries = pointers::<RangeTblEntry>((*plan).rtable).into_iter();
+        let mut tables = entries.filter(|entry| (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE);
+        tables.find_map(|entry| version(CStr::from_ptr((*(*entry).eref).aliasname).to_str().ok()?))
+    };
+    let Some(asked) = asked else { return Ok(()) };
+    map::current()?.map_or(Ok(()), |map| map.check_version(asked))
 }
 
 #[cfg(test)]

@@ -2,9 +2,12 @@
 
 use super::dml::{self, Change, LockRequest};
 use super::index_build::{self, Build, Extent};
-use super::scan::Shared;
-use super::store::Store;
-use super::{far, fetch, insert, scan, slot, storage, tid, vacuum, write_buffer};
+use super::read::scan::{self, Shared};
+use super::read::{by_number, fetch, lookup};
+use super::store::{Store, slot, tid};
+use super::stripe::far;
+use super::write::{insert, write_buffer};
+use super::{storage, vacuum};
 use crate::pg::compat::table_am::{self, Versioned};
 use crate::pg::error::OrochiError;
 use crate::pg::error_fields::keep;
@@ -238,7 +241,7 @@ unsafe extern "C-unwind" fn tuple_fetch_row_version(
         let table = rel(relation);
         let Some(row) = tid::from_tid(*item) else { return false };
         heap::note_serializable_row_read(table, *item, Snap::new(snapshot));
-        Store::open(table).is_some_and(|store| slot::fetch(&store, row, Snap::new(snapshot), slot))
+        Store::open(table).is_some_and(|store| by_number::fetch(&store, row, Snap::new(snapshot), slot))
     }
 }
 
@@ -269,7 +272,7 @@ unsafe extern "C-unwind" fn tuple_satisfies_snapshot(
     unsafe {
         let table = rel(relation);
         let Some(row) = tid::from_tid((*slot).tts_tid) else { return false };
-        Store::open(table).is_some_and(|store| super::lookup::sees(&store, row, Snap::new(snapshot)))
+        Store::open(table).is_some_and(|store| lookup::sees(&store, row, Snap::new(snapshot)))
     }
 }
 
@@ -390,8 +393,8 @@ unsafe extern "C-unwind" fn tuple_lock(
         // INSERT ... ON CONFLICT looks at who made a row that it cannot see.
         if matches!(result, TM_Result::TM_Ok | TM_Result::TM_Invisible) {
             let store = Store::open_for_write(table);
-            if !slot::fetch(&store, locked, Snap::any(), slot) && result == TM_Result::TM_Ok {
-                super::lookup::vanished(&store, locked).raise();
+            if !by_number::fetch(&store, locked, Snap::any(), slot) && result == TM_Result::TM_Ok {
+                lookup::vanished(&store, locked).raise();
             }
         }
         report((result, what), failure)

@@ -1,9 +1,10 @@
 //! UPDATE, DELETE and row locks (docs/storage.md, "Writing").
 
-use super::key::{Item, RowNumber};
-use super::standing::{Handle, Resolved};
-use super::store::Store;
-use super::{lookup, numbers, pressure, row, slot, standing, tid, transaction, write_buffer};
+use super::read::{by_number, lookup};
+use super::row_state::{self, Handle, Resolved};
+use super::store::key::{Item, RowNumber};
+use super::store::{Store, activity, numbers, row, slot, tid};
+use super::write::{pressure, write_buffer};
 use crate::pg::Rel;
 use crate::pg::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 use crate::pg::snapshot::{DirtySnapshot, Snap};
@@ -17,11 +18,11 @@ fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
     pgrx::check_for_interrupts!();
     match handle {
         Handle::Row { .. } => lookup::in_stripe_now(store, row),
-        Handle::Anchor(_) => !standing::standing(store, row).dead,
+        Handle::LockTuple(_) => !row_state::read(store, row).dead,
     }
 }
 
-/// Makes what the heap said about companion tuples speak of rows of the table.
+/// Makes what the heap said about storage tuples speak of rows of the table.
 fn translate(store: &Store, row: RowNumber, failure: &mut TM_FailureData) {
     if heap::moved_partitions(&failure.ctid) {
         return;
@@ -49,7 +50,7 @@ fn obtain(
     policy: Option<LockWaitPolicy::Type>,
 ) -> Result<Handle, (TM_Result::Type, TM_FailureData)> {
     loop {
-        if let Some(taken) = take(store, row, standing::resolve(store, row), cid, policy) {
+        if let Some(taken) = take(store, row, row_state::resolve(store, row), cid, policy) {
             return taken;
         }
     }
@@ -66,7 +67,7 @@ fn take(
     pgrx::check_for_interrupts!();
     match resolved {
         Resolved::Handle(handle) => Some(Ok(handle)),
-        Resolved::Free => standing::make_anchor(store, row).map(Ok),
+        Resolved::Free => row_state::make_lock_tuple(store, row).map(Ok),
         Resolved::Gone => Some(Err(gone(row))),
         Resolved::GoneByUs(xid, command) => Some(Err(gone_by_us(row, xid, command, cid))),
         Resolved::Contested(xid) => {
@@ -130,7 +131,7 @@ impl Change {
     fn crosscheck_for(&self, handle: Handle) -> pg_sys::Snapshot {
         match handle {
             Handle::Row { .. } => self.crosscheck,
-            Handle::Anchor(_) => std::ptr::null_mut(),
+            Handle::LockTuple(_) => std::ptr::null_mut(),
         }
     }
 }
@@ -142,7 +143,7 @@ pub fn delete(
     change: Change,
     changing_partition: bool,
 ) -> (TM_Result::Type, TM_FailureData) {
-    transaction::note_change();
+    activity::note_change();
     let store = Store::open_for_write(table);
     loop {
         let handle = match claim(&store, row, change, changing_partition) {
@@ -157,7 +158,7 @@ pub fn delete(
             return (TM_Result::TM_Updated, gone(row).1);
         }
         let (result, mut failure) = heap::delete(
-            store.companion(),
+            store.relation(),
             handle.at(),
             change.cid,
             change.crosscheck_for(handle),
@@ -187,17 +188,17 @@ enum Claim {
     Refused((TM_Result::Type, TM_FailureData)),
 }
 
-/// Takes a row for deletion. A stripe row that nobody holds gets its mark at once; only a tuple that is deleted can say that the row went to another
-/// partition, so then it gets an anchor.
+/// Takes a row for deletion. A stripe row that nobody holds gets its tombstone at once; only a tuple that is deleted can say that the row went to another
+/// partition, so then it gets a lock tuple.
 fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool) -> Claim {
     let policy = change.policy();
     loop {
-        match standing::resolve(store, row) {
+        match row_state::resolve(store, row) {
             Resolved::Free if !changing_partition => {
                 if !change.crosscheck.is_null() && !sees_in_stripe(store, row, change.crosscheck) {
                     return Claim::Refused((TM_Result::TM_Updated, gone(row).1));
                 }
-                if standing::mark_free(store, row, change.cid) {
+                if row_state::delete_if_free(store, row, change.cid) {
                     return Claim::Marked;
                 }
             }
@@ -222,8 +223,8 @@ fn retire(store: &Store, row: RowNumber, handle: Handle, cid: pg_sys::CommandId)
     match handle {
         Handle::Row { parts: ..=1, .. } => {}
         Handle::Row { .. } => row::delete_rest(store, row, cid),
-        Handle::Anchor(_) => {
-            standing::mark(store, row, cid);
+        Handle::LockTuple(_) => {
+            row_state::insert_tombstone(store, row, cid);
         }
     }
 }
@@ -246,7 +247,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     pressure::admit(table, change.cid);
     let store = Store::open_for_write(table);
     // SAFETY: the caller's promise.
-    let (tuple, key_intact) = unsafe { (PallocTuple::from_slot(table, new), slot::key_intact(&store, old, new)) };
+    let (tuple, key_intact) = unsafe { (PallocTuple::from_slot(table, new), by_number::key_intact(&store, old, new)) };
     let image = tuple.image();
     let payload = row::first_part(image);
     let number = numbers::next(table);
@@ -319,13 +320,13 @@ pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::
             Err((result, failure)) => return (result, TM_FailureData { traversed, ..failure }, row),
         };
         wait_for_mover(&store, handle, request.policy);
-        // Core's message about a lock that is not to be had would name the companion.
+        // Core's message about a lock that is not to be had would name the storage relation.
         let policy = match request.policy {
             LockWaitPolicy::LockWaitError => LockWaitPolicy::LockWaitSkip,
             policy => policy,
         };
         let (result, mut failure) =
-            heap::lock(store.companion(), handle.at(), request.cid, request.mode, policy, request.lock_updates);
+            heap::lock(store.relation(), handle.at(), request.cid, request.mode, policy, request.lock_updates);
         if result == TM_Result::TM_WouldBlock {
             refuse_to_wait(&store, request.policy);
         }
@@ -362,7 +363,7 @@ fn wait_for_mover(store: &Store, handle: Handle, policy: LockWaitPolicy::Type) {
     let xid = heap::update_xid(stored.pinned.header());
     drop(stored);
     if xid != pg_sys::InvalidTransactionId && mover_xids::is_mover(xid) {
-        heap::wait_for(store.companion(), xid, handle.at());
+        heap::wait_for(store.relation(), xid, handle.at());
     }
 }
 
@@ -373,7 +374,7 @@ enum Step {
     Stop(TM_Result::Type),
 }
 
-/// Follows the update chain of the companion from a version that was found updated.
+/// Follows the update chain of the storage relation from a version that was found updated.
 fn follow(store: &Store, failure: &mut TM_FailureData, request: LockRequest) -> Step {
     let mut at = failure.ctid;
     let mut prior = failure.xmax;
@@ -444,7 +445,7 @@ fn wait_by_policy(
     policy: LockWaitPolicy::Type,
 ) -> bool {
     if policy == LockWaitPolicy::LockWaitBlock {
-        heap::wait_for(store.companion(), holder, at);
+        heap::wait_for(store.relation(), holder, at);
         return true;
     }
     // SAFETY: called with no buffer locked.
@@ -474,8 +475,8 @@ pub fn latest_version(table: Rel, start: RowNumber, snapshot: Snap) -> RowNumber
         if lookup::sees(&store, row, snapshot) {
             latest = row;
         }
-        let now = standing::standing(&store, row);
-        let handle = now.row.filter(|_| !lookup::in_stripe_now(&store, row)).or(now.anchor);
+        let now = row_state::read(&store, row);
+        let handle = now.row.filter(|_| !lookup::in_stripe_now(&store, row)).or(now.lock_tuple);
         let next = handle.and_then(|(handle, _)| successor(&store, handle));
         match next {
             Some(next) if next != row => row = next,

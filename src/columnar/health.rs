@@ -1,6 +1,7 @@
 //! What columnar tables have to report to `orochi.health()`.
 
-use super::{holders, pressure, storage, surroundings};
+use super::write::pressure;
+use super::{holders, storage, surroundings};
 use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::{OpenRel, server, subtransaction};
 use crate::settings;

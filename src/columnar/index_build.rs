@@ -1,14 +1,16 @@
 //! Building and validating indexes.
 
-use super::block::BlockRows;
-use super::cursor::{All, Cursor, Plan, Sequential, Unit, Units};
-use super::dead_set::DeadSet;
-use super::key::{Item, KeyRange, MAX_BLOCKS, RowNumber};
-use super::reader::RowReader;
-use super::scan::Shared;
-use super::slot::OwnSlot;
-use super::store::{Store, Stored};
-use super::{lookup, metapage, row, stripe, tid, write_buffer};
+use super::read::block::BlockRows;
+use super::read::cursor::{All, Cursor, Plan, Sequential, Unit, Units};
+use super::read::lookup;
+use super::read::reader::RowReader;
+use super::read::scan::Shared;
+use super::store::key::{Item, KeyRange, MAX_BLOCKS, RowNumber};
+use super::store::slot::OwnSlot;
+use super::store::tombstones::TombstoneSet;
+use super::store::{Store, Stored, metapage, row, tid};
+use super::stripe;
+use super::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::IndexEval;
 use crate::pg::horizon::Horizon;
@@ -78,8 +80,8 @@ pub enum Extent {
 pub unsafe fn build(build: &Build, extent: Extent) -> f64 {
     write_buffer::settle(build.table);
     let Some(store) = Store::open(build.table) else { return 0.0 };
-    // TRUNCATE has emptied the companion, but not yet its index.
-    if store.companion().physical_blocks() == 0 {
+    // TRUNCATE has emptied the storage relation, but not yet its index.
+    if store.relation().physical_blocks() == 0 {
         return 0.0;
     }
     let slot = OwnSlot::new(&store);
@@ -192,9 +194,9 @@ fn stripe_rows(
     horizon: Option<Horizon>,
 ) -> Result<(), OrochiError> {
     let stripe = stripe::open_described(store, described)?;
-    let dead = DeadSet::of_stripe(store, &stripe.meta, Snap::latest());
+    let dead = TombstoneSet::of_stripe(store, &stripe.meta, Snap::latest());
     let (first, last) = (RowNumber(stripe.meta.first_row), RowNumber(stripe.meta.last_row));
-    let gone = horizon.map(|horizon| DeadSet::passed(store, first, last, horizon).0).unwrap_or_default();
+    let gone = horizon.map(|horizon| TombstoneSet::passed(store, first, last, horizon).0).unwrap_or_default();
     let mut reader = RowReader::for_scan(stripe.clone(), None);
     stripe.each_row(store, |row, at| {
         if gone.contains(row) || stripe.is_deleted(store, at)? {

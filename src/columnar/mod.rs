@@ -1,61 +1,34 @@
 //! The columnar table access method. docs/storage.md is its contract.
 
 pub mod am;
-mod blob;
-mod block;
-mod cache;
-pub mod columns;
 pub mod copy;
-pub mod cursor;
-mod dead_set;
 mod dml;
-pub mod far;
-mod fetch;
 mod health;
 mod holders;
 mod index_build;
-mod insert;
 mod inspect;
-pub mod key;
-pub mod known_marks;
-mod lookup;
-mod metapage;
 pub mod mover;
-mod numbers;
 mod options;
-mod ordering;
-mod pieces;
-pub mod pressure;
-mod read_ahead;
-pub mod reader;
-mod recent;
+pub mod read;
 pub mod rewrites;
-mod row;
-pub mod row_image;
-mod row_set;
-mod row_values;
-pub mod scan;
-pub mod slot;
-mod snapshot_stripes;
+mod row_state;
 mod sql;
-mod standing;
+pub mod statements;
 mod storage;
 pub mod store;
 pub mod stripe;
-mod stripe_builder;
 pub mod successor;
-pub mod summaries;
 mod surroundings;
-mod tid;
 mod transaction;
 mod vacuum;
-pub mod write_buffer;
+pub mod write;
 
-pub use options::{forget as forget_options, inherit as inherit_options};
-pub use slot::took_ops;
-pub use storage::ensure_companion;
+pub use options::inherit as inherit_options;
+pub use store::slot::took_ops;
 
 use crate::pg::server::shmem;
+use stripe::known_tombstones;
+use write::pressure;
 
 /// Registers what the access method needs in every backend, and the mover.
 pub fn init() {
@@ -63,7 +36,7 @@ pub fn init() {
     mover::register();
     options::register();
     shmem::register(&pressure::AREA);
-    shmem::register(&known_marks::AREA);
+    shmem::register(&known_tombstones::AREA);
     shmem::register(&rewrites::AREA);
     crate::monitor::health::register(health::check);
     crate::monitor::metrics::register(pressure::measure);

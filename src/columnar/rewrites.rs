@@ -4,7 +4,8 @@
 //! A columnar table has a metapage that says so. For those that became heaps the transaction is noted in shared memory, which lasts as long as any snapshot does; standbys
 //! are told by a record that ends their older queries.
 
-use super::{am, metapage, transaction};
+use super::am;
+use super::store::{activity, metapage};
 use crate::pg::compat::int_list;
 use crate::pg::error::OrochiError;
 use crate::pg::horizon::{precedes, tell_standbys};
@@ -58,7 +59,7 @@ pub fn note(table: Oid) {
         rewrites.of(table.oid()).fetch_max(xid, Ordering::Relaxed);
         rewrites.newest.fetch_max(xid, Ordering::Relaxed);
         HAS_MADE_HEAPS.set(true);
-        transaction::touch();
+        activity::touch();
     }
 }
 

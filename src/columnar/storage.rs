@@ -1,9 +1,9 @@
 //! The life of a table's files, and its sizes.
 
-use super::cursor::{All, Cursor, Sequential};
-use super::store::Store;
-use super::stripe::Described;
-use super::{insert, metapage, slot, stripe, summaries, write_buffer};
+use super::read::cursor::{All, Cursor, Sequential};
+use super::store::{Store, metapage, slot};
+use super::stripe::{self, Described, summaries};
+use super::write::{insert, write_buffer};
 use crate::pg::error::OrRaise;
 use crate::pg::snapshot::Snap;
 use crate::pg::{OpenRel, Rel, compat, prewarm, values};
@@ -50,12 +50,12 @@ pub struct Estimate {
 pub unsafe fn estimate(table: Rel, attr_widths: *mut i32) -> Estimate {
     let Some(store) = Store::open(table) else { return Estimate { pages: 1, tuples: 0.0, row_store: 0.0 } };
     let never_measured = table.measured_rows().is_none();
-    // SAFETY: the companion is open.
+    // SAFETY: the storage relation is open.
     let pages =
-        unsafe { pg_sys::RelationGetNumberOfBlocksInFork(store.companion().raw(), pg_sys::ForkNumber::MAIN_FORKNUM) };
+        unsafe { pg_sys::RelationGetNumberOfBlocksInFork(store.relation().raw(), pg_sys::ForkNumber::MAIN_FORKNUM) };
     let stripes: Rc<[Described]> = stripe::list(&store, Snap::latest()).or_raise().into();
     // What the stripes know of widths is asked for at once.
-    summaries::note(table.oid(), store.companion().file(), &stripes);
+    summaries::note(table.oid(), store.relation().file(), &stripes);
     // SAFETY: the caller's promise.
     let width = unsafe { pg_sys::get_rel_data_width(table.raw(), attr_widths) };
     if pages < NEW_TABLE_PAGES && never_measured && stripes.is_empty() && !table.has_children() {
@@ -69,7 +69,7 @@ pub unsafe fn estimate(table: Rel, attr_widths: *mut i32) -> Estimate {
     // Rows of the row store: what fits into the pages that are left, but no more than numbers were given out.
     let row_bytes = f64::from(width.max(1)) + 72.0;
     let blocks = f64::from(metapage::next_block(table));
-    let numbers = blocks * super::key::ROWS_PER_BLOCK as f64 - rows as f64;
+    let numbers = blocks * super::store::key::ROWS_PER_BLOCK as f64 - rows as f64;
     let loose = (row_pages * 8000.0 / row_bytes).min(numbers.max(0.0)).max(0.0);
     // VACUUM and ANALYZE know better, and count virtual blocks as pages.
     let measured = table.measured_rows().filter(|(at_pages, _)| *at_pages > 0);
@@ -99,15 +99,15 @@ pub unsafe fn create(table: Rel, locator: *const compat::Locator, persistence: s
 
 /// Empties a table whose file stays; numbers go on from where they are.
 ///
-/// Core truncates the companion and its index, too, but only after it has built the table's indexes anew: they must not find the
+/// Core truncates the storage relation and its index, too, but only after it has built the table's indexes anew: they must not find the
 /// old rows.
 pub fn truncate(table: Rel) {
     write_buffer::discard(table);
-    let oid = table.companion();
+    let oid = table.storage_relation();
     if oid != pg_sys::InvalidOid {
-        let companion = OpenRel::table(oid, pg_sys::AccessExclusiveLock);
-        // SAFETY: the companion is open, and nobody else knows it: it is as new as the table's file.
-        unsafe { pg_sys::RelationTruncate(companion.rel().raw(), 0) };
+        let storage = OpenRel::table(oid, pg_sys::AccessExclusiveLock);
+        // SAFETY: the storage relation is open, and nobody else knows it: it is as new as the table's file.
+        unsafe { pg_sys::RelationTruncate(storage.rel().raw(), 0) };
     }
 }
 
@@ -201,8 +201,8 @@ unsafe fn complete(from: *mut pg_sys::TupleTableSlot, to: *mut pg_sys::TupleTabl
     }
 }
 
-/// Gives a table its companion if core did not, because the heap that it was before had none.
-pub fn ensure_companion(table: pg_sys::Oid) {
+/// Gives a table its storage relation if core did not, because the heap that it was before had none.
+pub fn ensure_storage(table: pg_sys::Oid) {
     let open = OpenRel::table(table, pg_sys::AccessExclusiveLock);
     drop(Store::open_for_write(open.rel()));
 }

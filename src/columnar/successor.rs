@@ -1,8 +1,8 @@
 //! Filling a columnar table with rows that were there before, in another table.
 
-use super::cursor::{All, Cursor, Sequential};
-use super::store::Store;
-use super::{insert, metapage, slot, write_buffer};
+use super::read::cursor::{All, Cursor, Sequential};
+use super::store::{Store, metapage, slot};
+use super::write::{insert, write_buffer};
 use crate::pg::error::OrRaise;
 use crate::pg::snapshot::Snap;
 use crate::pg::{OpenRel, Rel};

@@ -24,7 +24,7 @@ const SETTINGS: &str = "SELECT 'setting ' || s.name, w.what, pg_catalog.format('
     JOIN pg_catalog.pg_settings s ON s.name = w.name AND s.setting = 'off' ORDER BY s.name";
 
 /// The table whose partitions take most locks when all are read, if two such queries do not fit into the server's lock table. A partition takes one, as does each
-/// of its indexes, and if it is columnar its companion and the companion's index.
+/// of its indexes, and if it is columnar its storage relation and the storage relation's index.
 const LOCKS: &str = "WITH room AS (SELECT pg_catalog.current_setting('max_locks_per_transaction')::bigint AS each,
         pg_catalog.current_setting('max_connections')::bigint + pg_catalog.current_setting('max_prepared_transactions')::bigint
         + pg_catalog.current_setting('max_worker_processes')::bigint AS sessions),

@@ -1,10 +1,11 @@
 //! What happens to write buffers when transactions and subtransactions end.
 
-use super::{insert, mover, pressure, rewrites, write_buffer};
+use super::rewrites;
+use super::store::activity;
+use super::write::{pressure, route, write_buffer};
 use crate::pg::compat;
 use crate::workers;
 use pgrx::pg_sys;
-use std::cell::Cell;
 
 /// Registers the callbacks of this process.
 pub fn register() {
@@ -15,32 +16,12 @@ pub fn register() {
     }
 }
 
-thread_local! {
-    /// Whether the transaction has done anything that the callbacks have to know of. Most have not, and pay for this look only.
-    static TOUCHED: Cell<bool> = const { Cell::new(false) };
-    /// Whether it has written, updated or deleted rows, so that there may be work for the mover.
-    static CHANGED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Notes that the transaction changes rows of columnar tables.
-#[inline]
-pub fn note_change() {
-    TOUCHED.set(true);
-    CHANGED.set(true);
-}
-
-/// Makes the end of the transaction known to what is to be forgotten then.
-#[inline]
-pub fn touch() {
-    TOUCHED.set(true);
-}
-
 /// Not guarded: it owns nothing, and what it calls is.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, argument: *mut std::ffi::c_void) {
     if event == pg_sys::XactEvent::XACT_EVENT_ABORT {
         compat::restore_prefetch();
     }
-    if TOUCHED.get() {
+    if activity::is_touched() {
         // SAFETY: core's arguments.
         unsafe { end_transaction(event, argument) };
     }
@@ -56,12 +37,10 @@ unsafe extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type, _arg
         }
         XACT_EVENT_COMMIT | XACT_EVENT_ABORT | XACT_EVENT_PREPARE => {
             write_buffer::discard_all();
-            insert::forget_progress();
+            route::forget_progress();
             pressure::forget_statement();
-            mover::release_published();
             rewrites::forget();
-            TOUCHED.set(false);
-            if CHANGED.replace(false) && event == XACT_EVENT_COMMIT {
+            if activity::forget() && event == XACT_EVENT_COMMIT {
                 workers::ask();
             }
         }

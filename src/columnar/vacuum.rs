@@ -1,11 +1,10 @@
-//! VACUUM of a columnar table: its indexes and its statistics. Core vacuums the companion by itself, the mover makes stripes.
+//! VACUUM of a columnar table: its indexes and its statistics. Core vacuums the storage relation by itself, the mover makes stripes.
 
-use super::blob::ReadError;
-use super::key::{Item, KeyRange, RowNumber, block_start};
-use super::lookup::{self, Expected};
-use super::row_set::RowSet;
-use super::store::Store;
-use super::{metapage, tid};
+use super::read::lookup::{self, Expected};
+use super::store::key::{Item, KeyRange, RowNumber, block_start};
+use super::store::row_set::RowSet;
+use super::store::{Store, metapage, tid};
+use super::stripe::blob::ReadError;
 use crate::encoding::Selection;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::horizon::{self, Horizon, newer};
@@ -37,7 +36,7 @@ struct Judge {
     /// The rows that there were in stripes then, but for those in delete bitmaps. An index has them in an order of its own, so this is asked about one
     /// here and one there: of a table with a billion rows it takes 125 MB.
     held: RowSet,
-    /// Marks that there were on such rows.
+    /// Tombstones that there were on such rows.
     marked: RowSet,
 }
 
@@ -59,8 +58,8 @@ impl Judge {
             }
         }
         let mut noted = Ok(());
-        store.for_each_visible(KeyRange::marks(RowNumber(0), last_row(table)), Snap::latest(), |seen| {
-            if let (Item::Dead(row), Ok(())) = (seen.item, &noted) {
+        store.for_each_visible(KeyRange::tombstones(RowNumber(0), last_row(table)), Snap::latest(), |seen| {
+            if let (Item::Tombstone(row), Ok(())) = (seen.item, &noted) {
                 noted = marked.insert(row);
             }
         });
@@ -93,7 +92,7 @@ impl Judge {
             Horizon::Oldest(oldest) if self.times_told > TELL_SINGLY => before(oldest),
             _ => removed_by,
         };
-        horizon::tell_standbys(self.store.companion(), self.told);
+        horizon::tell_standbys(self.store.relation(), self.told);
     }
 }
 
@@ -114,15 +113,15 @@ impl Rows {
     /// `held` has the rows that are in stripes, if that is known.
     fn count(store: &Store, horizon: Horizon, held: Option<&RowSet>) -> Result<Self, OrochiError> {
         let last = last_row(store.table());
-        let (mut rows, mut marks) = (Self::default(), 0);
+        let (mut rows, mut tombstones) = (Self::default(), 0);
         for described in super::stripe::list(store, Snap::latest())? {
             rows.living += u64::from(described.meta.row_count - described.meta.deleted_count);
         }
-        store.for_each_visible(KeyRange::marks(RowNumber(0), last), Snap::latest(), |seen| {
-            marks += 1;
+        store.for_each_visible(KeyRange::tombstones(RowNumber(0), last), Snap::latest(), |seen| {
+            tombstones += 1;
             rows.kept += u64::from(!horizon.passed(heap::xmin(seen.tuple.header())));
         });
-        rows.living = rows.living.saturating_sub(marks);
+        rows.living = rows.living.saturating_sub(tombstones);
         let now = LatestMvcc::take();
         store.for_each_visible(KeyRange::rows(RowNumber(0), last), now.snap(), |seen| {
             rows.living += u64::from(matches!(seen.item, Item::Row { part: 0, .. }));

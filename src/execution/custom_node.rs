@@ -15,6 +15,23 @@ pub struct Methods<T>(pub T);
 // SAFETY: names and function pointers, never written.
 unsafe impl<T> Sync for Methods<T> {}
 
+/// A column of a node's plan like that of another one: as the node gives it, or as it describes it.
+///
+/// # Safety
+/// `entry` must be valid.
+pub unsafe fn column(entry: *mut pg_sys::TargetEntry, given: bool) -> *mut pg_sys::TargetEntry {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let value = (*entry).expr.cast::<pg_sys::Node>();
+        let kind = (pg_sys::exprType(value), pg_sys::exprTypmod(value), pg_sys::exprCollation(value));
+        let value = match given {
+            true => pg_sys::makeVar(pg_sys::INDEX_VAR as _, (*entry).resno, kind.0, kind.1, kind.2, 0).cast(),
+            false => pg_sys::makeNullConst(kind.0, kind.1, kind.2).cast(),
+        };
+        pg_sys::makeTargetEntry(value, (*entry).resno, (*entry).resname, (*entry).resjunk)
+    }
+}
+
 /// What nodes do not have: they name what they have, and take the rest from here.
 pub const NO_METHODS: pg_sys::CustomExecMethods = pg_sys::CustomExecMethods {
     CustomName: std::ptr::null(),
@@ -32,10 +49,10 @@ pub const NO_METHODS: pg_sys::CustomExecMethods = pg_sys::CustomExecMethods {
     ExplainCustomScan: None,
 };
 
-/// What a node has besides its callbacks, if its state is made when it begins: its name, how plans make it, and the way to its state. The module has its
-/// methods in `EXEC_METHODS`.
+/// What all nodes have besides their callbacks: a name, how plans make them, and the way to their state. The module has `create` and its methods in
+/// `EXEC_METHODS`, and names what a node that gives batches has for others.
 macro_rules! named_node {
-    ($name:literal, $state:ty) => {
+    ($name:literal, $state:ty $(, $batches:expr)?) => {
         /// Name of the node in plans.
         pub const NAME: &std::ffi::CStr = $name;
 
@@ -46,23 +63,45 @@ macro_rules! named_node {
                 CreateCustomScanState: Some(create),
             });
 
+        /// Makes the node known by name, for plans that come from another process, and to nodes that ask it for batches. Once, in `_PG_init`.
+        pub fn register() {
+            $($crate::execution::batch_node::register($batches);)?
+            // SAFETY: called while the library is loaded; the methods are constant.
+            unsafe { pgrx::pg_sys::RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
+        }
+
         /// Our part of a node.
         ///
         /// # Safety
-        /// `node` must be of this kind and have begun, and no other reference to its state may be in use.
+        /// `node` must be of this kind and have its state, and no other reference to that may be in use.
         pub unsafe fn state<'a>(node: *mut pgrx::pg_sys::CustomScanState) -> &'a mut $state {
             // SAFETY: the caller's promise.
             unsafe { $crate::execution::custom_node::state(node) }
         }
+    };
+}
+pub(crate) use named_node;
+
+/// The same for a node that computes its rows, one after the other by the module's `next`, and gets its state when it begins.
+macro_rules! computing_node {
+    ($name:literal, $state:ty $(, $batches:expr)?) => {
+        $crate::execution::custom_node::named_node!($name, $state $(, $batches)?);
 
         #[pgrx::pg_guard]
         unsafe extern "C-unwind" fn create(_plan: *mut pgrx::pg_sys::CustomScan) -> *mut pgrx::pg_sys::Node {
             // SAFETY: core makes nodes in the memory of the query.
             unsafe { $crate::execution::custom_node::create::<$state>(&raw const EXEC_METHODS.0, None).cast() }
         }
+
+        unsafe extern "C-unwind" fn execute(
+            node: *mut pgrx::pg_sys::CustomScanState,
+        ) -> *mut pgrx::pg_sys::TupleTableSlot {
+            // SAFETY: core's arguments.
+            unsafe { $crate::execution::custom_node::computed_row(node, next) }
+        }
     };
 }
-pub(crate) use named_node;
+pub(crate) use computing_node;
 
 /// Core's part of a node, then ours.
 #[repr(C)]

@@ -1,6 +1,7 @@
 //! PostgreSQL's nodes that fetch rows of columnar tables by their TIDs: what they have to know before they begin.
 
-use crate::columnar::{am, slot};
+use crate::columnar::am;
+use crate::columnar::store::slot;
 use crate::pg::compat;
 use crate::pg::named_columns::wanted_columns;
 use pgrx::pg_sys::*;

@@ -4,7 +4,7 @@
 //! - [`batch_source`], [`appended`]: where a node reads batches from. [`explain_fallback`]: why it does not.
 //! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the nodes.
 //! - [`batch`], [`expression`], [`aggregate`], [`join`], [`order`]: what they compute with.
-//! - [`shared_state`], [`records`]: shared memory of parallel plans, and temporary files.
+//! - [`shared_state`], [`records`], [`spread`]: shared memory of parallel plans, and temporary files.
 //! - [`fetches`], [`ranks`]: what rows fetched by index need of the columns; how values are spread.
 
 mod aggregate;
@@ -23,6 +23,7 @@ mod order;
 pub mod ranks;
 mod records;
 mod shared_state;
+mod spread;
 pub mod vector_aggregate;
 pub mod vector_join;
 pub mod vector_top_n;

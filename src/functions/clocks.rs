@@ -51,7 +51,7 @@ pub fn begin(
         let first = first(moment.checked_add(ahead)?)?;
         // If the clocks have not changed since.
         let begin = first.checked_sub(ahead)?;
-        if moment - begin < QUIET && offset(begin.saturating_sub(NEAR)) == ahead {
+        if moment.saturating_sub(begin) < QUIET && offset(begin.saturating_sub(NEAR)) == ahead {
             return Some(begin);
         }
         match change(&offset, moment.saturating_sub(NEAR), moment) {
@@ -66,7 +66,7 @@ pub fn begin(
     let Some(change) = change(&offset, begin.saturating_sub(NEAR), later) else {
         return first.checked_sub(offset(later));
     };
-    let (once, again) = (first - change.before, first - change.after);
+    let (once, again) = (first.checked_sub(change.before)?, first.checked_sub(change.after)?);
     Some(match once < change.at {
         true if length <= change.back() && again >= change.at => again,
         true => once,

@@ -5,27 +5,27 @@
 
 use super::definition::{Definition, TimeColumn};
 use super::span::Place;
-use super::{created, wishes};
+use super::{chunk_requests, created};
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
 use crate::pg::error::OrochiError;
-use crate::pg::server::errand::{self, Errand};
+use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::{OpenRel, Rel, relation, rights};
 use crate::workers;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// The process that makes a chunk.
-const MAKER: Errand = Errand { kind: c"orochi chunk maker", function: c"orochi_chunk_main" };
+const MAKER: BackgroundTask = BackgroundTask { kind: c"orochi chunk maker", function: c"orochi_chunk_main" };
 
 /// Entry function of that process.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_chunk_main(_argument: pg_sys::Datum) {
-    errand::serve(|[table, tick], _| {
+    background_task::serve(|[table, tick], _| {
         let table = Oid::from(table as u32);
-        for tick in std::iter::once(tick).chain(wishes::of(table)) {
+        for tick in std::iter::once(tick).chain(chunk_requests::of(table)) {
             make(table, tick);
         }
         false
@@ -55,13 +55,13 @@ pub fn provide(table: Rel, column: TimeColumn, tick: i64) {
 
 /// Has a process make the chunk of a tick, unless it is there already; false if no process can.
 pub fn order(table: Rel, column: TimeColumn, tick: i64) -> bool {
-    let wish = wishes::wish(table.oid(), tick);
+    let request = chunk_requests::request(table.oid(), tick);
     let turn = relation::Turn::take(table);
     let is_there = match column.place_in(table, tick) {
         Place::Chunk(_) => Ok(true),
         Place::Gap(_) => MAKER.offer([i64::from(table.oid().to_u32()), tick]),
     };
-    drop((turn, wish));
+    drop((turn, request));
     is_there.unwrap_or_else(|failure| failure.raise_as(not_made(table)))
 }
 

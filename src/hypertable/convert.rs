@@ -4,7 +4,7 @@ use super::chunk;
 use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
-use crate::partitioning::convert::{one, partition_table};
+use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Aim};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -18,7 +18,7 @@ use std::cell::RefCell;
 const AIM: Aim = Aim { table: "a hypertable", column: "the time column" };
 
 /// What [`convert`] is asked for.
-pub struct Wish {
+pub struct Conversion {
     pub column: pg_sys::AttrNumber,
     pub kind: Kind,
     pub interval: Interval,
@@ -28,10 +28,11 @@ pub struct Wish {
 }
 
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn convert(table: Oid, wish: &Wish) -> Result<(), spi::Error> {
-    obstacles::check(table, wish.column, &AIM)?;
-    let (name, column) = names(table, wish.column);
-    if !wish.migrate && moving::has_rows(table) {
+pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
+    drop_default_parameter(table)?;
+    obstacles::check(table, wanted.column, &AIM)?;
+    let (name, column) = names(table, wanted.column);
+    if !wanted.migrate && moving::has_rows(table) {
         OrochiError::Unsupported {
             what: format!("cannot make table {name} a hypertable, because it has rows"),
             hint: Some("With migrate_data => true they are moved into chunks, while the table is locked."),
@@ -39,22 +40,22 @@ pub fn convert(table: Oid, wish: &Wish) -> Result<(), spi::Error> {
         .raise();
     }
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
-    let before = partition_table(table, Strategy::Range, wish.column, c"orochi.create_hypertable")?;
+    let before = partition_table(table, Strategy::Range, wanted.column, c"orochi.create_hypertable")?;
     let method = before.is_columnar.then(|| "columnar".to_owned());
     let open = OpenRel::table(table, pg_sys::NoLock);
-    Options { interval: wish.interval, method, now: None }.set(open.rel());
+    Options { interval: wanted.interval, method, now: None }.set(open.rel());
     let owner = open.rel().owner();
     drop(open);
     // SAFETY: within a function that is not read-only.
     unsafe { pg_sys::CommandCounterIncrement() };
     if let Some(rows) = before.rows {
-        let column = TimeColumn { number: wish.column, kind: wish.kind };
+        let column = TimeColumn { number: wanted.column, kind: wanted.kind };
         let chunks = Chunks { hypertable: table, column, apart: RefCell::default() };
         moving::move_rows(rows.open(), owner, &chunks);
         rows.discard();
     }
     let is_indexed = "SELECT indexrelid::text FROM pg_catalog.pg_index WHERE indrelid = $1 AND indkey[0] = $2 LIMIT 1";
-    if wish.default_index && one(is_indexed, &[table.into(), i32::from(wish.column).into()])?.is_none() {
+    if wanted.default_index && one(is_indexed, &[table.into(), i32::from(wanted.column).into()])?.is_none() {
         Spi::run(&format!("CREATE INDEX ON {name} ({column} DESC)"))?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 //!
 //! - [`interval`], [`span`]: arithmetic on time, free of PostgreSQL.
 //! - [`key`], [`definition`]: the time column, and what a hypertable says about its chunks.
-//! - [`chunk`], [`created`], [`wishes`]: making chunks, when that was, and which are wanted.
+//! - [`chunk`], [`created`], [`chunk_requests`]: making chunks, when that was, and which are wanted.
 //! - [`by_age`], [`moment`]: listing and dropping them. [`compress`]: making them columnar.
 //! - [`guard`]: sees to it that rows of a running statement find theirs.
 //! - [`copy`] is COPY.
@@ -13,6 +13,7 @@
 
 mod by_age;
 mod chunk;
+pub mod chunk_requests;
 mod compress;
 mod convert;
 pub mod copy;
@@ -28,11 +29,10 @@ mod next_chunk;
 pub mod now;
 mod span;
 mod sql;
-pub mod wishes;
 
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {
-    crate::pg::server::shmem::register(&wishes::AREA);
+    crate::pg::server::shmem::register(&chunk_requests::AREA);
     definition::register();
     guard::register();
     next_chunk::register();

@@ -1,6 +1,6 @@
 //! SQL functions of hypertables.
 
-use super::convert::{self, Wish};
+use super::convert::{self, Conversion};
 use super::definition::{Definition, Options};
 use super::interval::Unit;
 use super::key::Kind;
@@ -95,8 +95,8 @@ fn create(call: Frame) -> bool {
     let length = length.map_or_else(default, Ok).or_raise();
     let interval = length.interval(kind).or_raise();
     let (default_index, migrate) = (call.flag(place::DEFAULT_INDEXES, true), call.flag(place::MIGRATE, false));
-    let wish = Wish { column, kind, interval, default_index, migrate };
-    done(server::with_system_names(|| convert::convert(table, &wish)));
+    let wanted = Conversion { column, kind, interval, default_index, migrate };
+    done(server::with_system_names(|| convert::convert(table, &wanted)));
     true
 }
 

@@ -1,6 +1,7 @@
 //! Turning a table into a partitioned one.
 
-use crate::columnar::{am, write_buffer};
+use crate::columnar::am;
+use crate::columnar::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::repartition::{self, Strategy};
 use crate::pg::stand_in::StandIn;
@@ -34,6 +35,15 @@ pub fn partition_table(
     repartition::partition_by(table, strategy, column, function);
     foreign_keys(table)?.into_iter().for_each(inherit_foreign_key);
     Ok(Before { rows, is_columnar })
+}
+
+/// Takes a storage parameter from a table that says what holds without it. Some programs always write it, and a partitioned table cannot have any.
+pub fn drop_default_parameter(table: Oid) -> Result<(), spi::Error> {
+    let name = one(
+        "SELECT oid::regclass::text FROM pg_catalog.pg_class WHERE oid = $1 AND reloptions = '{fillfactor=100}'",
+        &[table.into()],
+    )?;
+    name.map_or(Ok(()), |name| Spi::run(&format!("ALTER TABLE {name} RESET (fillfactor)")))
 }
 
 /// The foreign keys of a table.

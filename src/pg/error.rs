@@ -83,7 +83,8 @@ pub enum OrochiError {
 }
 
 impl OrochiError {
-    fn sqlstate(&self) -> PgSqlErrorCode {
+    /// The code of the ERROR that it is.
+    pub fn sqlstate(&self) -> PgSqlErrorCode {
         use PgSqlErrorCode::*;
         match self {
             Self::Corrupted { .. } => ERRCODE_DATA_CORRUPTED,

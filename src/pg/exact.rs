@@ -26,3 +26,20 @@ impl Drop for ExactText {
         unsafe { [pg_sys::DateStyle, pg_sys::IntervalStyle, pg_sys::extra_float_digits] = self.0 };
     }
 }
+
+/// While it lives, NULL in the text of an array is read as it was written, whatever `array_nulls` says.
+pub struct ExactArrays(bool);
+
+impl ExactArrays {
+    pub fn begin() -> Self {
+        // SAFETY: a variable of this process, of which only the input of arrays takes notice.
+        Self(unsafe { (&raw mut pg_sys::Array_nulls).replace(true) })
+    }
+}
+
+impl Drop for ExactArrays {
+    fn drop(&mut self) {
+        // SAFETY: as above.
+        unsafe { pg_sys::Array_nulls = self.0 };
+    }
+}

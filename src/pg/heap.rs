@@ -1,4 +1,4 @@
-//! Heap operations on companion tuples, with what PostgreSQL reports about them.
+//! Heap operations on storage tuples, with what PostgreSQL reports about them.
 
 use super::Rel;
 use super::compat;
@@ -10,9 +10,9 @@ pub use pg_sys::{LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 /// Inserts a tuple; its `t_self` then has the TID. Never logged for logical decoding.
 ///
 /// # Safety
-/// `tuple` must be a well-formed companion tuple.
+/// `tuple` must be a well-formed storage tuple.
 pub unsafe fn insert(
-    companion: Rel,
+    storage: Rel,
     tuple: pg_sys::HeapTuple,
     cid: pg_sys::CommandId,
     options: u32,
@@ -20,14 +20,14 @@ pub unsafe fn insert(
     let options = (options | pg_sys::HEAP_INSERT_NO_LOGICAL) as i32;
     // SAFETY: the relation is open for writing and the tuple well formed.
     unsafe {
-        pg_sys::heap_insert(companion.raw(), tuple, cid, options, std::ptr::null_mut());
+        pg_sys::heap_insert(storage.raw(), tuple, cid, options, std::ptr::null_mut());
         (*tuple).t_self
     }
 }
 
 /// `heap_delete`.
 pub fn delete(
-    companion: Rel,
+    storage: Rel,
     mut tid: pg_sys::ItemPointerData,
     cid: pg_sys::CommandId,
     crosscheck: pg_sys::Snapshot,
@@ -37,40 +37,40 @@ pub fn delete(
     let mut failure = TM_FailureData::default();
     // SAFETY: the relation is open for writing and the TID names one of its tuples.
     let result = unsafe {
-        pg_sys::heap_delete(companion.raw(), &mut tid, cid, crosscheck, wait, &mut failure, changing_partition)
+        pg_sys::heap_delete(storage.raw(), &mut tid, cid, crosscheck, wait, &mut failure, changing_partition)
     };
     (result, failure)
 }
 
-/// Takes the companion's notion of key columns away while it lives.
+/// Takes the storage relation's notion of key columns away while it lives.
 ///
-/// heap_update compares the key columns of the relation it updates, and those of a companion always change, because a
+/// heap_update compares the key columns of the relation it updates, and those of a storage relation always change, because a
 /// new version has a new row number. What must decide whether FOR KEY SHARE lockers have to be waited for is whether the
 /// key of the *table* changes. With no key columns heap_update takes the weaker lock.
 struct WithoutKeyColumns {
-    companion: Rel,
+    storage: Rel,
     saved: *mut pg_sys::Bitmapset,
 }
 
 impl WithoutKeyColumns {
-    fn new(companion: Rel) -> Self {
+    fn new(storage: Rel) -> Self {
         // SAFETY: RelationGetIndexAttrBitmap fills the cached bitmaps of an open relation and returns a copy;
         // afterwards rd_keyattr may be read and replaced until the next invalidation.
         unsafe {
             let copy =
-                pg_sys::RelationGetIndexAttrBitmap(companion.raw(), pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY);
+                pg_sys::RelationGetIndexAttrBitmap(storage.raw(), pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY);
             pg_sys::bms_free(copy);
-            let relation = companion.raw();
+            let relation = storage.raw();
             let saved = (*relation).rd_keyattr;
             (*relation).rd_keyattr = std::ptr::null_mut();
-            Self { companion, saved }
+            Self { storage, saved }
         }
     }
 }
 
 impl Drop for WithoutKeyColumns {
     fn drop(&mut self) {
-        let relation = self.companion.raw();
+        let relation = self.storage.raw();
         // SAFETY: plain field writes; nothing here can raise. If the cache entry was rebuilt meanwhile its bitmaps are
         // not valid, and the detached one is left to its memory context.
         unsafe {
@@ -84,9 +84,9 @@ impl Drop for WithoutKeyColumns {
 /// `heap_update` of the tuple at `tid` into `new`. With `key_intact` it takes the lock that spares FOR KEY SHARE lockers.
 ///
 /// # Safety
-/// `new` must be a well-formed companion tuple.
+/// `new` must be a well-formed storage tuple.
 pub unsafe fn update(
-    companion: Rel,
+    storage: Rel,
     mut tid: pg_sys::ItemPointerData,
     new: pg_sys::HeapTuple,
     cid: pg_sys::CommandId,
@@ -96,16 +96,16 @@ pub unsafe fn update(
 ) -> (TM_Result::Type, TM_FailureData, LockTupleMode::Type) {
     let mut failure = TM_FailureData::default();
     let mut mode = LockTupleMode::LockTupleExclusive;
-    let _guard = key_intact.then(|| WithoutKeyColumns::new(companion));
+    let _guard = key_intact.then(|| WithoutKeyColumns::new(storage));
     // SAFETY: the relation is open for writing, the TID names one of its tuples, the new tuple is well formed.
     let result =
-        unsafe { compat::heap_update(companion.raw(), &mut tid, new, cid, crosscheck, wait, &mut failure, &mut mode) };
+        unsafe { compat::heap_update(storage.raw(), &mut tid, new, cid, crosscheck, wait, &mut failure, &mut mode) };
     (result, failure, mode)
 }
 
 /// `heap_lock_tuple`; the tuple is not kept.
 pub fn lock(
-    companion: Rel,
+    storage: Rel,
     tid: pg_sys::ItemPointerData,
     cid: pg_sys::CommandId,
     mode: LockTupleMode::Type,
@@ -118,7 +118,7 @@ pub fn lock(
     // SAFETY: the relation is open; heap_lock_tuple returns with the buffer pinned.
     let result = unsafe {
         let result = pg_sys::heap_lock_tuple(
-            companion.raw(),
+            storage.raw(),
             &mut tuple,
             cid,
             mode,
@@ -185,9 +185,9 @@ pub fn moved_partitions(tid: &pg_sys::ItemPointerData) -> bool {
 }
 
 /// Waits for a transaction that holds the tuple.
-pub fn wait_for(companion: Rel, xid: pg_sys::TransactionId, mut tid: pg_sys::ItemPointerData) {
+pub fn wait_for(storage: Rel, xid: pg_sys::TransactionId, mut tid: pg_sys::ItemPointerData) {
     // SAFETY: the relation is open; called with no buffer locked.
-    unsafe { pg_sys::XactLockTableWait(xid, companion.raw(), &mut tid, pg_sys::XLTW_Oper::XLTW_FetchUpdated) }
+    unsafe { pg_sys::XactLockTableWait(xid, storage.raw(), &mut tid, pg_sys::XLTW_Oper::XLTW_FetchUpdated) }
 }
 
 /// Checks a write that was just done for conflicts with serializable readers: of the row that it replaced or removed,

@@ -1,4 +1,4 @@
-//! Range scans over a companion's index. They return TIDs; the caller judges visibility.
+//! Range scans over a storage relation's index. They return TIDs; the caller judges visibility.
 
 use super::{Rel, compat};
 use pgrx::pg_sys;
@@ -6,7 +6,7 @@ use pgrx::pg_sys;
 /// First `chunk_id` under which there may be negative `chunk_seq`.
 pub const SIGNED: u32 = 1 << 30;
 
-/// Key of a companion tuple, in the order of the companion's index.
+/// Key of a storage tuple, in the order of the storage relation's index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Key {
     /// `chunk_id`.
@@ -50,8 +50,8 @@ fn keys_for(range: &KeyRange) -> Vec<pg_sys::ScanKeyData> {
         ];
     }
     let mut keys = vec![scan_key(1, ge, F_OIDGE, id(range.from.id)), scan_key(1, le, F_OIDLE, id(range.to.id))];
-    // Ranges over several ids are of rows, marks or stripes: non-negative sequence numbers. Pieces of byte streams, which have others, do not reach down to
-    // the ids of rows and marks, and whoever reads these looks at what each item is.
+    // Ranges over several ids are of rows, tombstones or stripes: non-negative sequence numbers. Pieces of byte streams, which have others, do not reach down to
+    // the ids of rows and tombstones, and whoever reads these looks at what each item is.
     if range.to.id >= SIGNED {
         keys.push(scan_key(2, ge, F_INT4GE, seq(0)));
     }
@@ -60,13 +60,13 @@ fn keys_for(range: &KeyRange) -> Vec<pg_sys::ScanKeyData> {
 
 impl KeyScan {
     /// Starts a scan in key order.
-    pub fn begin(companion: Rel, index: Rel, range: &KeyRange) -> Self {
+    pub fn begin(storage: Rel, index: Rel, range: &KeyRange) -> Self {
         let mut keys = keys_for(range).into_boxed_slice();
         // SAFETY: both relations are open; SnapshotAny keeps the leaf page pinned between tuples, so that a TID
         // cannot be recycled before it is looked at.
         unsafe {
             let scan = compat::index_beginscan(
-                companion.raw(),
+                storage.raw(),
                 index.raw(),
                 &raw mut pg_sys::SnapshotAnyData,
                 keys.len() as i32,

@@ -1,4 +1,4 @@
-//! Where the entries of a companion's index lead to, leaf by leaf.
+//! Where the entries of a storage relation's index lead to, leaf by leaf.
 //!
 //! An index scan compares each entry with both ends of the range and hands it on through several functions, which takes as long as looking at the tuple that it
 //! leads to. Here a leaf is locked once, and what lies between the ends is copied. Pages are laid out as access/nbtree.h says for B-trees of version 4, which
@@ -30,7 +30,7 @@ struct Opaque {
     cycle: u16,
 }
 
-/// An entry of a companion's index, which has two columns that are never NULL.
+/// An entry of a storage relation's index, which has two columns that are never NULL.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Entry {
@@ -222,7 +222,7 @@ impl Leaves {
         let (first, end) = (if next.is_some() { 2 } else { 1 }, page.0.items() + 1);
         let start = page.first_not(first, end, |number| Some(page.key(number)? < from))?;
         let stop = page.first_not(start, end, |number| Some(page.key(number)? <= to))?;
-        // Within one id all numbers count, else only those of rows, marks and stripes: byte streams have others.
+        // Within one id all numbers count, else only those of rows, tombstones and stripes: byte streams have others.
         let any_seq = from.id == to.id;
         for number in start..stop {
             page.add(number, self.with_dead, any_seq, places)?;

@@ -48,6 +48,12 @@ functions! {
     PQflush: fn(Opaque) -> c_int;
     PQsendQuery: fn(Opaque, *const c_char) -> c_int;
     PQsendQueryParams: fn(Opaque, *const c_char, c_int, *const pg_sys::Oid, *const *const c_char, *const c_int, *const c_int, c_int) -> c_int;
+    PQsendPrepare: fn(Opaque, *const c_char, *const c_char, c_int, *const pg_sys::Oid) -> c_int;
+    PQsendQueryPrepared: fn(Opaque, *const c_char, c_int, *const *const c_char, *const c_int, *const c_int, c_int) -> c_int;
+    PQenterPipelineMode: fn(Opaque) -> c_int;
+    PQpipelineSync: fn(Opaque) -> c_int;
+    PQexitPipelineMode: fn(Opaque) -> c_int;
+    PQpipelineStatus: fn(Opaque) -> c_int;
     PQsetSingleRowMode: fn(Opaque) -> c_int;
     PQconsumeInput: fn(Opaque) -> c_int;
     PQisBusy: fn(Opaque) -> c_int;
@@ -83,6 +89,12 @@ fn library() -> Result<&'static Functions, OrochiError> {
 /// Loads the library, so that threads of this process can use it.
 pub fn load() -> Result<(), OrochiError> {
     library().map(|_| ())
+}
+
+/// Terminated values for the library, null for NULL, and their number.
+fn pointers(values: &[Option<CString>]) -> (c_int, Vec<*const c_char>) {
+    let pointers = values.iter().map(|value| value.as_ref().map_or(null(), |value| value.as_ptr()));
+    (c_int::try_from(values.len()).unwrap_or(c_int::MAX), pointers.collect())
 }
 
 fn text(pointer: *const c_char) -> String {
@@ -185,24 +197,50 @@ impl Connection {
         text(unsafe { (self.library.PQerrorMessage)(self.raw.get()) })
     }
 
-    /// Sends a statement with parameters as text; false if that failed. Results come as text, row by row.
+    /// Sends a statement with parameters as text; false if that failed. Results come as text.
     pub fn send(&self, statement: &CStr, parameters: &[Option<CString>]) -> bool {
-        let values: Vec<_> = parameters.iter().map(|value| value.as_ref().map_or(null(), |v| v.as_ptr())).collect();
-        let Ok(count) = c_int::try_from(values.len()) else { return false };
+        let (count, values) = pointers(parameters);
+        let (raw, text) = (self.raw.get(), statement.as_ptr());
         // SAFETY: as many values as said, which are terminated; types are the server's to find.
-        unsafe {
-            let sent = (self.library.PQsendQueryParams)(
-                self.raw.get(),
-                statement.as_ptr(),
-                count,
-                null(),
-                values.as_ptr(),
-                null(),
-                null(),
-                0,
-            );
-            sent == 1 && self.give_rows_singly()
-        }
+        unsafe { (self.library.PQsendQueryParams)(raw, text, count, null(), values.as_ptr(), null(), null(), 0) == 1 }
+    }
+
+    /// Has a statement planned under a name; false if that failed.
+    pub fn prepare(&self, name: &CStr, statement: &CStr) -> bool {
+        // SAFETY: both are terminated; types are the server's to find.
+        unsafe { (self.library.PQsendPrepare)(self.raw.get(), name.as_ptr(), statement.as_ptr(), 0, null()) == 1 }
+    }
+
+    /// Executes a statement that was prepared, with parameters as text; false if that failed. Results come as text.
+    pub fn send_prepared(&self, name: &CStr, parameters: &[Option<CString>]) -> bool {
+        let (count, values) = pointers(parameters);
+        let (raw, name) = (self.raw.get(), name.as_ptr());
+        // SAFETY: as many values as said, which are terminated.
+        unsafe { (self.library.PQsendQueryPrepared)(raw, name, count, values.as_ptr(), null(), null(), 0) == 1 }
+    }
+
+    /// From now on several statements can be sent before the first one has been answered, until [`Self::sync`].
+    pub fn begin_pipeline(&self) -> bool {
+        // SAFETY: the connection is open or null, here and below.
+        unsafe { (self.library.PQenterPipelineMode)(self.raw.get()) == 1 }
+    }
+
+    /// Ends what is sent at once. The last result has the status `Synced`.
+    pub fn sync(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQpipelineSync)(self.raw.get()) == 1 }
+    }
+
+    /// All has been answered that was sent at once.
+    pub fn end_pipeline(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQexitPipelineMode)(self.raw.get()) == 1 }
+    }
+
+    /// Whether statements are sent at once.
+    pub fn is_in_pipeline(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQpipelineStatus)(self.raw.get()) != 0 }
     }
 
     /// Sends one or more statements without parameters; false if that failed. Each has a result of its own.
@@ -225,6 +263,12 @@ impl Connection {
             1 => Progress::Write,
             _ => Progress::Failed,
         }
+    }
+
+    /// Whether a result is complete, of what was taken in.
+    pub fn has_result(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQisBusy)(self.raw.get()) == 0 }
     }
 
     /// Takes in what has arrived: `Read` if a result is not complete yet.
@@ -305,6 +349,8 @@ pub enum Status {
     CopyIn,
     /// The server sends the data of a COPY.
     CopyOut,
+    /// All that was sent at once has been answered.
+    Synced,
     Failed,
 }
 
@@ -342,6 +388,7 @@ impl Answer {
             2 | 9 => Status::Rows,
             3 => Status::CopyOut,
             4 => Status::CopyIn,
+            10 => Status::Synced,
             _ => Status::Failed,
         }
     }

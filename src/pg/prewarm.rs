@@ -75,7 +75,7 @@ pub fn refuse(table: Rel) {
     if RUNS.get() {
         OrochiError::Unsupported {
             what: format!("cannot prewarm columnar table \"{}\" by its own name", table.name()),
-            hint: Some("Its pages are those of its companion: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),
+            hint: Some("Its pages are those of its storage relation: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),
         }
         .raise();
     }

@@ -26,6 +26,18 @@ impl KeptSnapshot {
         })
     }
 
+    /// What a statement would see that began now, whatever the isolation level is.
+    pub fn of_statement() -> Self {
+        // SAFETY: within a transaction; the copy stays as long as it is registered.
+        unsafe {
+            pg_sys::PushCopiedSnapshot(pg_sys::GetTransactionSnapshot());
+            let kept =
+                pg_sys::RegisterSnapshotOnOwner(pg_sys::GetActiveSnapshot(), pg_sys::TopTransactionResourceOwner);
+            pg_sys::PopActiveSnapshot();
+            Self(kept)
+        }
+    }
+
     /// That of a transaction that has one for all its statements. It is not to be released.
     pub fn of_transaction() -> Self {
         // SAFETY: within a transaction, which keeps it.
@@ -38,7 +50,7 @@ impl KeptSnapshot {
         unsafe { pg_sys::UnregisterSnapshotFromOwner(self.0, pg_sys::TopTransactionResourceOwner) }
     }
 
-    /// Has a query that is about to start see what this snapshot does, and what its own transaction has done until now.
+    /// Has a query that is about to start see what this snapshot does: not what its own transaction has done since.
     ///
     /// # Safety
     /// `query` must be valid, and not have started.
@@ -47,7 +59,6 @@ impl KeptSnapshot {
         unsafe {
             pg_sys::PopActiveSnapshot();
             pg_sys::PushCopiedSnapshot(self.0);
-            pg_sys::UpdateActiveSnapshotCommandId();
             let snapshot = pg_sys::RegisterSnapshot(pg_sys::GetActiveSnapshot());
             pg_sys::UnregisterSnapshot((*query).snapshot);
             (*query).snapshot = snapshot;

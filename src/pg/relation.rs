@@ -212,9 +212,9 @@ impl Rel {
         unsafe { pg_sys::CacheInvalidateRelcache(self.0) }
     }
 
-    /// OID of the companion (TOAST) relation, or `InvalidOid`.
+    /// OID of the storage relation (core's TOAST relation), or `InvalidOid`.
     #[inline]
-    pub fn companion(self) -> pg_sys::Oid {
+    pub fn storage_relation(self) -> pg_sys::Oid {
         self.form().reltoastrelid
     }
 

@@ -49,12 +49,12 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
             });
             strip(open.rel(), pg_sys::RELKIND_PARTITIONED_INDEX);
         }
-        let toast = open.rel().companion();
+        let toast = open.rel().storage_relation();
         strip(open.rel(), pg_sys::RELKIND_PARTITIONED_TABLE);
         pg_sys::CommandCounterIncrement();
         drop(open);
         if toast != pg_sys::InvalidOid {
-            drop_companion(toast);
+            drop_storage(toast);
         }
         store_key(table, strategy, column);
         pg_sys::CommandCounterIncrement();
@@ -137,7 +137,7 @@ unsafe fn strip(relation: Rel, kind: u8) {
 ///
 /// # Safety
 /// Nothing may refer to it any more.
-unsafe fn drop_companion(toast: Oid) {
+unsafe fn drop_storage(toast: Oid) {
     // SAFETY: the caller's promise.
     unsafe {
         pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, toast, false);

@@ -3,15 +3,19 @@
 use pgrx::pg_sys;
 use std::ffi::CStr;
 
-/// Calls `see` with the name and the value of each setting that was set for this session: by its client when it began, or by SET since.
-pub fn visit(mut see: impl FnMut(&str, &str)) {
+/// The settings that differ from their defaults. Equal bytes mean equal settings.
+pub fn state() -> Vec<u8> {
     // SAFETY: the buffer is as long as PostgreSQL has asked for.
-    let state = unsafe {
+    unsafe {
         let mut state = vec![0u8; pg_sys::EstimateGUCStateSpace()];
         pg_sys::SerializeGUCState(state.len(), state.as_mut_ptr().cast());
         state
-    };
-    let mut rest = state.as_slice();
+    }
+}
+
+/// Calls `see` with the name and the value of each setting that was set for this session: by its client when it began, or by SET since.
+pub fn visit(state: &[u8], mut see: impl FnMut(&str, &str)) {
+    let mut rest = state;
     let Some(length) = number(&mut rest) else { return };
     rest = rest.get(..length as usize).unwrap_or_default();
     while let (Some(name), Some(value), Some(file)) = (text(&mut rest), text(&mut rest), text(&mut rest)) {

@@ -100,7 +100,7 @@ impl Snap {
         }
     }
 
-    /// The snapshot under which stripe tuples and marks are read for this one: itself if MVCC, else the latest state.
+    /// The snapshot under which stripe tuples and tombstones are read for this one: itself if MVCC, else the latest state.
     #[inline]
     pub fn for_metadata(self) -> Self {
         if self.kind() == Kind::Mvcc { self } else { Self::latest() }

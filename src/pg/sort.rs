@@ -24,6 +24,36 @@ pub fn maintenance_memory() -> usize {
     unsafe { pg_sys::maintenance_work_mem.max(0) as usize * 1024 }
 }
 
+/// Begins a sort of rows that keeps up to `kilobytes` in memory.
+///
+/// # Safety
+/// The current memory context must live as long as the sort, and `desc` too; the keys must be of its columns, and `options` be those of tuplesort.
+pub unsafe fn begin(
+    desc: pg_sys::TupleDesc,
+    keys: &[SortKey],
+    kilobytes: i32,
+    options: u32,
+) -> *mut pg_sys::Tuplesortstate {
+    let mut attributes: Vec<i16> = keys.iter().map(|key| key.attribute).collect();
+    let mut operators: Vec<pg_sys::Oid> = keys.iter().map(|key| key.operator).collect();
+    let mut collations: Vec<pg_sys::Oid> = keys.iter().map(|key| key.collation).collect();
+    let mut nulls_first: Vec<bool> = keys.iter().map(|key| key.nulls_first).collect();
+    // SAFETY: the caller's promise; the keys are copied.
+    unsafe {
+        pg_sys::tuplesort_begin_heap(
+            desc,
+            keys.len() as i32,
+            attributes.as_mut_ptr(),
+            operators.as_mut_ptr(),
+            collations.as_mut_ptr(),
+            nulls_first.as_mut_ptr(),
+            kilobytes,
+            std::ptr::null_mut(),
+            options as i32,
+        )
+    }
+}
+
 /// Rows of a table on their way through a sort.
 pub struct RowSorter {
     state: *mut pg_sys::Tuplesortstate,
@@ -63,22 +93,8 @@ impl RowSorter {
             let desc = with_number(table.desc(), columns);
             let input = pg_sys::MakeSingleTupleTableSlot(desc, &raw const pg_sys::TTSOpsVirtual);
             let output = pg_sys::MakeSingleTupleTableSlot(desc, &raw const pg_sys::TTSOpsMinimalTuple);
-            let mut attributes: Vec<i16> = keys.iter().map(|key| key.attribute).collect();
-            let mut operators: Vec<pg_sys::Oid> = keys.iter().map(|key| key.operator).collect();
-            let mut collations: Vec<pg_sys::Oid> = keys.iter().map(|key| key.collation).collect();
-            let mut nulls_first: Vec<bool> = keys.iter().map(|key| key.nulls_first).collect();
             let kilobytes = (memory / 1024).clamp(64, i32::MAX as usize);
-            let state = pg_sys::tuplesort_begin_heap(
-                desc,
-                keys.len() as i32,
-                attributes.as_mut_ptr(),
-                operators.as_mut_ptr(),
-                collations.as_mut_ptr(),
-                nulls_first.as_mut_ptr(),
-                kilobytes as i32,
-                std::ptr::null_mut(),
-                0,
-            );
+            let state = begin(desc, keys, kilobytes as i32, 0);
             pg_sys::MemoryContextSwitchTo(old);
             Self { state, context, row_context, input, output, columns, rows: 0 }
         }

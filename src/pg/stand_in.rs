@@ -13,7 +13,7 @@ guarded! {
 /// What says in pg_class where the rows of a table are, and what is known of them.
 struct Files {
     file: pg_sys::Oid,
-    companion: Oid,
+    storage: Oid,
     oldest: (pg_sys::TransactionId, pg_sys::TransactionId),
     size: (i32, f32, i32),
 }
@@ -22,7 +22,7 @@ impl Files {
     fn of(form: &pg_sys::FormData_pg_class) -> Self {
         Self {
             file: form.relfilenode,
-            companion: form.reltoastrelid,
+            storage: form.reltoastrelid,
             oldest: (form.relfrozenxid, form.relminmxid),
             size: (form.relpages, form.reltuples, form.relallvisible),
         }
@@ -30,7 +30,7 @@ impl Files {
 
     fn give(&self, form: &mut pg_sys::FormData_pg_class) {
         form.relfilenode = self.file;
-        form.reltoastrelid = self.companion;
+        form.reltoastrelid = self.storage;
         (form.relfrozenxid, form.relminmxid) = self.oldest;
         (form.relpages, form.reltuples, form.relallvisible) = self.size;
     }
@@ -57,15 +57,15 @@ impl StandIn {
             change_class(own, |form| theirs.give(form));
             compat::hand_over_file(open.rel().raw(), successor.rel().raw());
             drop((open, successor));
-            for companion in [theirs.companion, ours.companion] {
-                if companion != pg_sys::InvalidOid {
-                    pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, companion, false);
+            for storage in [theirs.storage, ours.storage] {
+                if storage != pg_sys::InvalidOid {
+                    pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, storage, false);
                 }
             }
-            for (companion, owner) in [(theirs.companion, own), (ours.companion, table)] {
-                if companion != pg_sys::InvalidOid {
-                    let [companion, owner] = [companion, owner].map(address);
-                    pg_sys::recordDependencyOn(&companion, &owner, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
+            for (storage, owner) in [(theirs.storage, own), (ours.storage, table)] {
+                if storage != pg_sys::InvalidOid {
+                    let [storage, owner] = [storage, owner].map(address);
+                    pg_sys::recordDependencyOn(&storage, &owner, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
                 }
             }
             pg_sys::CommandCounterIncrement();

@@ -57,8 +57,11 @@ impl Source {
     pub fn new(table: OpenRel) -> Self {
         // SAFETY: the table is open and locked, and within a transaction.
         let limits = unsafe {
-            if table.rel().companion() != pg_sys::InvalidOid {
-                pg_sys::LockRelationOid(table.rel().companion(), pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE);
+            if table.rel().storage_relation() != pg_sys::InvalidOid {
+                pg_sys::LockRelationOid(
+                    table.rel().storage_relation(),
+                    pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE,
+                );
             }
             let form = &*(*table.rel().raw()).rd_rel;
             let oldest = pg_sys::GetOldestNonRemovableTransactionId(table.rel().raw());
@@ -75,7 +78,7 @@ impl Source {
 
     /// Calls `take` with each row that anybody can see, until it returns false.
     pub fn for_each(&self, mut take: impl FnMut(&Row) -> bool) {
-        use pg_sys::HTSV_Result as Standing;
+        use pg_sys::HTSV_Result as State;
         let table = self.table.rel();
         // SAFETY: the scan and its buffers are used as CLUSTER uses them; the arrays have a member for each column.
         unsafe {
@@ -92,14 +95,14 @@ impl Source {
                 }
                 let buffer = (*scan.cast::<pg_sys::HeapScanDescData>()).rs_cbuf;
                 pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
-                let standing = pg_sys::HeapTupleSatisfiesVacuum(tuple, self.limits.oldest, buffer);
+                let state = pg_sys::HeapTupleSatisfiesVacuum(tuple, self.limits.oldest, buffer);
                 pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
-                if standing == Standing::HEAPTUPLE_DEAD {
+                if state == State::HEAPTUPLE_DEAD {
                     continue;
                 }
                 pg_sys::heap_deform_tuple(tuple, table.desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
                 // Nobody else is writing, so what is in progress this transaction has done.
-                let is_alive = matches!(standing, Standing::HEAPTUPLE_LIVE | Standing::HEAPTUPLE_INSERT_IN_PROGRESS);
+                let is_alive = matches!(state, State::HEAPTUPLE_LIVE | State::HEAPTUPLE_INSERT_IN_PROGRESS);
                 if !take(&Row { tuple, values: &values, nulls: &nulls, is_alive }) {
                     break;
                 }

@@ -1,19 +1,19 @@
-//! Companion tuples: building them, and reading them while their page is pinned.
+//! Storage tuples: building them, and reading them while their page is pinned.
 
 use super::horizon::Horizon;
 use super::{OpenRel, Rel, heap};
 use pgrx::pg_sys;
 use std::marker::PhantomData;
 
-/// Bytes of a companion tuple before its payload: header (24), chunk_id, chunk_seq, varlena header.
+/// Bytes of a storage tuple before its payload: header (24), chunk_id, chunk_seq, varlena header.
 pub const OVERHEAD: usize = HEADER + 12;
 const HEADER: usize = 24;
-/// Largest payload of one companion tuple: it then fills its page.
+/// Largest payload of one storage tuple: it then fills its page.
 pub const MAX_PAYLOAD: usize = 8160 - OVERHEAD;
 /// Bytes of a heap tuple's header that a row image leaves out: everything before `t_infomask2`.
 pub const IMAGE_SKIP: usize = 18;
 
-/// A companion tuple under construction. The buffer is reused from tuple to tuple.
+/// A storage tuple under construction. The buffer is reused from tuple to tuple.
 #[derive(Default)]
 pub struct TupleBuffer {
     words: Vec<u64>,
@@ -45,7 +45,7 @@ impl TupleBuffer {
     }
 }
 
-/// A companion tuple on a page that somebody keeps pinned meanwhile.
+/// A storage tuple on a page that somebody keeps pinned meanwhile.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     header: *const pg_sys::HeapTupleHeaderData,
@@ -68,7 +68,7 @@ impl<'a> View<'a> {
         unsafe { &*self.header }
     }
 
-    /// `(chunk_id, chunk_seq)`, or `None` if the tuple is too short to be a companion tuple.
+    /// `(chunk_id, chunk_seq)`, or `None` if the tuple is too short to be a storage tuple.
     #[inline]
     pub fn key(self) -> Option<(u32, i32)> {
         if self.len < OVERHEAD || self.header().t_hoff as usize != HEADER {
@@ -101,7 +101,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// A companion tuple on a pinned page. The pin is dropped with it.
+/// A storage tuple on a pinned page. The pin is dropped with it.
 pub struct Pinned {
     /// The tuple; `t_data` points into the page.
     pub tuple: pg_sys::HeapTupleData,
@@ -113,11 +113,11 @@ pub struct Pinned {
 
 impl Pinned {
     /// Fetches the tuple at `tid` under `snapshot`, visible or not; `None` if the line pointer holds none.
-    pub fn fetch(companion: Rel, snapshot: super::snapshot::Snap, tid: pg_sys::ItemPointerData) -> Option<Self> {
+    pub fn fetch(storage: Rel, snapshot: super::snapshot::Snap, tid: pg_sys::ItemPointerData) -> Option<Self> {
         let mut tuple = pg_sys::HeapTupleData { t_self: tid, ..Default::default() };
         let mut buffer = pg_sys::InvalidBuffer as pg_sys::Buffer;
         // SAFETY: the relation is open, the snapshot valid; with keep_buf the buffer stays pinned whenever it is set.
-        let visible = unsafe { pg_sys::heap_fetch(companion.raw(), snapshot.raw(), &mut tuple, &mut buffer, true) };
+        let visible = unsafe { pg_sys::heap_fetch(storage.raw(), snapshot.raw(), &mut tuple, &mut buffer, true) };
         if buffer == pg_sys::InvalidBuffer as pg_sys::Buffer || tuple.t_data.is_null() {
             return None;
         }
@@ -137,7 +137,7 @@ impl Pinned {
         self.view().header()
     }
 
-    /// `(chunk_id, chunk_seq)`, or `None` if the tuple is too short to be a companion tuple.
+    /// `(chunk_id, chunk_seq)`, or `None` if the tuple is too short to be a storage tuple.
     #[inline]
     pub fn key(&self) -> Option<(u32, i32)> {
         self.view().key()
@@ -149,7 +149,7 @@ impl Pinned {
         self.view().payload()
     }
 
-    /// TID in the companion.
+    /// TID in the storage relation.
     #[inline]
     pub fn tid(&self) -> pg_sys::ItemPointerData {
         self.tuple.t_self
@@ -177,11 +177,11 @@ impl Pinned {
     }
 
     /// True if the tuple is certainly dead to every snapshot of this server; false if that would take a closer look.
-    pub fn is_surely_dead(&mut self, companion: Rel) -> bool {
+    pub fn is_surely_dead(&mut self, storage: Rel) -> bool {
         let alive = pg_sys::HEAP_XMIN_COMMITTED | pg_sys::HEAP_XMAX_INVALID;
         // SAFETY: the buffer is pinned and the relation open; only hint bits are looked at.
         u32::from(self.header().t_infomask) & alive != alive
-            && unsafe { pg_sys::HeapTupleIsSurelyDead(&mut self.tuple, pg_sys::GlobalVisTestFor(companion.raw())) }
+            && unsafe { pg_sys::HeapTupleIsSurelyDead(&mut self.tuple, pg_sys::GlobalVisTestFor(storage.raw())) }
     }
 
     /// State of the tuple for VACUUM.
@@ -208,9 +208,9 @@ impl Drop for Pinned {
     }
 }
 
-/// The indexes of a companion: the valid one first.
-pub fn companion_indexes(companion: Rel, lock: u32) -> Vec<OpenRel> {
-    let mut open: Vec<OpenRel> = companion.index_oids().into_iter().map(|oid| OpenRel::index(oid, lock)).collect();
+/// The indexes of a storage relation: the valid one first.
+pub fn storage_indexes(storage: Rel, lock: u32) -> Vec<OpenRel> {
+    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(|oid| OpenRel::index(oid, lock)).collect();
     open.sort_by_key(|index| {
         // SAFETY: an open index has its pg_index row.
         !unsafe { (*(*index.rel().raw()).rd_index).indisvalid }

@@ -92,7 +92,7 @@ pub unsafe fn complete(tuple: pg_sys::HeapTuple, desc: pg_sys::TupleDesc) -> pg_
 pub const MIN_IMAGE: usize = 23 - IMAGE_SKIP;
 
 /// Rebuilds a heap tuple, palloc'd in one piece in the current context, from a row image and the transaction
-/// fields of the companion tuple that carries it. `None` if the image cannot be one.
+/// fields of the storage tuple that carries it. `None` if the image cannot be one.
 pub fn tuple_from_image(
     image_len: usize,
     fill: impl FnOnce(&mut [u8]),

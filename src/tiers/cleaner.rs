@@ -6,8 +6,9 @@
 //! needs them ([`holders`]).
 
 use super::{done, holders};
+use crate::columnar::am;
 use crate::columnar::store::Store;
-use crate::columnar::{am, far, stripe};
+use crate::columnar::stripe::{self, far};
 use crate::objects::ask::Objects;
 use crate::objects::{fault::Fault, settings as objects};
 use crate::pg::error::{OrRaise, OrochiError};

@@ -5,7 +5,7 @@
 //! place than who wrote the list begins its own. So does one that finds there what it has not written: a copy of the whole disk has written it.
 
 use super::done;
-use crate::columnar::far;
+use crate::columnar::stripe::far;
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;
 use crate::pg::error::OrRaise;

@@ -1,6 +1,6 @@
 //! Moving a chunk to another tier.
 
-use super::status::Standing;
+use super::status::Placement;
 use super::{Tier, as_keeper, done, tables_of};
 use crate::columnar::am;
 use crate::columnar::mover::haul::{self, Hauled};
@@ -8,21 +8,21 @@ use crate::objects;
 use crate::objects::fault::Fault;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::regclass::RegClass;
-use crate::pg::server::errand::{self, Errand};
+use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::shmem;
 use crate::pg::{OpenRel, random, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails.
-const NOTER: Errand = Errand { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
+const NOTER: BackgroundTask = BackgroundTask { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
 
 /// Entry function of that process.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_note_objects_main(_argument: pg_sys::Datum) {
-    errand::serve(|[chunk, group], _| {
+    background_task::serve(|[chunk, group], _| {
         // What is stored next is not in the database, so the note has to be on disk before.
         // SAFETY: a setting of this process.
         unsafe { pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as i32 };
@@ -49,7 +49,7 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
 }
 
 fn move_table(table: Oid, tier: Tier) {
-    let before = Standing::of(table);
+    let before = Placement::of(table);
     let is_far = matches!(tier, Tier::Cold | Tier::Frozen);
     if is_far {
         check(table);

@@ -11,33 +11,33 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// Where the stripes of a table are.
-pub struct Standing {
+pub struct Placement {
     pub tier: Tier,
     pub stripes: u32,
     pub far_stripes: u32,
     pub far_bytes: u64,
 }
 
-impl Standing {
+impl Placement {
     /// Looks at what is committed, and at what this transaction has done.
     pub fn of(table: Oid) -> Self {
         let open = OpenRel::table(table, pg_sys::AccessShareLock);
-        let mut standing = Self { tier: Tier::Hot, stripes: 0, far_stripes: 0, far_bytes: 0 };
+        let mut placement = Self { tier: Tier::Hot, stripes: 0, far_stripes: 0, far_bytes: 0 };
         if am::is_columnar(open.rel().raw()) {
-            standing.tier = Tier::Warm;
+            placement.tier = Tier::Warm;
             let store = Store::open(open.rel());
             let stripes = store.map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
             for described in stripes.unwrap_or_default() {
-                standing.stripes += 1;
+                placement.stripes += 1;
                 if let Some(far) = described.meta.far {
-                    standing.far_stripes += 1;
-                    standing.far_bytes += far.len;
-                    standing.tier = if far.frozen { Tier::Frozen } else { Tier::Cold };
+                    placement.far_stripes += 1;
+                    placement.far_bytes += far.len;
+                    placement.tier = if far.frozen { Tier::Frozen } else { Tier::Cold };
                 }
             }
         }
         open.unlock(pg_sys::AccessShareLock);
-        standing
+        placement
     }
 }
 
@@ -59,15 +59,15 @@ fn tier_status(
     ),
 > {
     let row = |table: Oid| {
-        let standing = Standing::of(table);
+        let placement = Placement::of(table);
         let size = Spi::get_one_with_args("SELECT pg_catalog.pg_total_relation_size($1)", &[table.into()]);
         let moved = "SELECT max(moved_at) FROM orochi_internal.tier_transition WHERE chunk = $1";
         (
             RegClass(table),
-            standing.tier.name(),
-            standing.stripes as i32,
-            standing.far_stripes as i32,
-            standing.far_bytes as i64,
+            placement.tier.name(),
+            placement.stripes as i32,
+            placement.far_stripes as i32,
+            placement.far_bytes as i64,
             done(size),
             done(as_keeper(|| Spi::get_one_with_args(moved, &[table.into()]))),
         )

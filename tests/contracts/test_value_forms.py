@@ -13,7 +13,8 @@ from harness.vectorized import configure
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="a heap takes values as they are"), pytest.mark.once]
 
-ROWS = settings.size(1_300, 20_000)
+#: Joins find as many pairs as the square of this.
+ROWS = settings.size(1_300, 5_000)
 #: What needs files, what several processes do, and what is done row by row.
 WAYS = {
     "default": {},

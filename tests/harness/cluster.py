@@ -13,6 +13,8 @@ class Cluster:
         self.database = database
         self.servers = [Server(installation, name=f"node{number}", config={**_CONFIG, **(config or {})})
                         for number in range(1, size + 1)]
+        #: By which ports nodes know servers, if not by their own.
+        self.ports = {}
 
     def start(self):
         """Starts the servers and makes them a cluster."""
@@ -23,7 +25,7 @@ class Cluster:
             server.query("CREATE EXTENSION orochi", database=self.database)
         first = self.servers[0]
         for other in self.servers[1:]:
-            first.query("SELECT orochi.add_node('127.0.0.1', %s)", (other.port,), self.database)
+            first.query("SELECT orochi.add_node('127.0.0.1', %s)", (self.ports.get(other, other.port),), self.database)
         return self
 
     def connect(self, node=1, **options):

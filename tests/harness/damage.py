@@ -6,7 +6,7 @@ PAGE = 8192
 
 
 def stripe_bytes(server, table):
-    """Stretches of the companion's file that hold bytes of stripes, stream by stream: path, offset, length."""
+    """Stretches of the storage relation's file that hold bytes of stripes, stream by stream: path, offset, length."""
     path = server.scalar(f"SELECT pg_relation_filepath(reltoastrelid) FROM pg_class WHERE oid = '{table}'::regclass")
     file = server.data / path
     contents = file.read_bytes()

@@ -1,6 +1,7 @@
 """An object server on loopback that speaks S3: MinIO, or moto where there is no MinIO to be had."""
 
 import datetime
+import fcntl
 import hashlib
 import hmac
 import re
@@ -23,6 +24,14 @@ _BUILD = Path(__file__).resolve().parents[2] / ".build"
 
 def _program():
     """The command of a server without its address, and whether it is MinIO."""
+    _BUILD.mkdir(exist_ok=True)
+    with open(_BUILD / "objects.lock", "w") as lock:
+        # Another run of tests may be installing it.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return _installed()
+
+
+def _installed():
     found = shutil.which("minio") or _BUILD / "minio" / "bin" / "minio"
     if not Path(found).exists() and shutil.which("micromamba"):
         subprocess.run(["micromamba", "create", "-q", "-y", "-p", _BUILD / "minio", "-c", "conda-forge", "minio-server"], check=True)

@@ -1,5 +1,7 @@
 """One PostgreSQL server: created, started, killed, recovered, backed up and replicated."""
 
+import atexit
+import functools
 import re
 import shutil
 import signal
@@ -56,6 +58,17 @@ class Installation:
         return (self.libdir / f"{name}.so").exists()
 
 
+@functools.cache
+def _fresh_data(bindir: Path) -> Path:
+    """A data directory as initdb leaves it, to be copied: that takes a tenth of the time."""
+    root = Path(tempfile.mkdtemp(prefix="orochi-fresh-", dir=settings.RUN_DIR))
+    atexit.register(shutil.rmtree, root, ignore_errors=True)
+    process.give_away(root)
+    process.run([bindir / "initdb", "-D", root / "data", "-A", "trust", "-U", "postgres", "-E", "UTF8",
+                 "--locale=C.UTF-8", "--data-checksums", "--no-sync"], root)
+    return root / "data"
+
+
 class Server:
     """A server in a directory of its own. `destroy` has to be called; fixtures do it."""
 
@@ -85,8 +98,7 @@ class Server:
 
     def init(self):
         """Creates the cluster, with data checksums."""
-        self.run("initdb", "-D", self.data, "-A", "trust", "-U", "postgres", "-E", "UTF8",
-                 "--locale=C.UTF-8", "--data-checksums", "--no-sync")
+        subprocess.run(["cp", "-aT", _fresh_data(self.installation.bindir), self.data], check=True)
         self.configure(self.config)
         return self
 

@@ -7,6 +7,9 @@ from .session import ok
 
 SHARDS = 8
 
+#: Settings of such servers: each is told what it has.
+CONFIG = {"orochi.enable_ddl_propagation": "off"}
+
 
 class Nodes:
     """Servers with the same database, and connections to it."""
@@ -45,10 +48,10 @@ class Nodes:
                 for statement in statements:
                     ok(session, statement)
 
-    def distribute(self, source, target, key, places=None, shards=SHARDS):
+    def distribute(self, source, target, key, places=None, shards=SHARDS, group=None):
         """Makes a distributed table with the columns and rows of one that is whole on every node. `places` are the nodes of the shards."""
         places = places or [1 + shard % len(self.servers) for shard in range(shards)]
-        group = f"{target}:{shards}".replace('"', "")
+        group = group or f"{target}:{shards}".replace('"', "")
         for number in range(1, len(self.servers) + 1):
             session = self.connect(number)
             ok(session, f"CREATE TABLE {target} (LIKE {source} INCLUDING ALL) PARTITION BY HASH ({key})")

@@ -25,18 +25,15 @@ COUNTS = (
 
 def make(servers):
     """Makes the accounts, on all nodes."""
-    for server in servers:
-        server.query("CREATE ROLE keeper LOGIN")
-    servers[0].psql(f"""CREATE TABLE purse (id int PRIMARY KEY, amount int NOT NULL);
+    servers[0].psql(f"""CREATE ROLE keeper LOGIN; CREATE TABLE purse (id int PRIMARY KEY, amount int NOT NULL);
         SELECT orochi.create_distributed_table('purse', 'id', 6);
         INSERT INTO purse SELECT n, {AMOUNT} FROM generate_series(1, {ACCOUNTS}) n;
-        GRANT SELECT ON purse TO keeper""")
-    for server in servers:
-        server.psql("""CREATE VIEW purse_view AS SELECT * FROM purse;
-            ALTER VIEW purse_view OWNER TO keeper;
-            CREATE FUNCTION purse_total() RETURNS bigint LANGUAGE plpgsql STABLE AS
-                'DECLARE c CURSOR FOR SELECT amount FROM purse; total bigint = 0;
-                BEGIN FOR r IN c LOOP total = total + r.amount; END LOOP; RETURN total; END'""")
+        GRANT SELECT ON purse TO keeper;
+        CREATE VIEW purse_view AS SELECT * FROM purse;
+        ALTER VIEW purse_view OWNER TO keeper;
+        CREATE FUNCTION purse_total() RETURNS bigint LANGUAGE plpgsql STABLE AS
+            'DECLARE c CURSOR FOR SELECT amount FROM purse; total bigint = 0;
+            BEGIN FOR r IN c LOOP total = total + r.amount; END LOOP; RETURN total; END'""")
 
 
 class Worker(threading.Thread):

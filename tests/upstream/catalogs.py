@@ -1,6 +1,6 @@
 """Tells whether a listing of catalogs differs only by entries about our extension and TOAST relations.
 
-Every columnar table has a TOAST relation, its companion, which holds rows and has an index."""
+Every columnar table has a TOAST relation, its storage relation, which holds rows and has an index."""
 
 import re
 
@@ -39,7 +39,7 @@ def names_ours(row):
 def lines_added(expected, result):
     if any(isinstance(item, Table) for item in expected + result):
         return False
-    # The companion has an index, so a columnar table is never without one.
+    # The storage relation has an index, so a columnar table is never without one.
     needless = [line for line in expected if NO_INDEXES.fullmatch(line) and line not in result]
     return is_extended([line for line in expected if line not in needless], result, OUR_NOTICE.fullmatch)
 
@@ -90,7 +90,7 @@ def names_our_functions(row):
 def finds_companion_locks(text, expected, result):
     """Whether a listing of what serializable transactions have read lists some locks twice.
 
-    A row that is read in the companion is locked there, too; the statement does not say on which relation."""
+    A row that is read in the storage relation is locked there, too; the statement does not say on which relation."""
     if not LISTS_LOCKS.search(sqltext.code_only(text)) or "relation" in expected.header:
         return False
     return item_extended(expected, result, lambda row: row in expected.rows and READ_LOCK in row)

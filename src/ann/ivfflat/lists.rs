@@ -183,7 +183,8 @@ impl Lists {
     pub fn insert(&self, vector: &[u8], tid: Tid) {
         let Some(vector) = self.space.stored(vector) else { return };
         let Some((_, list)) = self.by_distance(&vector).first().copied() else { return };
-        let mut at = self.list(list).insert;
+        let start = self.list(list).insert;
+        let mut at = start;
         for _ in 0..PAGES_TRIED {
             if at == NONE {
                 break;
@@ -192,7 +193,13 @@ impl Lists {
                 let mut page = Page(self.space, page);
                 if page.push(tid, &vector) { None } else { Some(page.next()) }
             });
-            let Some(next) = next else { return };
+            let Some(next) = next else {
+                // The pages before are full, and others behind this one may have room.
+                if at != start {
+                    self.change_list(list, |now| now.insert = if now.insert == start { at } else { now.insert });
+                }
+                return;
+            };
             at = next;
         }
         // They are full: a new page comes before all others.

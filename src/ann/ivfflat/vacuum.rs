@@ -42,7 +42,7 @@ pub unsafe extern "C-unwind" fn bulk_delete(
                 let (len, next) =
                     read(index.index, at, |page| (Page(index.space, page).len(), Page(index.space, page).next()));
                 removed.live += len as u64;
-                if with_room == NONE && 2 * len <= entries(index.space) {
+                if with_room == NONE && 4 * len <= 3 * entries(index.space) {
                     with_room = at;
                 }
                 at = next;

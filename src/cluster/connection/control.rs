@@ -122,6 +122,7 @@ impl Link {
     pub fn has_ended(&self) {
         self.level.set(0);
         self.may_have_written.set(false);
+        self.has_written_rows.set(false);
     }
 
     /// Whether the transaction there has not begun yet. Then it need not.
@@ -151,7 +152,10 @@ impl Link {
         let patience = Patience::Session(Some(Instant::now() + ANSWER_TIMEOUT));
         let has_ended = !self.is_ending.take() || matches!(self.end_script(patience), Ok(Ok(_)));
         // Takes notice of a connection that the other end has closed, maybe after a last word.
-        has_ended && (0..2).all(|_| self.connection.receive() != Progress::Failed) && self.is_usable()
+        has_ended
+            && !self.followed.borrow().is_unsure()
+            && (0..2).all(|_| self.connection.receive() != Progress::Failed)
+            && self.is_usable()
     }
 
     pub fn transaction(&self) -> TransactionState {

@@ -1,5 +1,6 @@
 //! A connection to a node, in a transaction that follows the session's.
 
+use super::planned::Plans;
 use super::reply::{Reply, Statement};
 use super::session;
 use super::wait::{self, Patience, Stopped};
@@ -10,9 +11,8 @@ use crate::pg::error::OrochiError;
 use crate::pg::libpq::{Answer, Connection, Status, TransactionState};
 use crate::pg::report::Report;
 use crate::pg::server;
-use pgrx::{PgSqlErrorCode, pg_sys, spi};
+use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::ffi::CString;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -22,15 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the sessions at the other end have for good: values come as any session understands them, and a statement ends when nobody waits for it any
 /// more, because the asking server is gone.
-const OPTIONS: &std::ffi::CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c search_path=pg_catalog -c orochi.consistent_reads=off -c client_connection_check_interval=1s -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
-
-/// A session has so many statements planned on a node.
-const MOST_PLANS: usize = 100;
-
-thread_local! {
-    /// That of the next prepared statement.
-    static NUMBER: Cell<u64> = const { Cell::new(1) };
-}
+const OPTIONS: &std::ffi::CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c standard_conforming_strings=on -c array_nulls=on -c search_path=pg_catalog -c client_min_messages=warning -c orochi.consistent_reads=off -c client_connection_check_interval=1s -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
 
 /// A connection to a node. It has one statement at a time; what is left of the one before is kept for whoever reads it.
 pub struct Link {
@@ -41,7 +33,7 @@ pub struct Link {
     process: i32,
     /// How many transactions deep the other end is: 0 has none, 1 a transaction, more are savepoints.
     pub(super) level: Cell<i32>,
-    /// What the transaction there has of the session's.
+    /// What the other end has of the session's.
     pub(super) followed: RefCell<session::Followed>,
     /// By which of the session's snapshots the other end reads parts of tables.
     pub(in crate::cluster) point: Cell<i64>,
@@ -49,12 +41,11 @@ pub struct Link {
     pub(super) unsent: RefCell<Vec<String>>,
     /// The transaction there may have written something.
     pub(in crate::cluster) may_have_written: Cell<bool>,
+    /// It has for certain.
+    pub(in crate::cluster) has_written_rows: Cell<bool>,
     /// A transaction there is ending that has only read.
     pub(super) is_ending: Cell<bool>,
-    /// Statements that are prepared there, by their texts.
-    prepared: RefCell<HashMap<String, u64>>,
-    /// Others are, too, that are not needed any more.
-    has_stale_plans: Cell<bool>,
+    pub(super) plans: Plans,
     /// The statement that runs, until all that comes of it has been read.
     running: RefCell<Option<Rc<Statement>>>,
     /// The last one that `send` was told.
@@ -120,9 +111,9 @@ impl Link {
             point: Cell::new(0),
             unsent: RefCell::default(),
             may_have_written: Cell::new(false),
+            has_written_rows: Cell::new(false),
             is_ending: Cell::new(false),
-            prepared: RefCell::default(),
-            has_stale_plans: Cell::new(false),
+            plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
         };
@@ -140,6 +131,7 @@ impl Link {
     /// reads a statement while others may need the link uses [`query`](Self::query).
     pub fn send(&self, statement: &str, parameters: &[Option<CString>]) -> Result<(), OrochiError> {
         self.sent.take();
+        self.may_have_written.set(true);
         let sent = self.launch(statement, parameters)?;
         self.sent.replace(Some(sent));
         Ok(())
@@ -153,55 +145,17 @@ impl Link {
 
     /// Sends a statement, and does not wait for what comes of it. The link can be used for others before that has been read.
     pub fn query(self: &Rc<Self>, statement: &str, parameters: &[Option<CString>]) -> Result<Reply, OrochiError> {
-        Ok(Reply::new(self.clone(), self.launch(statement, parameters)?))
+        self.may_have_written.set(true);
+        self.query_reading(statement, parameters)
     }
 
-    /// The same for a SELECT that is asked again and again and gives few rows. It is planned once, and whether it has written anything is known afterwards.
-    pub fn query_planned(
+    /// The same for a statement that writes nothing.
+    pub fn query_reading(
         self: &Rc<Self>,
         statement: &str,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
-        self.make_free()?;
-        let mut before = self.unsent.take();
-        let (number, is_new) = self.planned(statement);
-        if is_new {
-            before.push(format!("PREPARE orochi_{number} AS {statement}"));
-        }
-        let others = before.len();
-        let literal = |value: &Option<CString>| {
-            value.as_ref().map_or_else(|| "NULL".to_owned(), |value| spi::quote_literal(value.to_string_lossy()))
-        };
-        let values = parameters.iter().map(literal).collect::<Vec<_>>().join(",");
-        let values = if values.is_empty() { values } else { format!("({values})") };
-        before.push(format!("EXECUTE orochi_{number}{values}"));
-        before.push(super::HAS_WRITTEN.into());
-        Ok(Reply::new(self.clone(), self.launch_script(&before, others)?))
-    }
-
-    /// The number of a prepared statement, and whether it is still to be prepared.
-    fn planned(&self, statement: &str) -> (u64, bool) {
-        let mut prepared = self.prepared.borrow_mut();
-        if let Some(number) = prepared.get(statement) {
-            return (*number, false);
-        }
-        if prepared.len() >= MOST_PLANS {
-            prepared.clear();
-            self.has_stale_plans.set(true);
-        }
-        let number = NUMBER.get();
-        NUMBER.set(number + 1);
-        prepared.insert(statement.to_owned(), number);
-        (number, true)
-    }
-
-    /// Whether plans are to be dropped there, of which this end knows none then.
-    pub(super) fn forget_plans(&self) -> bool {
-        let are_stale = self.has_stale_plans.take();
-        if are_stale {
-            self.prepared.take();
-        }
-        are_stale
+        Ok(Reply::new(self.clone(), self.launch(statement, parameters)?))
     }
 
     /// Sends statements at once, of which one is wanted, after so many others.
@@ -214,7 +168,7 @@ impl Link {
         self.has_launched(Statement::after(others))
     }
 
-    fn has_launched(&self, statement: Statement) -> Result<Rc<Statement>, OrochiError> {
+    pub(super) fn has_launched(&self, statement: Statement) -> Result<Rc<Statement>, OrochiError> {
         counters::add(Counter::RemoteStatements, 1);
         let started = Rc::new(statement);
         self.running.replace(Some(started.clone()));
@@ -224,6 +178,7 @@ impl Link {
 
     /// Executes a statement, and returns how many rows it has written.
     pub fn execute(&self, statement: &str, parameters: &[Option<CString>]) -> Result<u64, OrochiError> {
+        self.may_have_written.set(true);
         let statement = self.launch(statement, parameters)?;
         let mut affected = 0;
         while let Some(answer) = self.read(&statement)? {
@@ -261,7 +216,6 @@ impl Link {
     fn launch(&self, statement: &str, parameters: &[Option<CString>]) -> Result<Rc<Statement>, OrochiError> {
         let text = CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
         self.make_free()?;
-        self.may_have_written.set(true);
         if !self.unsent.borrow().is_empty() {
             if parameters.is_empty() {
                 let mut statements = self.unsent.take();
@@ -271,7 +225,7 @@ impl Link {
             }
             self.run("")?;
         }
-        if !self.connection.send(&text, parameters) {
+        if !self.connection.send(&text, parameters) || !self.connection.give_rows_singly() {
             return Err(self.gone(Stopped::Lost));
         }
         self.has_launched(Statement::default())
@@ -304,22 +258,22 @@ impl Link {
         if !self.running.borrow().as_ref().is_some_and(|running| Rc::ptr_eq(running, statement)) {
             return Err(OrochiError::Internal("the transaction of a statement on another node has ended".into()));
         }
-        let receive = || {
-            self.await_answer()?;
-            Ok(self.connection.result())
-        };
         loop {
-            match receive()? {
+            match self.result()? {
                 Some(answer) if answer.status() == Status::Failed => {
-                    self.has_stale_plans.set(!self.prepared.take().is_empty() || self.has_stale_plans.get());
+                    self.plans.forget();
                     let error = self.failed(&answer);
-                    while self.connection.is_usable() && receive()?.is_some() {}
+                    while self.connection.is_usable() && self.result()?.is_some() {}
                     self.end_running();
+                    if self.level.get() == 0 && self.followed.borrow().is_unsure() {
+                        self.connection.close();
+                    }
                     return Err(error);
                 }
                 None => {
                     self.end_running();
-                    if self.connection.transaction() == TransactionState::Idle {
+                    self.followed.borrow_mut().is_told();
+                    if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
                         self.connection.close();
                         return Err(OrochiError::Unsupported {
                             what: "a statement for another node must not end its transaction".into(),
@@ -328,11 +282,29 @@ impl Link {
                     }
                     return Ok(None);
                 }
-                Some(answer) => match statement.place(&answer) {
-                    ..0 => {}
-                    0 => return Ok(Some(answer)),
-                    _ => self.may_have_written.set(self.may_have_written.get() || answer.rows() > 0),
-                },
+                Some(answer) => {
+                    if statement.place(&answer) == 0 {
+                        return Ok(Some(answer));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next result, of whichever statement; `None` after the last.
+    fn result(&self) -> Result<Option<Answer>, OrochiError> {
+        loop {
+            self.await_answer()?;
+            match self.connection.result() {
+                // One of several statements that were sent at once has ended; the next may have many rows.
+                None if self.connection.is_in_pipeline() && self.connection.is_usable() => {
+                    self.connection.give_rows_singly();
+                }
+                Some(answer) if answer.status() == Status::Synced => {
+                    self.connection.end_pipeline();
+                    return Ok(None);
+                }
+                answer => return Ok(answer),
             }
         }
     }
@@ -341,6 +313,11 @@ impl Link {
         if let Some(statement) = self.running.take() {
             statement.end();
         }
+    }
+
+    /// Whether a statement runs, or what is left of one is to be read.
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.borrow().is_some()
     }
 
     /// Has whatever runs end, so that the transaction can. False if the connection is of no use any more.
@@ -353,7 +330,12 @@ impl Link {
             while is_calm {
                 is_calm = wait::receive(&self.connection, patience).is_ok();
                 match self.connection.result().map(|answer| answer.status()) {
+                    None if self.connection.is_in_pipeline() && self.connection.is_usable() => {}
                     None => break,
+                    Some(Status::Synced) => {
+                        self.connection.end_pipeline();
+                        break;
+                    }
                     Some(Status::CopyIn) => {
                         self.connection.end_copy(Some(c"cancelled"));
                         is_calm = wait::flush(&self.connection, patience).is_ok();

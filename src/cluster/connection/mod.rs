@@ -1,11 +1,14 @@
 //! Connections to other nodes. A session has at most one to a node for each user that it is, and in a transaction that follows its own.
 //!
-//! - [`link`]: a connection. [`reply`]: what comes of a statement. [`session`]: what the other end has of the session's settings.
+//! - [`link`]: a connection. [`reply`]: what comes of a statement. [`planned`]: statements that are sent again and again.
+//! - [`session`]: what the other end has of the session's settings. [`budget`]: how many connections there are in all.
 //! - [`control`], [`events`]: savepoints. `cluster::transaction` ends transactions.
 
+pub mod budget;
 mod control;
 mod events;
 mod link;
+mod planned;
 mod reply;
 mod session;
 mod sql;
@@ -22,6 +25,7 @@ use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Instant;
 
 /// Links that do nothing are closed when a session has more than this.
 const MOST_IDLE: usize = 16;
@@ -46,14 +50,27 @@ thread_local! {
 
 /// Registers the callbacks of this process. Once, in `_PG_init`.
 pub fn register() {
+    budget::register();
     events::register();
 }
 
 /// The session's connection to a node, as the current user, in a transaction.
 pub fn to(id: NodeId) -> Result<Rc<Link>, OrochiError> {
-    // SAFETY: variables of this process.
-    let (level, is_parallel) = unsafe { (pg_sys::GetCurrentTransactionNestLevel(), pg_sys::ParallelWorkerNumber >= 0) };
-    if is_parallel {
+    // SAFETY: a variable of this process.
+    let level = unsafe { pg_sys::GetCurrentTransactionNestLevel() };
+    ready(id, |link| link.follow(level))
+}
+
+/// The same for a single query that writes nothing, locks nothing, and sees what has been committed when it begins. It needs no transaction there, and is part of
+/// the one that there is.
+pub fn to_read(id: NodeId, role: pg_sys::Oid) -> Result<Rc<Link>, OrochiError> {
+    as_role(role, || ready(id, Link::follow_alone))
+}
+
+/// The session's connection to a node, as the current user, once that has been done to it which makes it follow the session.
+fn ready(id: NodeId, follow: impl Fn(&Link) -> Result<(), OrochiError>) -> Result<Rc<Link>, OrochiError> {
+    // SAFETY: a variable of this process.
+    if unsafe { pg_sys::ParallelWorkerNumber } >= 0 {
         return Err(OrochiError::Internal("a parallel worker has no connections to other nodes".into()));
     }
     let user = server::current_user().to_u32();
@@ -61,24 +78,39 @@ pub fn to(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     if let Some(link) = LINKS.with_borrow(|links| links.get(&(id, user)).cloned()) {
         if link.level.get() > 0 {
             // What the transaction has done there is lost with the connection.
-            link.follow(level)?;
+            follow(&link)?;
             return Ok(link);
         }
         check_new(id)?;
+        budget::begin();
         // The node may have been restarted since, or be another server now.
         let is_current = map::current()?.is_some_and(|map| map.node(id) == Some(link.node()));
-        if is_current && link.is_ready() && link.follow(level).is_ok() {
+        if is_current && link.is_ready() && follow(&link).is_ok() {
             return Ok(link);
         }
         LINKS.with_borrow_mut(|links| links.remove(&(id, user)));
     }
     check_new(id)?;
     close_idle(MOST_IDLE);
+    let users = LINKS.with_borrow(|links| links.keys().filter(|(node, _)| *node == id).count());
+    budget::take(users as u32 + 1)?;
     let link = Rc::new(Link::open(id)?);
     finish(&link, user)?;
     LINKS.with_borrow_mut(|links| links.insert((id, user), link.clone()));
-    link.follow(level)?;
+    follow(&link)?;
     Ok(link)
+}
+
+/// The same as a role; invalid for the current user.
+pub fn to_as(id: NodeId, role: pg_sys::Oid) -> Result<Rc<Link>, OrochiError> {
+    as_role(role, || to(id))
+}
+
+fn as_role<T>(role: pg_sys::Oid, connect: impl FnOnce() -> T) -> T {
+    match role {
+        pg_sys::InvalidOid => connect(),
+        _ => server::as_user(role, connect),
+    }
 }
 
 /// Whether the transaction can begin one on a node that it has not used yet: not if it has to see the same moment on all of them.
@@ -143,6 +175,16 @@ pub(super) fn is_unused() -> bool {
     LINKS.with_borrow(BTreeMap::is_empty)
 }
 
+/// Ends queries that have no transaction on their nodes, for nobody waits for them any more.
+pub(super) fn calm_readers(deadline: Instant) {
+    let is_reader = |link: &&Rc<Link>| link.level.get() == 0 && link.is_busy();
+    let readers: Vec<_> = LINKS.with_borrow(|links| links.values().filter(is_reader).cloned().collect());
+    for link in readers {
+        link.forget_unsent();
+        link.calm(deadline);
+    }
+}
+
 /// The links with a transaction.
 pub(super) fn in_transaction() -> Vec<Rc<Link>> {
     LINKS.with_borrow(|links| links.values().filter(|link| link.level.get() > 0).cloned().collect())
@@ -151,6 +193,18 @@ pub(super) fn in_transaction() -> Vec<Rc<Link>> {
 /// Forgets links that are of no use any more. Transactions have ended.
 pub(super) fn forget_lost() {
     LINKS.with_borrow_mut(|links| links.retain(|_, link| link.connection.is_usable()));
+}
+
+/// A transaction has ended: others may need the connections.
+pub(super) fn rest() {
+    if budget::is_wanted() {
+        close_idle(0);
+    }
+    let shares = LINKS.with_borrow(|links| {
+        let users = |id: NodeId| links.keys().filter(|(node, _)| *node == id).count();
+        links.keys().map(|(node, _)| users(*node)).max().unwrap_or(0)
+    });
+    budget::keep(shares as u32);
 }
 
 /// Closes links without a transaction if there are more than so many.
@@ -182,13 +236,33 @@ impl Link {
         let mut followed = self.followed.borrow().clone();
         let script = followed.follow(self.level.get(), level);
         if !script.is_empty() {
-            if self.level.replace(level) == 0 && self.forget_plans() {
-                self.unsent.borrow_mut().push("DEALLOCATE ALL".into());
+            if self.level.replace(level) == 0 {
+                self.drop_plans();
             }
             self.unsent.borrow_mut().extend(script);
             self.followed.replace(followed);
         }
         Ok(())
+    }
+
+    /// Has the other end's session be like this one, unless there is a transaction.
+    fn follow_alone(&self) -> Result<(), OrochiError> {
+        if self.level.get() > 0 {
+            // SAFETY: a variable of this process.
+            return self.follow(unsafe { pg_sys::GetCurrentTransactionNestLevel() });
+        }
+        if !self.connection.is_usable() {
+            return Err(self.gone(wait::Stopped::Lost));
+        }
+        self.drop_plans();
+        self.unsent.borrow_mut().extend(self.followed.borrow_mut().follow_alone());
+        Ok(())
+    }
+
+    fn drop_plans(&self) {
+        if self.plans.drop_stale() {
+            self.unsent.borrow_mut().push("DEALLOCATE ALL".into());
+        }
     }
 
     /// Whether the transaction there has written anything.

@@ -17,8 +17,7 @@ const MOST: usize = 256 << 20;
 #[derive(Default)]
 pub struct Statement {
     has_ended: Cell<bool>,
-    /// Which of the statements that were sent at once the next result belongs to; its own is 0. Those before begin the transaction, the one after tells
-    /// whether it has written.
+    /// Which of the statements that were sent at once the next result belongs to; its own is 0. Those before begin the transaction.
     place: Cell<i32>,
     /// What came while others needed the link.
     kept: RefCell<VecDeque<Answer>>,
@@ -27,7 +26,7 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// The last of several statements but for one that may follow.
+    /// The last of several statements.
     pub(super) fn after(others: usize) -> Self {
         Self { place: Cell::new(-i32::try_from(others).unwrap_or(0)), ..Self::default() }
     }
@@ -97,6 +96,11 @@ pub struct Reply {
 impl Reply {
     pub(super) fn new(link: Rc<Link>, statement: Rc<Statement>) -> Self {
         Self { link, statement }
+    }
+
+    /// The statement has written rows.
+    pub fn note_written(&self) {
+        self.link.has_written_rows.set(true);
     }
 
     /// The next rows, or the message of the end; `None` after that.

@@ -2,11 +2,12 @@
 
 use crate::pg::session_settings;
 use pgrx::{pg_sys, spi};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// Settings of PostgreSQL by which rows, or what it takes to find them, differ. Those with a point in their names follow as well: policies ask for them.
 const FOLLOWED: &[&str] = &[
-    "array_nulls",
     "bytea_output",
     "default_text_search_config",
     "hash_mem_multiplier",
@@ -14,6 +15,7 @@ const FOLLOWED: &[&str] = &[
     "lc_monetary",
     "lc_numeric",
     "lc_time",
+    "max_parallel_workers_per_gather",
     "row_security",
     "session_replication_role",
     "work_mem",
@@ -24,41 +26,42 @@ const FOLLOWED: &[&str] = &[
 /// The asking node sees to that for all.
 const CONSISTENT_READS: &str = "orochi.consistent_reads";
 
+type Settings = Rc<BTreeMap<String, String>>;
+
 /// What the other end has been told on one level of transactions.
-#[derive(Default, Clone, PartialEq)]
+#[derive(Default, Clone)]
 struct Told {
-    settings: BTreeMap<String, String>,
+    settings: Settings,
     is_read_only: bool,
 }
 
-/// What the other end has been told: first for its transaction, then for each savepoint.
+/// What the other end has been told.
 #[derive(Default, Clone)]
-pub struct Followed(Vec<Told>);
+pub struct Followed {
+    /// First for its transaction, then for each savepoint.
+    levels: Vec<Told>,
+    /// For its session.
+    session: Settings,
+    /// The last of that may not have arrived yet.
+    is_unsure: bool,
+}
 
 impl Followed {
     /// The statements by which a transaction on level `from` becomes like the session's on level `to`; none if it is. 0 is no transaction. They give no rows.
     pub fn follow(&mut self, from: i32, to: i32) -> Vec<String> {
         let mut script = Vec::new();
         if from == 0 {
-            self.0 = vec![Told::default()];
+            self.levels = vec![Told { settings: self.session.clone(), is_read_only: false }];
             script.push(begin());
         }
         for level in from.max(1) + 1..=to {
             script.push(format!("SAVEPOINT {}", savepoint(level)));
-            self.0.extend(self.0.last().cloned());
+            self.levels.extend(self.levels.last().cloned());
         }
-        let Some(told) = self.0.last_mut() else { return script };
+        let Some(told) = self.levels.last_mut() else { return script };
         let settings = settings();
-        if settings != told.settings {
-            let quoted = |name: &str| name.split('.').map(spi::quote_identifier).collect::<Vec<_>>().join(".");
-            for name in told.settings.keys().filter(|name| !settings.contains_key(*name)) {
-                script.push(format!("SET LOCAL {} TO DEFAULT", quoted(name)));
-            }
-            for (name, value) in settings.iter().filter(|(name, value)| told.settings.get(*name) != Some(value)) {
-                script.push(format!("SET LOCAL {} TO {}", quoted(name), spi::quote_literal(value)));
-            }
-            told.settings = settings;
-        }
+        change(&told.settings, &settings, "LOCAL", &mut script);
+        told.settings = settings;
         // SAFETY: a variable of this process.
         if unsafe { pg_sys::XactReadOnly } && !told.is_read_only {
             script.push("SET LOCAL transaction_read_only = on".into());
@@ -67,12 +70,46 @@ impl Followed {
         script
     }
 
+    /// The same for a statement without a transaction around it: the session there gets the settings.
+    pub fn follow_alone(&mut self) -> Vec<String> {
+        let mut script = Vec::new();
+        let settings = settings();
+        change(&self.session, &settings, "SESSION", &mut script);
+        self.session = settings;
+        self.is_unsure |= !script.is_empty();
+        script
+    }
+
+    /// The other end has executed what it was told.
+    pub fn is_told(&mut self) {
+        self.is_unsure = false;
+    }
+
+    /// Whether nobody knows which settings the session there has.
+    pub fn is_unsure(&self) -> bool {
+        self.is_unsure
+    }
+
     /// A savepoint is gone. Settings stay unless it was rolled back; the mode is that of before.
     pub fn leave(&mut self, is_rolled_back: bool) {
-        let left = self.0.pop();
-        if let (Some(left), Some(told), false) = (left, self.0.last_mut(), is_rolled_back) {
+        let left = self.levels.pop();
+        if let (Some(left), Some(told), false) = (left, self.levels.last_mut(), is_rolled_back) {
             told.settings = left.settings;
         }
+    }
+}
+
+/// Adds what makes some settings of others.
+fn change(from: &Settings, to: &Settings, scope: &str, script: &mut Vec<String>) {
+    if Rc::ptr_eq(from, to) {
+        return;
+    }
+    let quoted = |name: &str| name.split('.').map(spi::quote_identifier).collect::<Vec<_>>().join(".");
+    for name in from.keys().filter(|name| !to.contains_key(*name)) {
+        script.push(format!("SET {scope} {} TO DEFAULT", quoted(name)));
+    }
+    for (name, value) in to.iter().filter(|(name, value)| from.get(*name) != Some(value)) {
+        script.push(format!("SET {scope} {} TO {}", quoted(name), spi::quote_literal(value)));
     }
 }
 
@@ -93,7 +130,23 @@ pub fn savepoint(level: i32) -> String {
     format!("orochi_{level}")
 }
 
-fn settings() -> BTreeMap<String, String> {
+thread_local! {
+    /// The settings that were found last, and the session's state then.
+    static KNOWN: RefCell<(Vec<u8>, Settings)> = RefCell::default();
+}
+
+/// The settings that other nodes are told. They are looked for only if any of the session's has changed.
+fn settings() -> Settings {
+    let state = session_settings::state();
+    let known = KNOWN.with_borrow(|(before, settings)| (*before == state).then(|| settings.clone()));
+    known.unwrap_or_else(|| {
+        let settings = Rc::new(found(&state));
+        KNOWN.set((state, settings.clone()));
+        settings
+    })
+}
+
+fn found(state: &[u8]) -> BTreeMap<String, String> {
     let mut found = BTreeMap::from([("TimeZone".to_owned(), session_settings::get(c"timezone"))]);
     // Dates are written in one way there, and read in the session's.
     // SAFETY: a variable of this process.
@@ -103,7 +156,7 @@ fn settings() -> BTreeMap<String, String> {
         _ => "MDY",
     };
     found.insert("DateStyle".to_owned(), format!("ISO, {order}"));
-    session_settings::visit(|name, value| {
+    session_settings::visit(state, |name, value| {
         if name.contains('.') && name != CONSISTENT_READS || FOLLOWED.contains(&name) {
             found.insert(name.to_owned(), value.to_owned());
         }

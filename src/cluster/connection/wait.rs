@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 /// Who has waited for so many milliseconds may be part of a deadlock.
 const LOOK_MS: c_int = 1_000;
+/// Most answers take less.
+const SHORT_MS: c_int = 1;
 
 /// Why a wait has ended before what it was for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +37,10 @@ impl Patience {
             return Err(Stopped::Lost);
         }
         match self {
+            // Most answers come at once, and a wait for several things takes longer to prepare. A signal ends this one.
+            Self::Session(_) if read && !write && is_readable(socket, SHORT_MS) => {
+                pgrx::check_for_interrupts!();
+            }
             Self::Session(deadline) => {
                 let time = deadline.map(left).transpose()?.map_or(LOOK_MS, |time| time.min(LOOK_MS));
                 let mut events = pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
@@ -57,13 +63,22 @@ impl Patience {
             }
             Self::Until(deadline) => {
                 let events = if read { libc::POLLIN } else { 0 } | if write { libc::POLLOUT } else { 0 };
-                let mut one = libc::pollfd { fd: socket, events, revents: 0 };
-                // SAFETY: one entry, as said. A signal ends the call early, which does no harm.
-                unsafe { libc::poll(&mut one, 1, left(deadline)?) };
+                poll(socket, events, left(deadline)?);
             }
         }
         Ok(())
     }
+}
+
+/// Waits for a socket; false if nothing has happened there. A signal ends the wait early, which does no harm.
+fn poll(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let mut one = libc::pollfd { fd: socket, events, revents: 0 };
+    // SAFETY: one entry, as said.
+    unsafe { libc::poll(&mut one, 1, milliseconds) > 0 }
+}
+
+fn is_readable(socket: c_int, milliseconds: c_int) -> bool {
+    poll(socket, libc::POLLIN, milliseconds)
 }
 
 /// Milliseconds until then.
@@ -106,6 +121,10 @@ pub fn flush(connection: &Connection, patience: Patience) -> Result<(), Stopped>
 
 /// Takes in what arrives until a result is complete.
 pub fn receive(connection: &Connection, patience: Patience) -> Result<(), Stopped> {
+    // The library moves all that it has whenever it takes in more: with many rows waiting that would take longer for each of them.
+    if connection.has_result() {
+        return Ok(());
+    }
     loop {
         match connection.receive() {
             Progress::Done => return Ok(()),

@@ -5,8 +5,9 @@
 
 mod graph;
 
+use crate::cluster::connection::{self, budget};
 use crate::cluster::map::{self, ClusterMap};
-use crate::cluster::{connection, waits};
+use crate::cluster::waits;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -46,6 +47,9 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let Some(map) = map::current().ok().flatten().filter(|_| !server::in_recovery()) else {
         return Ok(JobReport::default());
     };
+    context.attempt("looking for sessions that keep others from finishing", || {
+        budget::end_deadlocks().map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
+    });
     let is_paused = PAUSED_UNTIL.with_borrow(|until| until.is_some_and(|until| until > Instant::now()));
     // Who has to give up waits for another node, or for a lock of this one.
     let is_wanted = || {

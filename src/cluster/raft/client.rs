@@ -88,6 +88,11 @@ pub fn status(within: Duration) -> Result<Status, OrochiError> {
     }
 }
 
+/// Has this server's member end, whose worker removes what it has kept.
+pub fn leave(within: Duration) -> Result<(), OrochiError> {
+    ask(Request::Leave, within).map(drop)
+}
+
 /// Has the cluster agree on a command. An error of no answer says nothing about whether it was carried out; it can be repeated.
 pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiError> {
     let milliseconds = within.as_millis() as u64;

@@ -106,6 +106,12 @@ impl Directory {
         Ok(note.identity)
     }
 
+    /// Who this server was before it lost its log, if that is what has happened.
+    pub fn lost(&self) -> Option<Identity> {
+        let note: Note = serde_json::from_slice(&fs::read(self.0.join(IDENTITY)).ok()?).ok()?;
+        (!self.0.join(LOG).exists()).then_some(note.identity)
+    }
+
     /// Opens the log, which has to be there.
     pub fn log(&self) -> io::Result<Database> {
         Database::open(self.0.join(LOG)).map_err(io::Error::other)
@@ -193,6 +199,7 @@ mod unit {
         assert!(copy.identity().unwrap_err().to_string().contains("copy of that of member 3"));
         fs::remove_file(directory.0.join(LOG)).unwrap();
         assert!(directory.identity().unwrap_err().to_string().contains("is lost"));
+        assert_eq!((directory.lost(), copy.lost()), (Some(identity()), None));
         assert!(directory.log().is_err());
         directory.remove().unwrap();
         copy.remove().unwrap();

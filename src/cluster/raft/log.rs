@@ -1,16 +1,18 @@
 //! The log of the consensus on disk. Each call is one transaction, which is synced before it returns.
 
+use super::runtime::{Instant, sleep};
 use super::state::MemberId;
 use super::types::{Entry, LogId, Storage, Types, Vote};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("entries");
 /// Single values by their names.
@@ -18,6 +20,18 @@ const VALUES: TableDefinition<&str, &[u8]> = TableDefinition::new("values");
 const VOTE: &str = "vote";
 /// The last entry that is not in the log any more.
 const PURGED: &str = "purged";
+/// What the state machine has come to.
+pub const APPLIED: &str = "applied";
+
+/// The state machine may take so long to put a snapshot in the place of entries.
+const INSTALLATION: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(2);
+
+/// The part of that which says how far it is.
+#[derive(Default, Deserialize)]
+struct Reached {
+    last: Option<LogId>,
+}
 
 /// The store of a member, which several tasks share.
 #[derive(Clone)]
@@ -70,7 +84,7 @@ impl Store {
         })
     }
 
-    fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry>> {
+    pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry>> {
         let transaction = self.0.begin_read().map_err(other)?;
         let entries = transaction.open_table(ENTRIES).map_err(other)?;
         let read = |found: Result<(redb::AccessGuard<u64>, redb::AccessGuard<&[u8]>), _>| {
@@ -160,6 +174,15 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn purge(&mut self, upto: LogId) -> Storage<()> {
+        let has_applied = || io::Result::Ok(self.value::<Reached>(APPLIED)?.unwrap_or_default().last >= Some(upto));
+        let until = Instant::now() + INSTALLATION;
+        // The consensus also purges what a snapshot from the leader stands for, before that is on the disk. After a crash in between there would be neither.
+        while !has_applied().map_err(|error| failed(ErrorVerb::Read, error))? {
+            if Instant::now() > until {
+                return Err(failed(ErrorVerb::Delete, ErrorKind::TimedOut.into()));
+            }
+            sleep(LOOK).await;
+        }
         self.remove(..=upto.index, Some(upto)).map_err(|error| failed(ErrorVerb::Delete, error))
     }
 }

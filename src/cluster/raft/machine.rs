@@ -1,17 +1,16 @@
 //! Applies what was agreed on, and gives it to the server's backends.
 
-use super::directory::Directory;
-use super::log::{Store, failed};
+use super::log::{APPLIED, Store, failed};
 use super::state::{MemberId, Outcome, State};
 use super::types::{Address, Entry, LogId, Membership, Storage, Types};
+use crate::cluster::map::ClusterMap;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Cursor};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Names of values in the store.
-const APPLIED: &str = "applied";
+/// The name of a value in the store.
 const SNAPSHOT: &str = "snapshot";
 
 /// The state, and how much of the log it has seen.
@@ -28,22 +27,25 @@ struct StoredSnapshot {
     state: State,
 }
 
+/// Gives the server's backends a new map, or none if the server takes part no more.
+pub type Publish = Arc<dyn Fn(Option<&ClusterMap>) -> io::Result<()> + Send + Sync>;
+
 /// The state machine of a member. Everything is on disk before it is answered.
 #[derive(Clone)]
 pub struct Machine {
     store: Store,
-    directory: Directory,
+    publish: Publish,
     member: MemberId,
     applied: Arc<Mutex<Applied>>,
 }
 
 impl Machine {
     /// Goes on where the member has stopped.
-    pub fn open(store: Store, directory: Directory, member: MemberId) -> io::Result<Self> {
+    pub fn open(store: Store, publish: Publish, member: MemberId) -> io::Result<Self> {
         let applied: Applied = store.value(APPLIED)?.unwrap_or_default();
-        let machine = Self { store, directory, member, applied: Arc::default() };
+        let machine = Self { store, publish, member, applied: Arc::default() };
         // A crash may have come between the two.
-        machine.directory.publish(applied.state.map(member).as_ref())?;
+        (machine.publish)(applied.state.map(member).as_ref())?;
         *machine.lock() = applied;
         Ok(machine)
     }
@@ -57,10 +59,15 @@ impl Machine {
         self.lock().clone()
     }
 
+    #[cfg(test)]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Goes on with what is on disk already.
     fn go_on(&self, applied: Applied) -> io::Result<()> {
         if applied.state.version != self.lock().state.version {
-            self.directory.publish(applied.state.map(self.member).as_ref())?;
+            (self.publish)(applied.state.map(self.member).as_ref())?;
         }
         *self.lock() = applied;
         Ok(())

@@ -2,19 +2,19 @@
 
 use super::directory::{Directory, Identity};
 use super::log::Store;
-use super::machine::Machine;
+use super::machine::{Machine, Publish};
 use super::message::{Beat, Message, Other, Reply, Request, Role, Status};
 use super::network::{Channels, Network, Way};
+use super::runtime::{Instant, JoinHandle, sleep, spawn, timeout};
 use super::state::{Command, MemberId, NodeState};
 use super::types::{Address, LogId, Metrics, Raft};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
 
 /// Times of a member.
 #[derive(Clone, Copy)]
@@ -34,9 +34,11 @@ pub struct Pace {
 impl Default for Pace {
     fn default() -> Self {
         let milliseconds = Duration::from_millis;
-        let election = (milliseconds(1200), milliseconds(2400));
+        // Short enough that a dead leader is replaced within two seconds, and long enough for a leader whose disk takes a second to sync: elections do no
+        // harm, but nobody can agree on anything meanwhile.
+        let election = (milliseconds(600), milliseconds(800));
         Self {
-            heartbeat: milliseconds(400),
+            heartbeat: milliseconds(250),
             election,
             beat: milliseconds(1000),
             look: milliseconds(200),
@@ -47,6 +49,9 @@ impl Default for Pace {
 
 /// How long changing the members may take before it is looked at anew.
 const CHANGE: Duration = Duration::from_secs(10);
+
+/// The name of a value in the store: how often the member has started.
+const STARTS: &str = "starts";
 
 /// What is known of another member.
 #[derive(Clone, Default)]
@@ -66,6 +71,10 @@ pub struct Member<C: Channels> {
     heard: Arc<Mutex<BTreeMap<MemberId, Heard>>>,
     /// Another member has said that this one was removed.
     removed: Arc<Mutex<bool>>,
+    /// How often this member has started, and how many tickets it has given since.
+    tickets: Arc<Mutex<(u64, u64)>>,
+    /// It leads, and waits for another one to do so: what it wrote would keep the others from an election.
+    makes_way: Arc<AtomicBool>,
 }
 
 /// A task that ends with whoever has started it.
@@ -73,7 +82,7 @@ struct Task(JoinHandle<()>);
 
 impl Task {
     fn spawn(body: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(body))
+        Self(spawn(body))
     }
 }
 
@@ -107,17 +116,40 @@ fn config(cluster: &str, pace: Pace) -> io::Result<Arc<Config>> {
     config.validate().map(Arc::new).map_err(io::Error::other)
 }
 
+/// Whether a member has all of the leader's log, whose metrics these are.
+fn has_log(metrics: &Metrics, member: MemberId) -> bool {
+    let reached = metrics.replication.as_ref().and_then(|all| all.get(&member).copied().flatten());
+    reached.is_some_and(|entry| Some(entry.index) >= metrics.last_log_index)
+}
+
 impl<C: Channels> Member<C> {
     /// Goes on where this member has stopped.
     pub async fn start(directory: &Directory, channels: C, pace: Pace) -> io::Result<Self> {
-        let identity = Arc::new(directory.identity()?);
-        let store = Store::new(directory.log()?)?;
-        let machine = Machine::open(store.clone(), directory.clone(), identity.member)?;
-        let network = Network { cluster: identity.cluster.clone(), me: identity.member, channels };
+        let (identity, store, files) = (directory.identity()?, Store::new(directory.log()?)?, directory.clone());
+        Self::resume(identity, store, Arc::new(move |map| files.publish(map)), channels, pace).await
+    }
+
+    /// Goes on with what was found on the disk.
+    async fn resume(identity: Identity, store: Store, publish: Publish, channels: C, pace: Pace) -> io::Result<Self> {
+        let identity = Arc::new(identity);
+        let starts = store.value::<u64>(STARTS)?.unwrap_or(0) + 1;
+        store.set_value(STARTS, &starts)?;
+        let machine = Machine::open(store.clone(), publish, identity.member)?;
+        let network = Network::new(identity.cluster.clone(), identity.member, channels);
         let config = config(&identity.cluster, pace)?;
         let raft = Raft::new(identity.member, config, network.clone(), store, machine.clone());
         let raft = raft.await.map_err(io::Error::other)?;
-        let member = Self { identity, raft, machine, network, pace, heard: Arc::default(), removed: Arc::default() };
+        let member = Self {
+            identity,
+            raft,
+            machine,
+            network,
+            pace,
+            heard: Arc::default(),
+            removed: Arc::default(),
+            tickets: Arc::new(Mutex::new((starts, 0))),
+            makes_way: Arc::default(),
+        };
         if let Some((host, port)) = member.identity.founder.clone()
             && !member.raft.is_initialized().await.map_err(io::Error::other)?
         {
@@ -176,6 +208,11 @@ impl<C: Channels> Member<C> {
             }
             Request::Beat => Reply::Beat(self.beat()),
             Request::Status => Reply::Status(Box::new(self.status())),
+            Request::Leave if is_session => {
+                *lock(&self.removed) = true;
+                Reply::Removed
+            }
+            Request::Leave => Reply::Misdirected("only a session of the same server can say that".into()),
         }
     }
 
@@ -192,8 +229,16 @@ impl<C: Channels> Member<C> {
     /// Has a command carried out by the leader. Who asks for a session also waits until this server's backends see what came of it.
     async fn propose(&self, command: &Command, within: Duration, for_session: bool) -> Reply {
         let until = Instant::now() + within;
+        let command = if for_session { &self.once(command) } else { command };
         let mut trouble = "there is no leader".to_owned();
         while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
+            if self.makes_way.load(Ordering::Relaxed) {
+                if !for_session {
+                    return Reply::Unknown("the leader makes way for another one".into());
+                }
+                sleep(self.pace.look).await;
+                continue;
+            }
             let written = timeout(left, self.raft.client_write(command.clone())).await;
             let reply = match written {
                 Err(_) => break,
@@ -230,6 +275,17 @@ impl<C: Channels> Member<C> {
             sleep(self.pace.look).await;
         }
         Reply::Unknown(trouble)
+    }
+
+    /// Has a command carried out once, however often it has to be sent.
+    fn once(&self, command: &Command) -> Command {
+        let (starts, number) = {
+            let mut tickets = lock(&self.tickets);
+            tickets.1 += 1;
+            *tickets
+        };
+        let after = self.machine.applied().state.tickets;
+        Command::Once { ticket: (self.identity.member, starts, number), after, command: Box::new(command.clone()) }
     }
 
     /// Waits until an entry of the log was applied here.
@@ -290,6 +346,7 @@ impl<C: Channels> Member<C> {
             let others: BTreeMap<_, _> = self.others().into_iter().collect();
             asked.retain(|member, (address, task)| others.get(member) == Some(address) && !task.0.is_finished());
             lock(&self.heard).retain(|member, _| others.contains_key(member));
+            self.network.keep(|member| others.contains_key(&member));
             for (member, address) in others {
                 let way = self.network.to(member, &address);
                 let me = self.clone();
@@ -337,11 +394,19 @@ impl<C: Channels> Member<C> {
         }
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<MemberId> = membership.voter_ids().collect();
+        // Who has removed itself leads on until the others do without it, but must not change the members again.
+        if membership.get_node(&self.identity.member).is_none() {
+            return;
+        }
+        if state.has_removed(self.identity.member) && voters.len() > 1 {
+            return self.make_way(&metrics).await;
+        }
         let unwanted = |member: &MemberId| state.has_removed(*member);
         if let Some(voter) = voters.iter().copied().find(unwanted) {
-            self.change(ChangeMembers::RemoveVoters(BTreeSet::from([voter])), false).await;
-        } else if let Some(learner) = membership.nodes().map(|(member, _)| *member).find(unwanted) {
-            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), false).await;
+            return self.change(ChangeMembers::RemoveVoters(BTreeSet::from([voter])), false).await;
+        }
+        if let Some(learner) = membership.nodes().map(|(member, _)| *member).find(unwanted) {
+            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), false).await;
         }
         let Some(joining) = state.nodes.iter().find(|node| !node.active) else { return };
         let member = joining.member;
@@ -351,10 +416,25 @@ impl<C: Channels> Member<C> {
             self.change(ChangeMembers::AddNodes(BTreeMap::from([(member, address(joining))])), true).await;
         } else {
             // It votes when it has the log, or the cluster could agree on nothing until then.
-            let reached = metrics.replication.as_ref().and_then(|all| all.get(&member).copied().flatten());
-            if reached.is_some_and(|entry| Some(entry.index) >= metrics.last_log_index) {
+            if has_log(&metrics, member) {
                 self.change(ChangeMembers::AddVoterIds(BTreeSet::from([member])), true).await;
             }
+        }
+    }
+
+    /// Has another member lead, which then removes this one. A leader that removed itself and failed on the way could keep the others from having one: they
+    /// might need its vote, which it does not give to those who have not heard of its end.
+    async fn make_way(&self, metrics: &Metrics) {
+        let membership = metrics.membership_config.membership();
+        if membership.voter_ids().any(|voter| voter != self.identity.member && has_log(metrics, voter)) {
+            let config = self.raft.runtime_config();
+            config.heartbeat(false);
+            config.elect(false);
+            self.makes_way.store(true, Ordering::Relaxed);
+            sleep(3 * self.pace.election.1).await;
+            self.makes_way.store(false, Ordering::Relaxed);
+            config.heartbeat(true);
+            config.elect(true);
         }
     }
 
@@ -365,4 +445,4 @@ impl<C: Channels> Member<C> {
 }
 
 #[cfg(test)]
-mod tests;
+mod simulation;

@@ -119,7 +119,9 @@ pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
         _ => Err("it was not asked through a network".into()),
     };
     let directory = Directory::default();
-    let cluster = directory.is_member().then(|| directory.identity().map_or_else(|e| e.to_string(), |i| i.cluster));
+    let known =
+        || directory.lost().map_or_else(|| directory.identity(), Ok).map_or_else(|e| e.to_string(), |i| i.cluster);
+    let cluster = directory.is_member().then(known);
     let version = env!("CARGO_PKG_VERSION").into();
     Ok(Candidate { instance: instance()?, version, cluster, distributed: distributed_tables(), way })
 }
@@ -127,16 +129,31 @@ pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
 /// Makes this server a member of the cluster that asks for it.
 pub fn join(identity: Identity) -> Result<(), OrochiError> {
     require_rights(c"cluster_join()")?;
+    let directory = Directory::default();
+    // A number is given once: the cluster does without the member that this server was, which may not have heard of it, or has lost its log.
+    let is_over = |known: &Identity| known.cluster == identity.cluster && known.member < identity.member;
+    if directory.lost().is_some_and(|known| is_over(&known)) {
+        directory.remove().map_err(not_written)?;
+    } else if directory.is_member()
+        && directory.identity().is_ok_and(|known| is_over(&known))
+        // One that has heard of the others may be needed until they have agreed to do without it. They tell it then.
+        && client::status(QUESTION)?.voters.is_empty()
+    {
+        client::leave(QUESTION)?;
+        wait_for(Instant::now() + QUESTION, || Ok((!directory.is_member()).then_some(())))?;
+    }
     create(identity)
+}
+
+fn not_written(error: std::io::Error) -> OrochiError {
+    let what = "could not write what a member of a cluster needs".into();
+    refuse(what, PgSqlErrorCode::ERRCODE_IO_ERROR, format!("{error}."), None)
 }
 
 fn create(identity: Identity) -> Result<(), OrochiError> {
     let directory = Directory::default();
     if !(directory.is_member() && directory.identity().is_ok_and(|known| known == identity)) {
-        directory.create(identity).map_err(|error| {
-            let what = "could not write what a member of a cluster needs".into();
-            refuse(what, PgSqlErrorCode::ERRCODE_IO_ERROR, format!("{error}."), None)
-        })?;
+        directory.create(identity).map_err(not_written)?;
     }
     services::ensure(worker::NAME);
     Ok(())
@@ -359,6 +376,12 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             ERRCODE_OBJECT_IN_USE,
             format!("It holds {shards} shards."),
             Some("Drop the tables whose shards it holds."),
+        ),
+        Refusal::TooLate => refuse(
+            "the cluster does not know whether it has done this".into(),
+            ERRCODE_CONNECTION_FAILURE,
+            "This server has not heard of the others for long.",
+            Some("Look at orochi.cluster_health(), then try again."),
         ),
         Refusal::LastNode => {
             refuse("could not remove the last node".into(), ERRCODE_OBJECT_IN_USE, "A cluster has at least one.", None)

@@ -38,6 +38,8 @@ pub enum Request {
     Beat,
     /// The same, and what it knows of the others.
     Status,
+    /// The cluster does without this member, which may not have heard of it. Only sessions of its server say so.
+    Leave,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! How the consensus reaches other members.
 
 use super::message::{Message, Reply, Request};
+use super::runtime::{JoinHandle, spawn};
 use super::state::MemberId;
 use super::types::{Address, Types};
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
@@ -9,8 +10,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// A member that could not be reached is tried again this much later.
@@ -29,11 +32,19 @@ pub trait Channels: Clone + Send + Sync + 'static {
 
 /// This member's way to the others.
 #[derive(Clone)]
-pub struct Network<C> {
+pub struct Network<C: Channels> {
     pub cluster: String,
     pub me: MemberId,
-    pub channels: C,
+    channels: C,
+    /// The channels of the consensus: each vote would make a new connection otherwise, and each leader some.
+    open: Arc<Mutex<Open<C::Channel>>>,
 }
+
+/// Channels by their members, with the addresses that they lead to.
+type Open<C> = BTreeMap<MemberId, (Address, C)>;
+
+/// An answer that is on its way.
+type Coming = JoinHandle<io::Result<Vec<u8>>>;
 
 /// The way to one of them.
 #[derive(Clone)]
@@ -44,29 +55,76 @@ pub struct Way<C> {
     channel: C,
 }
 
+/// The way of the consensus to one of them.
+pub struct Client<C> {
+    way: Way<C>,
+    /// What was asked last, and is not answered yet.
+    pending: Option<(Vec<u8>, Coming)>,
+}
+
 impl<C: Channels> Network<C> {
+    pub fn new(cluster: String, me: MemberId, channels: C) -> Self {
+        Self { cluster, me, channels, open: Arc::default() }
+    }
+
+    /// Closes the channels to all but these members.
+    pub fn keep(&self, wanted: impl Fn(MemberId) -> bool) {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).retain(|member, _| wanted(*member));
+    }
+
     pub fn to(&self, target: MemberId, address: &Address) -> Way<C::Channel> {
         Way { cluster: self.cluster.clone(), me: self.me, target, channel: self.channels.open(address) }
     }
 }
 
 impl<C: Channel> Way<C> {
+    fn message(&self, request: Request) -> io::Result<Vec<u8>> {
+        let message = Message { cluster: self.cluster.clone(), from: self.me, to: self.target, request };
+        Ok(serde_json::to_vec(&message)?)
+    }
+
     /// Asks the member something.
     pub async fn ask(&self, request: Request) -> io::Result<Reply> {
-        let message = Message { cluster: self.cluster.clone(), from: self.me, to: self.target, request };
-        let answer = self.channel.exchange(serde_json::to_vec(&message)?).await?;
-        match serde_json::from_slice(&answer)? {
-            Reply::Misdirected(what) => Err(io::Error::other(what)),
-            reply => Ok(reply),
-        }
+        read(&self.channel.exchange(self.message(request)?).await?)
+    }
+}
+
+fn read(answer: &[u8]) -> io::Result<Reply> {
+    match serde_json::from_slice(answer)? {
+        Reply::Misdirected(what) => Err(io::Error::other(what)),
+        reply => Ok(reply),
+    }
+}
+
+impl<C: Channel> Client<C> {
+    /// Asks the member something. A leader waits for an answer as long as for its next heartbeat, and asks the same again. It then gets the answer to the
+    /// first message: where answers take longer, there would never be one.
+    async fn ask(&mut self, request: Request) -> io::Result<Reply> {
+        let message = self.way.message(request)?;
+        let (_, answer) = match &mut self.pending {
+            Some(pending) if pending.0 == message => pending,
+            pending => {
+                let (channel, sent) = (self.way.channel.clone(), message.clone());
+                pending.insert((message, spawn(async move { channel.exchange(sent).await })))
+            }
+        };
+        let answer = answer.await;
+        self.pending = None;
+        read(&answer.map_err(io::Error::other)??)
     }
 }
 
 impl<C: Channels> RaftNetworkFactory<Types> for Network<C> {
-    type Network = Way<C::Channel>;
+    type Network = Client<C::Channel>;
 
     async fn new_client(&mut self, target: MemberId, node: &Address) -> Self::Network {
-        self.to(target, node)
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let way = match open.get(&target).filter(|(address, _)| address == node) {
+            Some((_, channel)) => Way { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() },
+            None => self.to(target, node),
+        };
+        open.insert(target, (node.clone(), way.channel.clone()));
+        Client { way, pending: None }
     }
 }
 
@@ -87,14 +145,14 @@ fn strange() -> Unreachable {
     unreachable(&io::Error::other("the answer is to another question"))
 }
 
-impl<C: Channel> RaftNetwork<Types> for Way<C> {
+impl<C: Channel> RaftNetwork<Types> for Client<C> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Answer<AppendEntriesResponse<MemberId>> {
         match self.ask(Request::Append(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Append(result) => answer(self.target, result),
+            Reply::Append(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
         }
     }
@@ -105,14 +163,14 @@ impl<C: Channel> RaftNetwork<Types> for Way<C> {
         _option: RPCOption,
     ) -> Answer<InstallSnapshotResponse<MemberId>, InstallSnapshotError> {
         match self.ask(Request::Snapshot(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Snapshot(result) => answer(self.target, result),
+            Reply::Snapshot(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
         }
     }
 
     async fn vote(&mut self, request: VoteRequest<MemberId>, _option: RPCOption) -> Answer<VoteResponse<MemberId>> {
         match self.ask(Request::Vote(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Vote(result) => answer(self.target, result),
+            Reply::Vote(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
         }
     }

@@ -3,13 +3,15 @@
 
 use crate::cluster::map::{ClusterMap, Node, NodeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The number of a server within the consensus. It is never given twice: a server that has lost its disk comes back as another member.
 pub type MemberId = u64;
 
 /// More nodes than this are refused: each of them votes.
 pub const MOST_NODES: usize = 64;
+/// So many commands are known again if they come twice.
+const MOST_RECENT: u64 = 100;
 /// More shards in a group than this are refused.
 pub const MOST_SHARDS: u32 = 1024;
 
@@ -27,13 +29,24 @@ pub struct NodeState {
 pub struct State {
     /// Grows with each change.
     pub version: u64,
+    /// As [`ClusterMap::additions`].
+    #[serde(default)]
+    additions: u64,
     pub database: String,
     pub nodes: Vec<NodeState>,
     /// For each colocation group the node of every shard.
     pub groups: BTreeMap<String, Vec<NodeId>>,
     last_node: NodeId,
     last_member: MemberId,
+    /// How many commands with a ticket have been carried out, and what has come of the last ones.
+    #[serde(default)]
+    pub tickets: u64,
+    #[serde(default)]
+    recent: VecDeque<(Ticket, Outcome)>,
 }
+
+/// Names a request, however often it is sent: the member that asks, how often that had started, and a number.
+pub type Ticket = (MemberId, u64, u64);
 
 /// A change that somebody wants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +76,13 @@ pub enum Command {
     },
     DropShards {
         group: String,
+    },
+    /// A command that is carried out once, though it may be sent again and arrive late, when others have followed. `after` is how many tickets who asks
+    /// knew to be used.
+    Once {
+        ticket: Ticket,
+        after: u64,
+        command: Box<Command>,
     },
 }
 
@@ -95,6 +115,8 @@ pub enum Refusal {
         shards: u32,
     },
     LastNode,
+    /// Nobody knows any more whether it has been carried out before.
+    TooLate,
     OtherShardCount {
         group: String,
         shards: u32,
@@ -118,11 +140,28 @@ impl State {
             Command::CreateShards { group, shards } => self.create_shards(group, *shards),
             Command::DropShards { group } => {
                 if self.groups.remove(group).is_some() {
-                    self.version += 1;
+                    self.note_change();
                 }
                 Outcome::Done
             }
+            Command::Once { ticket, after, command } => self.once(*ticket, *after, command),
         }
+    }
+
+    fn once(&mut self, ticket: Ticket, after: u64, command: &Command) -> Outcome {
+        if let Some((_, outcome)) = self.recent.iter().find(|(known, _)| *known == ticket) {
+            return outcome.clone();
+        }
+        if after + MOST_RECENT < self.tickets {
+            return Outcome::Refused(Refusal::TooLate);
+        }
+        let outcome = self.apply(command);
+        self.tickets += 1;
+        self.recent.push_back((ticket, outcome.clone()));
+        if self.recent.len() as u64 > MOST_RECENT {
+            self.recent.pop_front();
+        }
+        outcome
     }
 
     fn found(&mut self, database: &str, host: &str, port: u16) -> Outcome {
@@ -136,7 +175,7 @@ impl State {
     fn push_node(&mut self, host: &str, port: u16, active: bool) -> Outcome {
         self.last_node += 1;
         self.last_member += 1;
-        self.version += 1;
+        self.note_change();
         let node = Node { id: self.last_node, host: host.to_owned(), port };
         self.nodes.push(NodeState { node, member: self.last_member, active });
         Outcome::Joining { node: self.last_node, member: self.last_member }
@@ -157,7 +196,7 @@ impl State {
     fn activate(&mut self, member: MemberId) -> Outcome {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.member == member && !node.active) {
             node.active = true;
-            self.version += 1;
+            self.note_change();
         }
         Outcome::Done
     }
@@ -176,7 +215,7 @@ impl State {
             return Outcome::Refused(Refusal::LastNode);
         }
         self.nodes.remove(place);
-        self.version += 1;
+        self.note_change();
         Outcome::Done
     }
 
@@ -201,7 +240,14 @@ impl State {
         }
         self.groups.insert(group.to_owned(), placements);
         self.version += 1;
+        self.additions += 1;
         Outcome::Done
+    }
+
+    /// Statements that were made for earlier maps are wrong now.
+    fn note_change(&mut self) {
+        self.version += 1;
+        self.additions = 0;
     }
 
     /// Nodes that take part.
@@ -219,6 +265,7 @@ impl State {
         let me = self.active().find(|node| node.member == member)?.node.id;
         Some(ClusterMap {
             version: self.version,
+            additions: self.additions,
             me,
             database: self.database.clone(),
             nodes: self.active().map(|node| node.node.clone()).collect(),

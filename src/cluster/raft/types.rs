@@ -1,5 +1,6 @@
 //! The types of the consensus.
 
+use super::runtime::Runtime;
 use super::state::{Command, MemberId, Outcome};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -24,6 +25,7 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = MemberId,
         Node = Address,
+        AsyncRuntime = Runtime,
 );
 
 pub type Raft = openraft::Raft<Types>;

@@ -1,18 +1,22 @@
 //! The rows that other nodes have sent, kept until the scan ends.
 
-use super::late_locks;
+use super::here::Here;
 use super::locks::Locking;
 use super::request::Request;
 use super::states::{self, Form};
+use super::{analyzed, late_locks};
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::snapshot::Point;
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::exact::{ExactArrays, ExactText};
 use crate::pg::libpq::Answer;
-use crate::pg::server;
+use crate::pg::memory::new_context;
+use crate::pg::{compat, values};
 use pgrx::IntoDatum;
 use pgrx::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, Tuplestorestate};
 use std::ffi::{CStr, CString};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::result::Result;
 
 const MONEY: u32 = 790;
@@ -23,6 +27,7 @@ struct Input {
     /// From 0, in the rows of the table.
     place: usize,
     form: Form,
+    kind: Oid,
     function: pg_sys::FmgrInfo,
     element: pg_sys::Oid,
     modifier: i32,
@@ -33,6 +38,7 @@ impl Input {
     /// Text must be of the column's type; the value is in the current memory context, here and below.
     unsafe fn read(&mut self, text: Option<&CStr>) -> Option<Datum> {
         let pointer = text.map_or(std::ptr::null_mut(), |text| text.as_ptr().cast_mut());
+        let _exact = ExactArrays::begin();
         // SAFETY: the caller's promise. Domains check NULL as well.
         let value = unsafe { pg_sys::InputFunctionCall(&mut self.function, pointer, self.element, self.modifier) };
         text.is_some().then_some(value)
@@ -43,18 +49,60 @@ impl Input {
     /// # Safety
     /// As for [`Self::read`].
     unsafe fn read_state(&mut self, count: Option<&CStr>, sum: Option<&CStr>) -> Result<Option<Datum>, OrochiError> {
-        // SAFETY: the caller's promise; the sum is a numeric, whose bytes are copied.
+        // SAFETY: the caller's promise.
         unsafe {
-            let Some(sum) = self.read(sum) else { return Ok(None) };
-            let (mut function, mut varying) = (pg_sys::InvalidOid, false);
-            pg_sys::getTypeBinaryOutputInfo(pg_sys::NUMERICOID, &mut function, &mut varying);
-            let sum = pgrx::varlena_to_byte_slice(pg_sys::OidSendFunctionCall(function, sum).cast());
-            let count = count.and_then(|count| count.to_str().ok()?.parse().ok());
-            let state = count.and_then(|count| states::state(self.form, count, sum));
-            let state = state.ok_or_else(|| OrochiError::Internal("a node has sent a state that is none".into()))?;
-            Ok(state.into_datum())
+            let sum = self.read(sum);
+            self.state(count.and_then(|count| count.to_str().ok()?.parse().ok()), sum)
         }
     }
+
+    /// # Safety
+    /// The sum must be a numeric.
+    unsafe fn state(&self, count: Option<i64>, sum: Option<Datum>) -> Result<Option<Datum>, OrochiError> {
+        let Some(sum) = sum else { return Ok(None) };
+        // SAFETY: the caller's promise; its bytes are copied.
+        let sum = unsafe {
+            pgrx::varlena_to_byte_slice(pg_sys::OidSendFunctionCall(pg_sys::F_NUMERIC_SEND.into(), sum).cast())
+        };
+        let state = count.and_then(|count| states::state(self.form, count, sum));
+        Ok(state.ok_or_else(|| OrochiError::Internal("a node has sent a state that is none".into()))?.into_datum())
+    }
+
+    /// A value of this node. The text of a statement leaves out casts that go without saying, so it may be of another type.
+    ///
+    /// # Safety
+    /// The value must be of type `kind`.
+    unsafe fn convert(&mut self, value: Option<Datum>, kind: Oid) -> Option<Datum> {
+        if kind == self.kind {
+            return value;
+        }
+        let (mut function, mut varying, _exact) = (pg_sys::InvalidOid, false, ExactText::begin());
+        // SAFETY: the caller's promise; an output function gives a terminated string.
+        unsafe {
+            pg_sys::getTypeOutputInfo(kind, &mut function, &mut varying);
+            self.read(value.map(|value| CStr::from_ptr(pg_sys::OidOutputFunctionCall(function, value))))
+        }
+    }
+}
+
+/// What nodes are asked.
+pub struct Question<'a> {
+    pub statement: &'a str,
+    pub parameters: &'a [Option<CString>],
+    /// The role that asks, unless it is the user.
+    pub reader: Oid,
+    /// The query's snapshots, if it has any.
+    pub point: Option<&'a Point>,
+    /// This node, and what it executes meanwhile.
+    pub here: Option<(NodeId, &'a Here)>,
+    /// There are few rows, and the same is asked again and again.
+    pub is_small: bool,
+    /// Nothing else needs a transaction for it.
+    pub is_alone: bool,
+    /// It locks rows, or has functions of users decide who sees them.
+    pub may_write: bool,
+    /// What nodes note of how they execute it, as PostgreSQL counts that; 0 for nothing.
+    pub instruments: i32,
 }
 
 /// A table and who reads it, and the node and place of each row.
@@ -73,6 +121,8 @@ pub struct Answers {
     given: usize,
     /// The most rows that a node has sent.
     most: usize,
+    /// How nodes have come by their rows, if that was asked for.
+    explained: Vec<(NodeId, String)>,
 }
 
 impl Answers {
@@ -83,7 +133,7 @@ impl Answers {
     pub unsafe fn new(desc: TupleDesc, request: &Request) -> Result<Self, OrochiError> {
         // SAFETY: the caller's promise.
         unsafe {
-            let attributes = crate::pg::compat::attributes(desc);
+            let attributes = compat::attributes(desc);
             let inputs = request.columns.iter().zip(&request.forms).map(|(column, form)| {
                 let place = usize::try_from(*column - 1).unwrap_or(usize::MAX);
                 let attribute = attributes.get(place).filter(|attribute| !attribute.attisdropped);
@@ -97,8 +147,14 @@ impl Answers {
                 }
                 let kind = if *form == Form::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
                 pg_sys::getTypeInputInfo(kind, &mut function, &mut element);
-                let mut input =
-                    Input { place, form: *form, function: Default::default(), element, modifier: attribute.atttypmod };
+                let mut input = Input {
+                    place,
+                    form: *form,
+                    kind,
+                    function: Default::default(),
+                    element,
+                    modifier: attribute.atttypmod,
+                };
                 pg_sys::fmgr_info(function, &mut input.function);
                 Ok(input)
             });
@@ -108,38 +164,49 @@ impl Answers {
             let places =
                 request.locking.is_some_and(Locking::is_late).then(|| ((request.table, request.reader), Vec::new()));
             let (values, nulls) = (vec![Datum::from(0); width], vec![true; width]);
-            Ok(Self { rows, desc, inputs, values, nulls, places, given: 0, most: 0 })
+            Ok(Self { rows, desc, inputs, values, nulls, places, given: 0, most: 0, explained: Vec::new() })
         }
     }
 
-    /// Asks the nodes at once, for few rows if `is_small`, as `reader`, if that is a role, by the query's snapshots, if it has any, and takes in what they send. `row_memory` is emptied after each row.
+    /// Asks the nodes at once, and takes in what they send.
     ///
     /// # Safety
-    /// `row_memory` must be a memory context that nobody else uses meanwhile.
+    /// The query that asks must be running.
     pub unsafe fn fetch(
         &mut self,
         nodes: impl Iterator<Item = NodeId>,
-        reader: pg_sys::Oid,
-        point: Option<&Point>,
-        is_small: bool,
-        statement: &str,
-        parameters: &[Option<CString>],
-        row_memory: pg_sys::MemoryContext,
+        question: &Question,
     ) -> Result<(), OrochiError> {
-        let connect = |node| match reader {
-            pg_sys::InvalidOid => connection::to(node),
-            _ => server::as_user(reader, || connection::to(node)),
+        let Question { statement, parameters, reader, point, .. } = question;
+        let connect = |node| match question.is_alone {
+            true => connection::to_read(node, *reader),
+            false => connection::to_as(node, *reader),
         };
         let links = nodes.map(connect).collect::<Result<Vec<_>, _>>()?;
         if let Some(point) = point {
             links.iter().try_for_each(|link| point.use_on(link))?;
         }
+        if question.instruments != 0 {
+            links.iter().try_for_each(|link| analyzed::ask_for(link, question.instruments))?;
+        }
         // Types and conditions of users may query other nodes meanwhile.
-        let replies = links.iter().map(|link| match is_small {
-            true => link.query_planned(statement, parameters),
-            false => link.query(statement, parameters),
+        let replies = links.iter().map(|link| {
+            if question.may_write {
+                link.may_have_written.set(true);
+            }
+            match question.is_small {
+                true => link.query_planned(&self.with_types(statement), parameters),
+                false => link.query_reading(statement, parameters),
+            }
         });
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
+        // SAFETY: the caller's memory context frees this one.
+        let row_memory = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi row of a node") };
+        if let Some((me, here)) = question.here {
+            // SAFETY: the caller's promise.
+            let plan = unsafe { here.execute(question, &mut |row| self.keep_own(row, row_memory).or_raise())? };
+            self.explained.extend(plan.map(|plan| (me, plan)));
+        }
         for (reply, link) in replies.into_iter().zip(&links) {
             let mut count = 0;
             while let Some(answer) = reply.next()? {
@@ -151,11 +218,81 @@ impl Answers {
                 }
             }
         }
+        if question.instruments != 0 {
+            for link in &links {
+                self.explained.push(analyzed::noted_by(link)?);
+            }
+        }
         Ok(())
     }
 
+    /// A statement that is another one when ALTER TABLE has changed its columns: a prepared one would fail then.
+    fn with_types(&self, statement: &str) -> String {
+        // SAFETY: the descriptor lives as long as this.
+        let attributes = unsafe { compat::attributes(self.desc) };
+        let mut hash = DefaultHasher::new();
+        for column in self.inputs.iter().map(|input| &attributes[input.place]) {
+            (column.atttypid, column.atttypmod, column.attcollation).hash(&mut hash);
+        }
+        format!("{statement} /* {:x} */", hash.finish())
+    }
+
+    /// Keeps a row of this node.
+    ///
     /// # Safety
-    /// As for [`Self::fetch`].
+    /// `slot` must have a row of the request; nobody else may use `row_memory`, here and below.
+    unsafe fn keep_own(
+        &mut self,
+        slot: *mut pg_sys::TupleTableSlot,
+        row_memory: pg_sys::MemoryContext,
+    ) -> Result<(), OrochiError> {
+        // SAFETY: the caller's promise; the slot has a value for each attribute, and a count is a bigint.
+        unsafe {
+            let attributes = compat::attributes((*slot).tts_tupleDescriptor);
+            values::fetch_columns(slot, attributes.len());
+            let value = |column: usize| (!*(*slot).tts_isnull.add(column)).then(|| *(*slot).tts_values.add(column));
+            self.keep_values(row_memory, |input, column| {
+                let last = column + input.form.columns() - 1;
+                let kind = attributes[last].atttypid;
+                let found = input.convert(value(last), kind);
+                match input.form {
+                    Form::Value => Ok(found),
+                    _ => input.state(value(column).map(|count| count.value() as i64), found),
+                }
+            })
+        }
+    }
+
+    /// Keeps a row, each of whose values `read` makes of the column with a number.
+    ///
+    /// # Safety
+    /// The values must be of the inputs' types.
+    unsafe fn keep_values(
+        &mut self,
+        row_memory: pg_sys::MemoryContext,
+        mut read: impl FnMut(&mut Input, usize) -> Result<Option<Datum>, OrochiError>,
+    ) -> Result<(), OrochiError> {
+        // SAFETY: the caller's promise; the store copies the row.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo(row_memory);
+            let mut column = 0;
+            for input in &mut self.inputs {
+                let value = read(input, column)?;
+                column += input.form.columns();
+                self.nulls[input.place] = value.is_none();
+                self.values[input.place] = value.unwrap_or(Datum::null());
+            }
+            pg_sys::tuplestore_putvalues(self.rows, self.desc, self.values.as_mut_ptr(), self.nulls.as_mut_ptr());
+            pg_sys::MemoryContextSwitchTo(before);
+            pg_sys::MemoryContextReset(row_memory);
+        }
+        Ok(())
+    }
+
+    /// Keeps a row of another node.
+    ///
+    /// # Safety
+    /// As for [`Self::keep_own`].
     unsafe fn keep(
         &mut self,
         answer: &Answer,
@@ -176,21 +313,12 @@ impl Answers {
                 let place = pg_sys::OidInputFunctionCall(input, place.as_ptr().cast_mut(), pg_sys::InvalidOid, -1);
                 places.push((late_locks::number(node, table, *reader)?, *place.cast_mut_ptr::<ItemPointerData>()));
             }
-            let mut column = 0;
-            for input in &mut self.inputs {
-                let value = match input.form {
-                    Form::Value => input.read(answer.value(row, column)),
-                    _ => input.read_state(answer.value(row, column), answer.value(row, column + 1))?,
-                };
-                column += input.form.columns();
-                self.nulls[input.place] = value.is_none();
-                self.values[input.place] = value.unwrap_or(Datum::null());
-            }
-            pg_sys::tuplestore_putvalues(self.rows, self.desc, self.values.as_mut_ptr(), self.nulls.as_mut_ptr());
             pg_sys::MemoryContextSwitchTo(before);
-            pg_sys::MemoryContextReset(row_memory);
+            self.keep_values(row_memory, |input, column| match input.form {
+                Form::Value => Ok(input.read(answer.value(row, column))),
+                _ => input.read_state(answer.value(row, column), answer.value(row, column + 1)),
+            })
         }
-        Ok(())
     }
 
     /// Puts the next row into a slot for minimal tuples, or empties it.
@@ -211,6 +339,11 @@ impl Answers {
     /// The most rows that any node has sent.
     pub fn most_of_a_node(&self) -> usize {
         self.most
+    }
+
+    /// How nodes have come by their rows, if that was asked for.
+    pub fn explained(&self) -> &[(NodeId, String)] {
+        &self.explained
     }
 
     /// Whether rows say where they lie.

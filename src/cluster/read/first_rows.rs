@@ -1,4 +1,4 @@
-//! `ORDER BY ... LIMIT` over one distributed table: no node has to send more rows than the statement wants. PostgreSQL sorts and counts what comes.
+//! `ORDER BY ... LIMIT` over one distributed table, or a join that nodes execute: no node has to send more rows than the statement wants. PostgreSQL sorts and counts what comes.
 
 use super::conditions::Writer;
 use crate::pg::compat::pointers;
@@ -28,28 +28,15 @@ pub unsafe fn clause(
     // SAFETY: the caller's promise.
     unsafe {
         let query = &*(*root).parse;
-        let alone = (*rel).reloptkind == RelOptKind::RELOPT_BASEREL
+        let alone = matches!((*rel).reloptkind, RelOptKind::RELOPT_BASEREL | RelOptKind::RELOPT_JOINREL)
             && (*rel).lateral_relids.is_null()
-            && bms_membership((*root).all_baserels) == BMS_Membership::BMS_SINGLETON;
-        let counts_rows = query.commandType == CmdType::CMD_SELECT
-            && !query.limitCount.is_null()
-            && query.limitOption == LimitOption::LIMIT_OPTION_COUNT;
-        let makes_others = query.hasAggs
-            || query.hasWindowFuncs
-            || query.hasTargetSRFs
-            || [query.groupClause, query.groupingSets, query.distinctClause].iter().any(|clause| !clause.is_null())
-            || !query.havingQual.is_null()
-            || !query.setOperations.is_null();
+            && bms_is_subset((*root).all_baserels, (*rel).relids);
         // Others come in the place of rows that are locked by somebody else.
         let skips = mark.is_some_and(|mark| (*mark).waitPolicy == LockWaitPolicy::LockWaitSkip);
-        if !alone || !counts_rows || makes_others {
+        if !alone || is_grouped(root) {
             return None;
         }
-        let known = writer.parameters.len();
-        let Some(mut text) = written(query, writer) else {
-            writer.parameters.truncate(known);
-            return None;
-        };
+        let mut text = of_groups(root, writer)?;
         let mut most = Vec::new();
         if skips {
             text += &format!(" + {SPARE}");
@@ -63,8 +50,52 @@ pub unsafe fn clause(
     }
 }
 
+/// The same for a statement that gives the groups of a query, or its rows if it has none.
+///
 /// # Safety
-/// `query` must be planned, and `writer` write for its only table.
+/// `root` must be planning the query, and `writer` write for all its tables.
+pub unsafe fn of_groups(root: *mut PlannerInfo, writer: &mut Writer) -> Option<String> {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let query = &*(*root).parse;
+        let counts_rows = query.commandType == CmdType::CMD_SELECT
+            && !query.limitCount.is_null()
+            && query.limitOption == LimitOption::LIMIT_OPTION_COUNT;
+        let makes_others = query.hasWindowFuncs
+            || query.hasTargetSRFs
+            || !query.distinctClause.is_null()
+            || !query.setOperations.is_null();
+        if !counts_rows || makes_others {
+            return None;
+        }
+        let known = writer.parameters.len();
+        let text = written(query, writer);
+        if text.is_none() {
+            writer.parameters.truncate(known);
+        }
+        text
+    }
+}
+
+/// Whether a query may be content with the first rows that it finds, as those of EXISTS and of cursors are.
+///
+/// # Safety
+/// `root` must be planning it, here and below.
+pub unsafe fn may_stop_early(root: *mut PlannerInfo) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe { (*root).tuple_fraction > 0.0 && (*(*root).parse).sortClause.is_null() && !is_grouped(root) }
+}
+
+/// # Safety
+/// As above.
+unsafe fn is_grouped(root: *mut PlannerInfo) -> bool {
+    // SAFETY: the caller's promise.
+    let (query, has_having) = unsafe { (&*(*root).parse, (*root).hasHavingQual) };
+    query.hasAggs || has_having || !query.groupClause.is_null() || !query.groupingSets.is_null()
+}
+
+/// # Safety
+/// `query` must be planned, and `writer` write for its tables.
 unsafe fn written(query: &Query, writer: &mut Writer) -> Option<String> {
     // SAFETY: the caller's promise.
     unsafe {

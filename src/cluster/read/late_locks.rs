@@ -10,9 +10,10 @@ use crate::cluster::{self, connection};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, error_fields, server, unguarded};
+use crate::pg::plan_tree::plans_below;
+use crate::pg::{OpenRel, error_fields, unguarded};
 use pgrx::pg_sys::*;
-use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use pgrx::{PgSqlErrorCode, pg_guard, pg_sys, spi};
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString};
 use std::result::Result;
@@ -81,23 +82,16 @@ pub unsafe fn keep_places(root: *mut PlannerInfo, mark: *mut PlanRowMark) {
     }
 }
 
-static SCAN_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: c"ClusterLock".as_ptr(), CreateCustomScanState: Some(create) });
+custom_node::named_node!(c"ClusterLock", State);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: c"ClusterLock".as_ptr(),
+    CustomName: NAME.as_ptr(),
     BeginCustomScan: Some(begin),
     ExecCustomScan: Some(execute),
     EndCustomScan: Some(end),
     ReScanCustomScan: Some(rescan),
     ..custom_node::NO_METHODS
 });
-
-/// Makes the node known by name. Once, in `_PG_init`.
-pub fn register() {
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
 
 /// Puts our node below those that lock rows of distributed tables.
 ///
@@ -123,14 +117,7 @@ unsafe fn visit(plan: *mut Plan, tables: *mut List) {
         if plan.is_null() {
             return;
         }
-        let others = match (*plan).type_ {
-            NodeTag::T_SubqueryScan => vec![(*plan.cast::<SubqueryScan>()).subplan],
-            NodeTag::T_Append => pointers((*plan.cast::<Append>()).appendplans),
-            NodeTag::T_MergeAppend => pointers((*plan.cast::<MergeAppend>()).mergeplans),
-            NodeTag::T_CustomScan => pointers((*plan.cast::<CustomScan>()).custom_plans),
-            _ => Vec::new(),
-        };
-        [(*plan).lefttree, (*plan).righttree].into_iter().chain(others).for_each(|below| visit(below, tables));
+        plans_below(plan).into_iter().for_each(|below| visit(below, tables));
         if (*plan).type_ != NodeTag::T_LockRows {
             return;
         }
@@ -157,15 +144,6 @@ unsafe fn node(child: *mut Plan, marks: &[*mut PlanRowMark]) -> *mut CustomScan 
     // SAFETY: the caller's promise; the node is zeroed, then its fields are set.
     unsafe {
         let entries = pointers::<TargetEntry>((*child).targetlist);
-        let column = |entry: *mut TargetEntry, given: bool| {
-            let value = (*entry).expr.cast::<Node>();
-            let (kind, modifier, collation) = (exprType(value), exprTypmod(value), exprCollation(value));
-            let value = match given {
-                true => makeVar(INDEX_VAR as _, (*entry).resno, kind, modifier, collation, 0).cast::<Expr>(),
-                false => makeNullConst(kind, modifier, collation).cast(),
-            };
-            makeTargetEntry(value, (*entry).resno, (*entry).resname, (*entry).resjunk)
-        };
         let scan = palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
         (*scan).scan.plan = Plan {
             type_: NodeTag::T_CustomScan,
@@ -174,13 +152,13 @@ unsafe fn node(child: *mut Plan, marks: &[*mut PlanRowMark]) -> *mut CustomScan 
             plan_rows: (*child).plan_rows,
             plan_width: (*child).plan_width,
             plan_node_id: -1,
-            targetlist: list(entries.iter().map(|entry| column(*entry, true))),
+            targetlist: list(entries.iter().map(|entry| custom_node::column(*entry, true))),
             lefttree: child,
             extParam: (*child).extParam,
             allParam: (*child).allParam,
             ..Default::default()
         };
-        (*scan).custom_scan_tlist = list(entries.iter().map(|entry| column(*entry, false)));
+        (*scan).custom_scan_tlist = list(entries.iter().map(|entry| custom_node::column(*entry, false)));
         (*scan).custom_private = list(marks.iter().copied());
         (*scan).methods = &raw const SCAN_METHODS.0;
         scan
@@ -188,7 +166,7 @@ unsafe fn node(child: *mut Plan, marks: &[*mut PlanRowMark]) -> *mut CustomScan 
 }
 
 /// What the node knows.
-struct State {
+pub struct State {
     locks: Vec<Lock>,
     /// Rows were left out, for others have locked them.
     has_skipped: bool,
@@ -268,7 +246,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 unsafe extern "C-unwind" fn check_end(node: *mut CustomScanState) {
     // SAFETY: the caller's promise.
     unsafe {
-        if custom_node::state::<State>(node).has_skipped && std::ptr::eq(REST.get(), (*node).ss.ps.state) {
+        if state(node).has_skipped && std::ptr::eq(REST.get(), (*node).ss.ps.state) {
             OrochiError::NotDone {
                 what: "too many rows are locked by others".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
@@ -288,7 +266,7 @@ unsafe extern "C-unwind" fn check_end(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
     // SAFETY: the caller's promise; the columns have these types.
     error_fields::keep(|| unsafe {
-        let state = custom_node::state::<State>(node);
+        let state = state(node);
         let is_locked = state.locks.iter().all(|lock| {
             let mut is_null = false;
             let table = ExecGetJunkAttribute(slot, lock.table, &mut is_null).value() as u32;
@@ -304,17 +282,10 @@ unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTab
     })
 }
 
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 fn lock_there(number: u32, place: CString, lock: &Lock) -> Result<bool, OrochiError> {
     let part = PARTS.with_borrow(|parts| parts.get(number as usize - 1).cloned());
     let part = part.ok_or_else(|| OrochiError::Internal("a row of another node has no place".into()))?;
-    let link = match part.reader {
-        pg_sys::InvalidOid => connection::to(part.node),
-        reader => server::as_user(reader, || connection::to(part.node)),
-    }?;
+    let link = connection::to_as(part.node, part.reader)?;
     let open = OpenRel::table(part.table, NoLock);
     // SAFETY: the table is open.
     let has_policies = unsafe { (*(*open.rel().raw()).rd_rel).relrowsecurity };
@@ -325,7 +296,7 @@ fn lock_there(number: u32, place: CString, lock: &Lock) -> Result<bool, OrochiEr
             "{} AS {} WHERE tableoid = {}::pg_catalog.regclass AND",
             open.rel().sql_name(),
             cluster::part::alias(map.version, 1),
-            quoted(&part.name)
+            spi::quote_literal(&part.name)
         ),
     };
     let statement = format!("SELECT 1 FROM {from} ctid = $1::pg_catalog.tid{}", lock.clause);

@@ -1,32 +1,30 @@
 //! The node that gives the rows of a whole table, or of its groups: first those that are here, then those of the other nodes, which are asked when the first ones
-//! are used up.
+//! are used up; or those of all nodes, which execute the same statement at once.
 
-use super::answers::Answers;
+use super::answers::{Answers, Question};
+use super::conditions::set_parameters;
 use super::explain;
+use super::here::Here;
 use super::late_locks;
 use super::locks::Locking;
-use super::place::{self, Wanted};
 use super::request::Request;
 use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::snapshot::{self, Point};
+use crate::cluster::parameters;
+use crate::cluster::place::{self, Wanted};
+use crate::cluster::snapshot::{self, Isolation, Point};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::error_fields::keep;
-use crate::pg::{OpenRel, server, unguarded};
+use crate::pg::{OpenRel, unguarded};
 use pgrx::pg_sys::*;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::collections::BTreeSet;
-use std::ffi::{CStr, CString};
 use std::rc::Rc;
 use std::result::Result;
+use std::string::String;
 
-/// Name of the node in plans.
-pub const NAME: &CStr = c"DistributedScan";
-
-/// Makes the node of a plan.
-pub static SCAN_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: NAME.as_ptr(), CreateCustomScanState: Some(create) });
+custom_node::named_node!(c"DistributedScan", State);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -38,23 +36,15 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ..custom_node::NO_METHODS
 });
 
-/// Makes the node known by name. Once, in `_PG_init`.
-pub fn register() {
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
-
 /// What the node knows besides core's part.
 pub struct State {
     pub request: Request,
     /// The request's, as expressions.
-    parameters: Vec<(*mut ExprState, Oid)>,
+    pub parameters: Vec<(*mut ExprState, Oid)>,
     /// The value of the distribution column, if one is demanded.
     key: Option<*mut ExprState>,
     /// Their sum is how many rows a node sends at most.
     limits: Vec<*mut ExprState>,
-    /// The value of the distribution column depends on a parameter, which has no value in `EXPLAIN (GENERIC_PLAN)`.
-    varies: bool,
     /// There was a local row.
     found_here: bool,
     /// All local rows have been given.
@@ -65,13 +55,23 @@ pub struct State {
     answers: Option<Answers>,
 }
 
-/// Our part of a node.
-///
-/// # Safety
-/// `node` must come from [`create`], and no other reference to its state may be in use.
-pub unsafe fn state<'a>(node: *mut CustomScanState) -> &'a mut State {
-    // SAFETY: the caller's promise.
-    unsafe { custom_node::state(node) }
+impl State {
+    /// Whether the distribution column has a value while nothing runs: not that of another row, nor a parameter in `EXPLAIN (GENERIC_PLAN)`.
+    ///
+    /// # Safety
+    /// `node` must have begun, and this be its state.
+    pub unsafe fn is_key_known(&self, node: *mut CustomScanState) -> bool {
+        // SAFETY: the caller's promise; the expression is the plan's.
+        self.key.is_some_and(|key| unsafe {
+            let has_parameters = !(*(*node).ss.ps.state).es_param_list_info.is_null();
+            (*(*key).expr).type_ == NodeTag::T_Const || has_parameters && set_parameters((*key).expr.cast()).is_empty()
+        })
+    }
+
+    /// How other nodes have come by their rows, if EXPLAIN ANALYZE has asked for that.
+    pub fn explained(&self) -> &[(NodeId, String)] {
+        self.answers.as_ref().map_or(&[], Answers::explained)
+    }
 }
 
 #[pg_guard]
@@ -85,7 +85,6 @@ unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
             parameters: Vec::new(),
             key: None,
             limits: Vec::new(),
-            varies: false,
             found_here: false,
             past_local: false,
             point: None,
@@ -117,8 +116,6 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
         state.point = snapshot::point((*estate).es_snapshot);
         if state.request.by_key {
             state.key = state.parameters.pop().map(|(value, _)| value);
-            let key = pointers::<pg_sys::Node>((*plan).custom_exprs).into_iter().next_back();
-            state.varies = key.is_some_and(|key| (*key).type_ != NodeTag::T_Const);
         }
         let limits = state.parameters.len().saturating_sub(state.request.limits);
         state.limits = state.parameters.drain(limits..).map(|(value, _)| value).collect();
@@ -225,72 +222,102 @@ unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
 /// # Safety
 /// `node` must have begun, and `state` be its state.
 unsafe fn fetch(node: *mut CustomScanState, state: &State) -> Result<Answers, OrochiError> {
-    // SAFETY: the caller's promise. Rows live as long as the query, values of parameters until they are sent.
+    // SAFETY: the caller's promise. Rows live as long as the query, values of parameters until the next row is asked for.
     unsafe {
         let context = (*node).ss.ps.ps_ExprContext;
         let row_memory = (*context).ecxt_per_tuple_memory;
         let around = MemoryContextSwitchTo((*(*node).ss.ps.state).es_query_cxt);
-        let parameters = server::with_portable_settings(|| {
-            state.parameters.iter().map(|(value, kind)| written(*value, *kind, context)).collect::<Vec<_>>()
-        });
         let desc = (*(*node).ss.ss_ScanTupleSlot).tts_tupleDescriptor;
         let mut answers = Answers::new(desc, &state.request)?;
+        MemoryContextSwitchTo(row_memory);
         if let Some(map) = map::current()? {
-            let nodes = asked(node, state, &map);
+            let parameters = parameters::written(&state.parameters, context);
+            let mut nodes = holders(node, state, &map, true);
             let request = &state.request;
+            let here = (nodes.remove(&map.me) && request.is_for_all).then(|| here(node, state, &map));
             let point = state.point.as_deref();
-            let text = request.text(map.version, point.is_some());
-            answers.fetch(nodes.into_iter(), request.reader, point, request.by_key, &text, &parameters, row_memory)?;
+            // Policies may call functions of users. A join has more tables than the one that is known here.
+            let is_join = (*(*node).ss.ps.plan.cast::<Scan>()).scanrelid == 0;
+            let may_write =
+                is_join || request.locking.is_some() || OpenRel::table(request.table, NoLock).rel().has_policies();
+            let instruments = (*(*node).ss.ps.state).es_instrument;
+            let question = Question {
+                statement: &request.text(map.version, point.is_some()),
+                parameters: &parameters,
+                reader: request.reader,
+                point,
+                here: here.as_ref().map(|here| (map.me, here)),
+                is_small: request.is_small && instruments == 0,
+                is_alone: request.by_key && instruments == 0 && !may_write && point.is_none() && sees_anew(),
+                may_write,
+                instruments,
+            };
+            answers.fetch(nodes.into_iter(), &question)?;
         }
         MemoryContextSwitchTo(around);
         Ok(answers)
     }
 }
 
-/// The other nodes that have wanted rows.
+/// Whether each statement sees what has been committed when it begins, and nothing is undone before the transaction ends.
+fn sees_anew() -> bool {
+    // SAFETY: a variable of this process.
+    snapshot::isolation() == Isolation::Statement && unsafe { GetCurrentTransactionNestLevel() } == 1
+}
+
+/// The request as this node executes it.
 ///
 /// # Safety
 /// As for [`fetch`].
-pub unsafe fn asked(node: *mut CustomScanState, state: &State, map: &ClusterMap) -> BTreeSet<NodeId> {
+pub unsafe fn here(node: *mut CustomScanState, state: &State, map: &ClusterMap) -> Here {
+    // SAFETY: the caller's promise; the expressions are the node's.
+    unsafe {
+        let value = |(expression, kind): &(*mut ExprState, Oid)| {
+            let mut null = false;
+            let value = ExecEvalExprSwitchContext(*expression, (*node).ss.ps.ps_ExprContext, &mut null);
+            ((!null).then_some(value), *kind)
+        };
+        let (values, types) = state.parameters.iter().map(value).unzip();
+        Here {
+            statement: state.request.text(map.version, false),
+            types,
+            values,
+            snapshot: (*(*node).ss.ps.state).es_snapshot,
+        }
+    }
+}
+
+/// The nodes that have wanted rows, as far as the value of the distribution column is known.
+///
+/// # Safety
+/// As for [`fetch`].
+pub unsafe fn holders(node: *mut CustomScanState, state: &State, map: &ClusterMap, is_known: bool) -> BTreeSet<NodeId> {
     let group = &state.request.group;
-    // SAFETY: the caller's promise.
-    let is_known = !state.varies || unsafe { !(*(*node).ss.ps.state).es_param_list_info.is_null() };
-    // SAFETY: as above; the expression is of the type that is hashed.
+    // SAFETY: the caller's promise; the expression is of the type that is hashed.
     let wanted = state.key.filter(|_| is_known).map_or(Wanted::All, |key| unsafe {
         let mut null = false;
         let value = ExecEvalExprSwitchContext(key, (*node).ss.ps.ps_ExprContext, &mut null);
         let table = OpenRel::table(state.request.table, NoLock);
         Wanted::by_value(table.rel(), (!null).then_some(value), place::shards(map, group))
     });
-    let mut nodes = place::holders(map, group, wanted);
-    nodes.remove(&map.me);
-    nodes
-}
-
-/// A parameter's value as text.
-///
-/// # Safety
-/// `value` must be an expression of the node that `context` belongs to, and `kind` its type.
-unsafe fn written(value: *mut ExprState, kind: Oid, context: *mut ExprContext) -> Option<CString> {
-    // SAFETY: the caller's promise; an output function gives a terminated string.
-    unsafe {
-        let mut null = false;
-        let value = ExecEvalExprSwitchContext(value, context, &mut null);
-        if null {
-            return None;
-        }
-        let (mut function, mut varying) = (InvalidOid, false);
-        getTypeOutputInfo(kind, &mut function, &mut varying);
-        Some(CStr::from_ptr(OidOutputFunctionCall(function, value)).to_owned())
-    }
+    place::holders(map, group, wanted)
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments. What was asked of others depends on nothing that changes while the query runs.
+    // SAFETY: core's arguments.
     unsafe {
         let state = state(node);
         state.past_local = false;
+        let changed = (*node).ss.ps.chgParam;
+        let asked = (*(*node).ss.ps.plan.cast::<CustomScan>()).custom_exprs;
+        // The rows that have come are kept unless they were asked for by a value that has changed.
+        if !changed.is_null() && set_parameters(asked.cast()).into_iter().any(|number| bms_is_member(number, changed)) {
+            ExecClearTuple((*node).ss.ss_ScanTupleSlot);
+            if let Some(answers) = state.answers.take() {
+                answers.end();
+            }
+        }
         if let Some(answers) = &mut state.answers {
             answers.restart();
         }

@@ -3,18 +3,19 @@
 use super::conditions::{self, Writer};
 use super::locks::{self, Locking};
 use super::node;
-use super::place::{self, Wanted};
 use super::request::{self, Request};
 use super::states::Form;
-use super::{estimate, first_rows, late_locks};
+use super::{duplicates, estimate, first_rows, joins, late_locks, lookups, spread};
 use crate::cluster::definition::Distribution;
+use crate::cluster::place::{self, Wanted};
 use crate::cluster::{map, part, snapshot};
 use crate::execution::custom_node::Methods;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, Rel};
+use pgrx::pg_guard;
 use pgrx::pg_sys::*;
-use pgrx::{PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
 use std::ffi::CStr;
 use std::result::Result;
 use std::string::String;
@@ -26,8 +27,28 @@ static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
 });
 
 /// What it costs to ask other nodes, in units of `seq_page_cost`, and to get a row from them, in units of `cpu_tuple_cost`.
-const ASKING_COST: f64 = 100.0;
-const ROW_COST: f64 = 10.0;
+pub const ASKING_COST: f64 = 100.0;
+/// The same for one of them and few rows, in units of `seq_page_cost`.
+pub const KEY_COST: f64 = 10.0;
+pub const ROW_COST: f64 = 10.0;
+/// More rows of this node than these are passed on as they are found, and not kept while the others look for theirs.
+const MANY_ROWS: f64 = 100_000.0;
+
+/// By what the paths of such scans are known.
+pub fn methods() -> *const CustomPathMethods {
+    &raw const PATH_METHODS.0
+}
+
+/// Whether a query neither locks nor changes the rows that it reads: those are looked up again one by one.
+///
+/// # Safety
+/// `root` must be planning it.
+pub unsafe fn only_reads(root: *mut PlannerInfo) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe {
+        matches!((*(*root).parse).commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT) && (*root).rowMarks.is_null()
+    }
+}
 
 /// Makes the mention of a distributed table mean the whole table, unless it asks for the part that is here. To be called for partitioned tables, when
 /// PostgreSQL has made paths for what is here.
@@ -52,7 +73,8 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
         let Some(map) = known.or_raise() else { return };
         let name = CStr::from_ptr((*(*entry).eref).aliasname).to_string_lossy();
         if let Some(version) = part::version(&name) {
-            return check_version(version, map.version).or_raise();
+            snapshot::note_plan_of_part();
+            return map.check_version(version).or_raise();
         }
         let is_target = (*(*root).parse).resultRelation == index as i32;
         if is_target || is_excluded(root, rel, entry) {
@@ -60,7 +82,8 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
         }
         let table = OpenRel::table((*entry).relid, NoLock);
         check_columns(root, rel, entry).or_raise();
-        let key = place::demanded(table.rel(), index, &conditions::real((*rel).baserestrictinfo));
+        let writer = Writer::new(root, rel, (*entry).relid);
+        let key = lookups::demanded(&writer, table.rel(), rel, &conditions::real((*rel).baserestrictinfo));
         let holders = place::holders(&map, &group, constant(root, table.rel(), key, place::shards(&map, &group)));
         if holders.iter().all(|node| *node == map.me) {
             return;
@@ -73,19 +96,66 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             }
         }
         generate_gather_paths(root, rel, false);
+        spread::note(root, rel, entry, table.rel(), &group);
         let local = cheapest(rel);
         let places = map.groups.get(&group).map_or(&[][..], Vec::as_slice);
         let here = places.iter().filter(|place| **place == map.me).count();
         let parts = if here > 0 { places.len() as f64 / here as f64 } else { map.nodes.len() as f64 };
         estimate::estimate(root, rel, local, if key.is_some() { 1.0 } else { parts }, table.rel());
         let path = custom_path(rel, (*rel).reltarget, local, (*rel).rows, &raw const PATH_METHODS.0);
+        if key.is_some() && !places.is_empty() {
+            // One shard is read, here or elsewhere.
+            let cost = local.map_or(0.0, |local| (*local).total_cost) / places.len() as f64;
+            let elsewhere = (places.len() - here) as f64 / places.len() as f64;
+            (*path).path.total_cost = cost + elsewhere * KEY_COST * seq_page_cost;
+            (*path).path.startup_cost = (*path).path.startup_cost.min((*path).path.total_cost);
+        } else {
+            // Rows that other nodes cannot sort out come as well.
+            let kept = conditions::real((*rel).baserestrictinfo).into_iter().filter(|condition| {
+                let clause = (**condition).clause.cast();
+                !restriction_is_securely_promotable(*condition, rel)
+                    || !conditions::can_be_sent(root, clause, (*rel).relids)
+            });
+            let share = clauselist_selectivity(root, list(kept), 0, JoinType::JOIN_INNER, std::ptr::null_mut());
+            let more = ((*rel).rows / share.max(1e-9)).min((*rel).tuples) - (*rel).rows;
+            (*path).path.total_cost += more.max(0.0) * ROW_COST * cpu_tuple_cost;
+        }
         (*path).path.param_info = get_baserel_parampathinfo(root, rel, (*rel).lateral_relids);
-        (*rel).pathlist = list([path]);
+        let lookups = lookups::paths(root, rel, table.rel(), &lookups::Shares { here: here as f64, parts });
+        (*rel).pathlist = list([path].into_iter().chain(lookups));
         (*rel).partial_pathlist = std::ptr::null_mut();
         (*rel).consider_parallel = false;
         // PostgreSQL would join and aggregate partition by partition, which are not all here.
         (*rel).consider_partitionwise_join = false;
+        (*path).custom_private = list([(*rel).part_scheme]);
         (*rel).part_scheme = std::ptr::null_mut();
+        IS_ANY.set(true);
+    }
+}
+
+thread_local! {
+    /// This process has planned a scan of ours.
+    static IS_ANY: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lets scans of the partitions that are here leave out those that a parameter excludes. To be called when all paths of a query have been made.
+///
+/// # Safety
+/// `root` must be a query that is being planned.
+pub unsafe fn allow_pruning(root: *mut PlannerInfo) {
+    if !IS_ANY.get() {
+        return;
+    }
+    // SAFETY: the caller's promise; the array has as many relations, and null.
+    unsafe {
+        let relations = std::slice::from_raw_parts((*root).simple_rel_array, (*root).simple_rel_array_size as usize);
+        for rel in relations.iter().filter(|rel| !rel.is_null()) {
+            if let Some((_, path)) = scan(*rel)
+                && let Some(scheme) = pointers::<PartitionSchemeData>((*path).custom_private).first()
+            {
+                (**rel).part_scheme = *scheme;
+            }
+        }
     }
 }
 
@@ -103,21 +173,6 @@ unsafe fn constant(root: *mut PlannerInfo, table: Rel, key: Option<*mut Node>, s
             _ => Wanted::All,
         }
     }
-}
-
-/// The asking node and this one have to agree on who holds what.
-fn check_version(asked: u64, known: u64) -> Result<(), OrochiError> {
-    if asked == known {
-        return Ok(());
-    }
-    Err(OrochiError::NotDone {
-        what: "could not read a part of a distributed table while shards move".into(),
-        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-        detail: format!(
-            "The statement was made for version {asked} of the cluster's map; this node has version {known}."
-        ),
-        hint: Some("Try the statement again."),
-    })
 }
 
 /// Whether the relation has no rows on any node, because its conditions contradict each other. That there are no partitions here says nothing.
@@ -161,10 +216,12 @@ unsafe fn check_columns(
             );
         }
         let name = OpenRel::table((*entry).relid, NoLock).rel().name();
-        if !(*entry).tablesample.is_null() {
+        if !(*entry).tablesample.is_null()
+            && sample(root, rel, entry, &mut Writer::new(root, rel, (*entry).relid)).is_none()
+        {
             return refuse(
-                format!("TABLESAMPLE is not supported for distributed table \"{name}\""),
-                "Take rows by a condition, for example on random().",
+                format!("rows of distributed table \"{name}\" cannot be chosen in this way"),
+                "Use TABLESAMPLE with SYSTEM or BERNOULLI, and the same numbers for all rows.",
             );
         }
         let conditions = extract_actual_clauses((*rel).baserestrictinfo, false);
@@ -183,6 +240,39 @@ unsafe fn check_columns(
                 "Rows of different nodes may have the same ctid; use the table's key.",
             ),
         }
+    }
+}
+
+/// How a statement for other nodes takes a sample of a table. None if they cannot.
+///
+/// # Safety
+/// As for [`set_rel_pathlist`]; `writer` must write for the relation.
+unsafe fn sample(
+    root: *mut PlannerInfo,
+    rel: *mut RelOptInfo,
+    entry: *mut RangeTblEntry,
+    writer: &mut Writer,
+) -> Option<String> {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let wanted = (*entry).tablesample;
+        if wanted.is_null() {
+            return Some(String::new());
+        }
+        let method = (*wanted).tsmhandler;
+        if method.to_u32() >= FirstGenbkiObjectId
+            || !conditions::can_be_sent(root, (*wanted).args.cast(), (*rel).relids)
+        {
+            return None;
+        }
+        let method = CStr::from_ptr(get_func_name(method)).to_string_lossy();
+        let numbers = pointers::<Node>((*wanted).args).into_iter().map(|number| writer.write_expression(number));
+        let numbers = numbers.collect::<Option<Vec<_>>>()?.join(", ");
+        let seed = match (*wanted).repeatable.is_null() {
+            true => String::new(),
+            false => format!(" REPEATABLE ({})", writer.write_expression((*wanted).repeatable.cast())?),
+        };
+        Some(format!(" TABLESAMPLE pg_catalog.{method} ({numbers}){seed}"))
     }
 }
 
@@ -239,7 +329,7 @@ pub unsafe fn custom_path(
 unsafe extern "C-unwind" fn plan(
     root: *mut PlannerInfo,
     rel: *mut RelOptInfo,
-    _path: *mut CustomPath,
+    path: *mut CustomPath,
     targets: *mut List,
     clauses: *mut List,
     plans: *mut List,
@@ -248,15 +338,18 @@ unsafe extern "C-unwind" fn plan(
     unsafe {
         let entry = *(*root).simple_rte_array.add((*rel).relid as usize);
         let table = OpenRel::table((*entry).relid, NoLock);
-        let mut writer = Writer::new(rel, (*entry).relid);
+        let needs = (*path).path.param_info.as_ref().filter(|_| (*rel).lateral_relids.is_null());
+        let outer = needs.map_or(std::ptr::null_mut(), |needs| needs.ppi_req_outer);
+        let mut writer = Writer::new(root, rel, (*entry).relid).with_outer(outer);
+        let sample = sample(root, rel, entry, &mut writer).unwrap_or_default();
         let (mut sent, mut kept) = (Vec::new(), std::ptr::null_mut());
         for condition in conditions::real(clauses) {
-            match writer.write(condition) {
+            match writer.write(rel, condition) {
                 Some(text) => sent.push(text),
                 None => kept = lappend(kept, (*condition).clause.cast()),
             }
         }
-        let key = place::demanded(table.rel(), (*rel).relid, &conditions::real(clauses));
+        let key = lookups::demanded(&writer, table.rel(), rel, &conditions::real(clauses));
         let mark = locks::mark(root, rel).filter(|mark| locks::is_lock(*mark));
         let locking = locks::locking(root, mark, key.is_some());
         if locking == Some(Locking::AtOnce) && !kept.is_null() {
@@ -266,7 +359,7 @@ unsafe extern "C-unwind" fn plan(
             }
             .raise();
         }
-        let (end, most) = match (locking, mark) {
+        let (mut end, most) = match (locking, mark) {
             (Some(Locking::AtOnce), Some(mark)) => (locks::clause(mark), Vec::new()),
             _ if !kept.is_null() => (String::new(), Vec::new()),
             _ => first_rows::clause(root, rel, mark, &mut writer)
@@ -284,15 +377,31 @@ unsafe extern "C-unwind" fn plan(
         if locking.is_some_and(Locking::is_late) {
             names.extend(["tableoid::pg_catalog.regclass".into(), "ctid".into()]);
         }
+        let is_small = key.is_some() || writer.repeats();
+        let is_plain = only_reads(root) && kept.is_null() && sample.is_empty() && !first_rows::may_stop_early(root);
+        if is_plain && !is_small && end.is_empty() {
+            let column = |number: &AttrNumber| {
+                let like = &attributes[*number as usize - 1];
+                makeVar((*rel).relid as i32, *number, like.atttypid, like.atttypmod, like.attcollation, 0).cast()
+            };
+            end = duplicates::clause(root, rel, &columns.iter().map(column).collect::<Vec<_>>()).unwrap_or_default();
+        }
+        let is_search = !is_small && !sent.is_empty() && (*rel).rows < MANY_ROWS;
+        let is_for_all = is_plain && (is_search || !end.is_empty());
+        let plans = if is_for_all { std::ptr::null_mut() } else { plans };
         let key = key.map(|key| eval_const_expressions(root, key));
         let request = Request {
-            head: format!("SELECT {} FROM {} AS ", names.join(", "), table.rel().sql_name()),
-            tail: request::filter(&sent) + &end,
+            pieces: vec![
+                format!("SELECT {} FROM {} AS ", names.join(", "), table.rel().sql_name()),
+                sample + &request::filter(&sent) + &end,
+            ],
             forms: vec![Form::Value; columns.len()],
             columns,
             table: (*entry).relid,
             group: request::group((*entry).relid),
             by_key: key.is_some(),
+            is_for_all,
+            is_small,
             locking,
             limits: most.len(),
             reader: compat::reader(rel, entry),
@@ -329,14 +438,15 @@ pub unsafe fn custom_scan(
     }
 }
 
-/// The scan of a whole distributed table among a relation's paths, and the path that it is part of.
+/// The scan of a whole distributed table, or of a join of such, among a relation's paths, and the path that it is part of.
 ///
 /// # Safety
 /// `rel` must be a relation whose paths are there.
 pub unsafe fn scan(rel: *mut RelOptInfo) -> Option<(*mut Path, *mut CustomPath)> {
     // SAFETY: the caller's promise; each path has the type that its tag says.
     unsafe {
-        if (*rel).reloptkind != RelOptKind::RELOPT_BASEREL || !(*rel).lateral_relids.is_null() {
+        let kinds = [RelOptKind::RELOPT_BASEREL, RelOptKind::RELOPT_JOINREL];
+        if !kinds.contains(&(*rel).reloptkind) || !(*rel).lateral_relids.is_null() {
             return None;
         }
         pointers::<Path>((*rel).pathlist).into_iter().find_map(|path| {
@@ -345,18 +455,9 @@ pub unsafe fn scan(rel: *mut RelOptInfo) -> Option<(*mut Path, *mut CustomPath)>
                 _ => path,
             };
             let found = below.cast::<CustomPath>();
-            let is_scan =
-                (*below).type_ == NodeTag::T_CustomPath && std::ptr::eq((*found).methods, &raw const PATH_METHODS.0);
+            let is_scan = (*below).type_ == NodeTag::T_CustomPath
+                && [&raw const PATH_METHODS.0, joins::methods()].contains(&(*found).methods);
             is_scan.then_some((path, found))
         })
     }
-}
-
-/// Whether a relation has such a scan.
-///
-/// # Safety
-/// As for [`scan`].
-pub unsafe fn has_scan(rel: *mut RelOptInfo) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { scan(rel).is_some() }
 }

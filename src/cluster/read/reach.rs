@@ -1,13 +1,15 @@
 //! Which nodes a plan reads.
 
+use super::conditions::set_parameters;
 use super::node::SCAN_METHODS;
-use super::place::{Wanted, holders, shards};
 use super::request::Request;
 use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::place::{Wanted, holders, shards};
 use crate::cluster::snapshot::Reads;
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::plan_tree::plans_below;
 use pgrx::pg_sys::*;
 use std::collections::BTreeSet;
 use std::ptr;
@@ -35,6 +37,7 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
             let others = nodes.into_iter().filter(|node| *node != map.me);
             let others: Vec<_> = others.map(|node| (node, request.reader.to_u32())).collect();
             reads.scans += usize::from(!others.is_empty());
+            reads.repeats |= !others.is_empty() && !set_parameters((*scan).custom_exprs.cast()).is_empty();
             reads.nodes.extend(others);
         }
         Ok(reads)
@@ -49,7 +52,7 @@ unsafe fn nodes(scan: *mut CustomScan, request: &Request, params: ParamListInfo,
     // SAFETY: the caller's promise; the expression is of the type that is hashed.
     unsafe {
         let key = pointers::<Expr>((*scan).custom_exprs).into_iter().next_back().filter(|_| request.by_key);
-        let wanted = key.map_or(Wanted::All, |key| {
+        let wanted = key.filter(|key| set_parameters(key.cast()).is_empty()).map_or(Wanted::All, |key| {
             let context = CreateStandaloneExprContext();
             (*context).ecxt_param_list_info = params;
             let mut null = false;
@@ -74,27 +77,18 @@ unsafe fn visit(plan: *mut Plan, scans: &mut Vec<*mut CustomScan>, here: &mut bo
     }
     // SAFETY: the caller's promise; each node has the type that its tag says.
     unsafe {
-        let below = match (*plan).type_ {
+        match (*plan).type_ {
             T_CustomScan => {
                 let scan = plan.cast::<CustomScan>();
                 if ptr::eq((*scan).methods, &raw const SCAN_METHODS.0) {
                     return scans.push(scan);
                 }
                 *here |= (*scan).scan.scanrelid > 0;
-                pointers::<Plan>((*scan).custom_plans)
             }
-            T_Append => pointers((*plan.cast::<Append>()).appendplans),
-            T_MergeAppend => pointers((*plan.cast::<MergeAppend>()).mergeplans),
-            T_SubqueryScan => vec![(*plan.cast::<SubqueryScan>()).subplan],
             T_SeqScan | T_SampleScan | T_IndexScan | T_IndexOnlyScan | T_BitmapHeapScan | T_TidScan
-            | T_TidRangeScan | T_ForeignScan => {
-                *here = true;
-                Vec::new()
-            }
-            _ => Vec::new(),
-        };
-        for plan in below.into_iter().chain([(*plan).lefttree, (*plan).righttree]) {
-            visit(plan, scans, here);
+            | T_TidRangeScan | T_ForeignScan => *here = true,
+            _ => {}
         }
+        plans_below(plan).into_iter().for_each(|below| visit(below, scans, here));
     }
 }

@@ -5,16 +5,14 @@ use super::states::Form;
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
 use crate::pg::compat::{int_list, list, list_of_ints, pointers};
+use crate::pg::plan_tree::{string, text};
 use pgrx::pg_sys::{self, AttrNumber, List};
-use std::ffi::{CStr, CString};
 
 /// A SELECT whose text is complete when the version of the map is known by which it is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Up to the table's alias.
-    pub head: String,
-    /// After it.
-    pub tail: String,
+    /// What is before, between and after the aliases of distributed tables.
+    pub pieces: Vec<String>,
     /// Which columns of the node's rows it gives, and how.
     pub columns: Vec<AttrNumber>,
     pub forms: Vec<Form>,
@@ -23,6 +21,10 @@ pub struct Request {
     pub group: String,
     /// The last of the node's expressions is the value of the distribution column.
     pub by_key: bool,
+    /// This node executes it as well, and has no plan below for its own rows.
+    pub is_for_all: bool,
+    /// It takes little time, and is asked again and again: nodes keep its plan.
+    pub is_small: bool,
     /// So many of the node's expressions before that say together how many rows a node sends at most.
     pub limits: usize,
     /// The rows are locked.
@@ -35,26 +37,35 @@ impl Request {
     /// The statement. Nodes execute it by the snapshot that they have taken for the query, or by one of their own.
     pub fn text(&self, version: u64, by_snapshot: bool) -> String {
         let alias = if by_snapshot { part::alias_by_snapshot } else { part::alias };
-        format!("{}{}{}", self.head, alias(version, 1), self.tail)
+        let mut text = String::new();
+        for (number, piece) in self.pieces.iter().enumerate() {
+            if number > 0 {
+                text += &alias(version, number);
+            }
+            text += piece;
+        }
+        text
     }
 
     /// Writes it for `custom_private`, in the current memory context, which has to be the plan's.
     pub fn encode(&self) -> *mut List {
-        let string = |text: &str| {
-            let text = CString::new(text).unwrap_or_default();
-            // SAFETY: both copy what they are given, or raise an ERROR.
-            unsafe { pg_sys::makeString(pg_sys::pstrdup(text.as_ptr())).cast::<pg_sys::Node>() }
-        };
         let columns = list_of_ints(self.columns.iter().map(|column| i32::from(*column)));
         let forms = list_of_ints(self.forms.iter().map(|form| form.code()));
         let [reader, table] = [self.reader, self.table].map(|oid| oid.to_u32().cast_signed());
         let locking = self.locking.map_or(0, |locking| locking as i32 + 1);
-        let flags = list_of_ints([i32::from(self.by_key), locking, reader, table, self.limits as i32]);
+        let flags = list_of_ints([
+            i32::from(self.by_key),
+            locking,
+            reader,
+            table,
+            self.limits as i32,
+            self.is_for_all.into(),
+            self.is_small.into(),
+        ]);
         // SAFETY: nodes, all of them.
         unsafe {
             list([
-                string(&self.head),
-                string(&self.tail),
+                list(self.pieces.iter().map(|piece| string(piece))).cast(),
                 columns.cast(),
                 string(&self.group),
                 flags.cast(),
@@ -70,21 +81,23 @@ impl Request {
     pub unsafe fn decode(private: *mut List) -> Option<Self> {
         // SAFETY: the caller's promise; the elements are what was written.
         unsafe {
-            let &[head, tail, columns, group, flags, forms] = pointers::<pg_sys::Node>(private).as_slice() else {
+            let &[pieces, columns, group, flags, forms] = pointers::<pg_sys::Node>(private).as_slice() else {
                 return None;
             };
-            let text = |node: *mut pg_sys::Node| {
-                CStr::from_ptr((*node.cast::<pg_sys::String>()).sval).to_string_lossy().into_owned()
-            };
             let columns = int_list(columns.cast()).into_iter().filter_map(|column| column.try_into().ok()).collect();
-            let &[by_key, locking, reader, table, limits] = int_list(flags.cast()).as_slice() else { return None };
-            let (head, tail, group) = (text(head), text(tail), text(group));
+            let &[by_key, locking, reader, table, limits, is_for_all, is_small] = int_list(flags.cast()).as_slice()
+            else {
+                return None;
+            };
+            let pieces = pointers::<pg_sys::Node>(pieces.cast()).into_iter().map(|piece| text(piece)).collect();
+            let group = text(group);
             let [reader, table] = [reader, table].map(|oid| pg_sys::Oid::from(oid.cast_unsigned()));
             let forms = int_list(forms.cast()).into_iter().map(Form::of).collect();
             let all = [Locking::AtOnce, Locking::Limited, Locking::Joined];
             let locking = all.into_iter().find(|known| *known as i32 + 1 == locking);
             let (by_key, limits) = (by_key != 0, limits as usize);
-            Some(Self { head, tail, columns, forms, table, group, by_key, limits, locking, reader })
+            let (is_for_all, is_small) = (is_for_all != 0, is_small != 0);
+            Some(Self { pieces, columns, forms, table, group, by_key, is_for_all, is_small, limits, locking, reader })
         }
     }
 }
@@ -92,6 +105,12 @@ impl Request {
 /// A WHERE with all of these conditions.
 pub fn filter(conditions: &[String]) -> String {
     if conditions.is_empty() { String::new() } else { format!(" WHERE {}", conditions.join(" AND ")) }
+}
+
+/// A GROUP BY with the columns in these places, from 1.
+pub fn grouping(places: impl Iterator<Item = usize>) -> String {
+    let places: Vec<_> = places.map(|place| place.to_string()).collect();
+    if places.is_empty() { String::new() } else { format!(" GROUP BY {}", places.join(", ")) }
 }
 
 /// The colocation group of a distributed table.

@@ -79,6 +79,14 @@ pub unsafe fn asked(call: *mut Aggref, writer: &mut Writer) -> Option<(String, F
             2131..=2133 | 2135 | 2136 | 2138..=2140 | 2142..=2146 | 2245 => (function("min"), Form::Value),
             // avg(integer), avg(smallint)
             2101 | 2102 => (format!("ARRAY[{}, COALESCE({}, 0)]", function("count"), function("sum")), Form::Value),
+            // avg(real), avg(double precision), which have no use for the squares in their state
+            2104 | 2105 => {
+                let sum = format!("pg_catalog.sum(({})::pg_catalog.float8){filter}", argument.as_deref()?);
+                (format!("ARRAY[{}, COALESCE({sum}, 0), 0]", function("count")), Form::Value)
+            }
+            // bool_and, every; bool_or
+            2517 | 2519 => (function("bool_and"), Form::Value),
+            2518 => (function("bool_or"), Form::Value),
             // sum(bigint), avg(bigint)
             2100 | 2107 => (pair(), Form::Integers),
             // avg(numeric), sum(numeric)

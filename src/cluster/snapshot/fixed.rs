@@ -10,6 +10,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// A node that could not be reached is not tried again for so long, unless a query needs it.
@@ -66,6 +67,7 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
             continue;
         }
         match connection::to(node.id) {
+            Ok(link) if links.iter().any(|known| Rc::ptr_eq(known, &link)) => {}
             Ok(link) => links.push(link),
             // Whoever needs it learns that it is away.
             Err(OrochiError::NotDone { .. }) => AWAY.with_borrow_mut(|away| {

@@ -40,13 +40,15 @@ pub fn forget(is_over: bool) {
 }
 
 /// Takes a snapshot in which no distributed transaction is half committed on this node. The asking node knows it by its number, and still reads by the others that it names.
+/// One with a negative number is that of any statement, and only keeps a query from seeing what its transaction writes later.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.take_snapshot(number bigint, others bigint[]) RETURNS void
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
-    let marks = gate::wait_for_marks().or_raise();
-    if super::isolation() == super::Isolation::Transaction {
+    let is_plain = number < 0;
+    let marks = if is_plain { gate::marks() } else { gate::wait_for_marks().or_raise() };
+    if !is_plain && super::isolation() == super::Isolation::Transaction {
         query_snapshot::renew_transaction_snapshot();
         return HELD.with_borrow_mut(|held| held.marks = marks);
     }
@@ -55,10 +57,10 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
         held.snapshots.extract_if(.., |(number, _)| !others.contains(number)).collect::<Vec<_>>()
     });
     unused.into_iter().for_each(|(_, snapshot)| snapshot.release());
-    let snapshot = KeptSnapshot::take();
+    let snapshot = if is_plain { KeptSnapshot::of_statement() } else { KeptSnapshot::take() };
     HELD.with_borrow_mut(|held| {
         held.snapshots.push((number, snapshot));
-        held.marks = marks;
+        (held.marks, held.used) = (marks, number);
     });
 }
 

@@ -22,6 +22,7 @@ pub use gate::{let_readers_go_first, mark};
 
 use super::connection::{self, Link};
 use super::map::NodeId;
+use super::part;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::query_snapshot::{self, KeptSnapshot};
 use crate::pg::{error_fields, server};
@@ -68,6 +69,8 @@ pub struct Point {
 thread_local! {
     /// This process has planned a query that reads other nodes.
     static PLANNED: Cell<bool> = const { Cell::new(false) };
+    /// It has planned one for its part of a table.
+    static PLANNED_PART: Cell<bool> = const { Cell::new(false) };
     /// Queries that are being started, by their snapshots.
     static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<Point>>)>> = const { RefCell::new(Vec::new()) };
     /// Of queries that may still ask other nodes.
@@ -107,10 +110,16 @@ pub fn note_plan() {
     PLANNED.set(true);
 }
 
+/// A query for this node's part of a table is being planned.
+pub fn note_plan_of_part() {
+    PLANNED_PART.set(true);
+}
+
 /// Whether [`before_start`] has to be called for a query. Raises nothing.
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
-    flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0 && (PLANNED.get() || held::is_any() || is_first())
+    flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
+        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first())
 }
 
 /// Gives a query that is about to start its snapshots. What it returns is for [`after_start`].
@@ -122,6 +131,9 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> u
     let before = STARTING.with_borrow(Vec::len);
     // SAFETY: the caller's promise.
     error_fields::keep(|| unsafe {
+        if PLANNED_PART.get() {
+            part::check_plan((*query).plannedstmt).or_raise();
+        }
         held::give(query).or_raise();
         let point = find_point(query).or_raise();
         STARTING.with_borrow_mut(|starting| starting.push(((*query).snapshot, point)));
@@ -141,6 +153,8 @@ pub struct Reads {
     pub scans: usize,
     /// The other nodes, each with the role that it is asked as; invalid for the current user.
     pub nodes: BTreeSet<(NodeId, u32)>,
+    /// Nodes may be asked again and again, for other values.
+    pub repeats: bool,
     /// Tables of this node are read, too.
     pub here: bool,
 }
@@ -148,7 +162,7 @@ pub struct Reads {
 impl Reads {
     /// Whether one snapshot is not enough.
     pub fn needs_one_moment(&self) -> bool {
-        self.scans > 1 || self.nodes.len() + usize::from(self.here) > 1
+        self.repeats || self.scans > 1 || self.nodes.len() + usize::from(self.here) > 1
     }
 }
 
@@ -179,44 +193,60 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
     // SAFETY: the caller's promise; variables of this process.
     unsafe {
         let is_first = !HAS_READ.replace(true);
-        let is_wanted = settings::consistent_reads() && pg_sys::ParallelWorkerNumber < 0 && !server::in_recovery();
-        if let Some(known) = known(query).filter(|_| is_wanted) {
-            return Ok(Some(known));
-        }
-        if !is_wanted || !query_snapshot::is_replaceable(query) {
+        if pg_sys::ParallelWorkerNumber >= 0 || server::in_recovery() {
             return Ok(None);
         }
-        match isolation() {
-            Isolation::Serializable => Ok(None),
-            Isolation::Transaction => fixed::query(query, is_first).map(|()| None),
-            Isolation::Statement if !PLANNED.get() => Ok(None),
-            Isolation::Statement => {
-                let reads = self::reads(query)?;
-                if !reads.needs_one_moment() {
-                    return Ok(None);
-                }
-                let links = links(reads.nodes.iter())?;
-                let number = LAST.get() + 1;
-                LAST.set(number);
-                let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
-                snapshot.give_to(query);
-                snapshot.release();
-                let point = Rc::new(Point { number, here: (*query).snapshot });
-                POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
-                links.iter().for_each(|link| link.point.set(number));
-                Ok(Some(point))
-            }
+        if let Some(known) = known(query) {
+            return Ok(Some(known));
         }
+        if !query_snapshot::is_replaceable(query) {
+            return Ok(None);
+        }
+        let is_consistent = settings::consistent_reads();
+        if is_consistent && isolation() == Isolation::Transaction {
+            fixed::query(query, is_first)?;
+        }
+        let reads = if PLANNED.get() { self::reads(query)? } else { Reads::default() };
+        if !reads.needs_one_moment() {
+            return Ok(None);
+        }
+        let links = links(reads.nodes.iter())?;
+        LAST.set(LAST.get() + 1);
+        let is_of_one_moment = is_consistent && isolation() == Isolation::Statement;
+        let number = if is_of_one_moment { LAST.get() } else { -LAST.get() };
+        if is_of_one_moment {
+            let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
+            snapshot.give_to(query);
+            snapshot.release();
+        } else {
+            // Nodes may be asked late, as by a cursor, and must not give what the transaction has written by then.
+            let take = taking(number);
+            links.iter().try_for_each(|link| link.start_reading(&take))?;
+            links.iter().try_for_each(|link| link.end().map(drop))?;
+        }
+        let point = Rc::new(Point { number, here: (*query).snapshot });
+        POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
+        links.iter().for_each(|link| link.point.set(number));
+        Ok(Some(point))
     }
+}
+
+/// The statement by which a node takes a snapshot, and forgets those that are not in use.
+fn taking(number: i64) -> String {
+    let others = POINTS.with_borrow_mut(|points| {
+        points.retain(|point| point.strong_count() > 0);
+        let numbers = points.iter().filter_map(Weak::upgrade).map(|point| point.number.to_string());
+        numbers.collect::<Vec<_>>().join(",")
+    });
+    format!("SELECT orochi_internal.take_snapshot({number}, '{{{others}}}')")
 }
 
 /// Links to nodes, each as a role; 0 is the current user.
 fn links<'a>(nodes: impl Iterator<Item = &'a (NodeId, u32)>) -> Result<Vec<Rc<Link>>, OrochiError> {
-    let link = |(node, reader): &(NodeId, u32)| match *reader {
-        0 => connection::to(*node),
-        reader => server::as_user(pg_sys::Oid::from(reader), || connection::to(*node)),
-    };
-    nodes.map(link).collect()
+    // The owner of a view may be the current user, who has one link.
+    let user = server::current_user().to_u32();
+    let nodes: BTreeSet<_> = nodes.map(|(node, reader)| (*node, if *reader == user { 0 } else { *reader })).collect();
+    nodes.into_iter().map(|(node, reader)| connection::to_as(node, pg_sys::Oid::from(reader))).collect()
 }
 
 /// A query of a function that is not volatile has the snapshot of the query that calls it, and reads other nodes as that does.
@@ -239,12 +269,7 @@ fn take<T>(
     here: impl Fn() -> Result<T, OrochiError>,
     forget: impl Fn(T),
 ) -> Result<T, OrochiError> {
-    let others = POINTS.with_borrow_mut(|points| {
-        points.retain(|point| point.strong_count() > 0);
-        let numbers = points.iter().filter_map(Weak::upgrade).map(|point| point.number.to_string());
-        numbers.collect::<Vec<_>>().join(",")
-    });
-    let take = format!("SELECT orochi_internal.take_snapshot({number}, '{{{others}}}')");
+    let take = taking(number);
     let check = format!("SELECT orochi_internal.use_snapshot({number})");
     let deadline = Instant::now() + PATIENCE;
     loop {

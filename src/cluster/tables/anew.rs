@@ -47,7 +47,7 @@ pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::
 
 /// The statements, each with its step.
 fn statements(table: Oid, clauses: &str) -> Result<Vec<(i32, String)>, spi::Error> {
-    server::with_system_names(|| {
+    server::with_portable_settings(|| {
         Spi::connect(|client| {
             let found = client.select(STATEMENTS, None, &[table.into(), clauses.into()])?;
             let statement = |row: spi::SpiHeapTupleData| {

@@ -5,7 +5,7 @@ use super::everywhere::Everywhere;
 use super::key::Key;
 use super::{AIM, shard, waiting};
 use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::partition_table;
+use crate::partitioning::convert::{drop_default_parameter, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -23,6 +23,7 @@ pub fn convert(
     nodes: Option<&Everywhere>,
 ) -> Result<(), spi::Error> {
     waiting::release(table)?;
+    drop_default_parameter(table)?;
     obstacles::check(table, key.column, &AIM)?;
     let elsewhere = nodes.map(|nodes| Elsewhere::plan(nodes, table, key.column, (shards, &group))).transpose()?;
     let before = partition_table(table, Strategy::Hash, key.column, c"orochi.create_distributed_table")?;

@@ -1,18 +1,24 @@
 //! Statements that all nodes execute, in one transaction.
 
+use super::adapt;
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, database};
+use crate::pg::session_settings;
 use crate::workers::EXTENSION;
 use pgrx::prelude::*;
+use pgrx::spi::quote_literal;
 use std::cell::Cell;
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::rc::Rc;
+use std::thread::LocalKey;
 
 thread_local! {
     /// Another node has asked for what this session does, and asks the others itself.
     static HERE: Cell<bool> = const { Cell::new(false) };
+    /// What it has asked for is a statement of its user.
+    static FOR_USER: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether a statement about tables is for this node alone.
@@ -20,15 +26,24 @@ pub fn is_here() -> bool {
     HERE.get()
 }
 
+/// Whether the session executes a statement of a user of another node.
+pub fn is_for_user() -> bool {
+    FOR_USER.get()
+}
+
 /// Executes statements that are for this node alone.
 pub fn here<R>(body: impl FnOnce() -> R) -> R {
-    struct Before(bool);
+    while_set(&HERE, body)
+}
+
+fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
+    struct Before(&'static LocalKey<Cell<bool>>, bool);
     impl Drop for Before {
         fn drop(&mut self) {
-            HERE.set(self.0);
+            self.0.set(self.1);
         }
     }
-    let _before = Before(HERE.replace(true));
+    let _before = Before(flag, flag.replace(true));
     body()
 }
 
@@ -40,6 +55,9 @@ pub struct Everywhere {
 
 /// By what the sessions that change definitions keep each other out, on the node with the lowest number.
 const LOCK: &str = "SELECT pg_catalog.pg_advisory_xact_lock(1869770344, 1)";
+
+/// Settings that say what the literals in a statement mean.
+const LITERALS: [&CStr; 4] = [c"datestyle", c"intervalstyle", c"standard_conforming_strings", c"array_nulls"];
 
 impl Everywhere {
     /// Waits for its turn, until the end of the transaction; `None` on a server that is alone. To be called before any table is locked.
@@ -74,12 +92,25 @@ impl Everywhere {
     pub fn run(&self, statements: &str, search_path: &str) -> Result<(), OrochiError> {
         self.others().try_for_each(|link| run_on(link, statements, search_path))
     }
+
+    /// Has all other nodes execute a statement of a user, as far as it is about what they have, too.
+    pub fn execute(&self, statement: &str, search_path: &str) -> Result<(), OrochiError> {
+        let set =
+            |name: &CStr, value: &str| format!("pg_catalog.set_config('{}', {value}, true)", name.to_string_lossy());
+        let as_here = LITERALS.map(|name| set(name, &quote_literal(session_settings::get(name)))).join(", ");
+        let as_before = LITERALS.map(|name| set(name, "NULL")).join(", ");
+        let run = format!("SELECT {as_here}, orochi_internal.run_statement($1, $2), {as_before}");
+        self.others().try_for_each(|link| link.execute(&run, &texts(statement, search_path)).map(drop))
+    }
 }
 
 /// Has a node execute statements.
 pub fn run_on(link: &Link, statements: &str, search_path: &str) -> Result<(), OrochiError> {
-    let text = |text: &str| CString::new(text).ok();
-    link.execute("SELECT orochi_internal.run_here($1, $2)", &[text(statements), text(search_path)]).map(drop)
+    link.execute("SELECT orochi_internal.run_here($1, $2)", &texts(statements, search_path)).map(drop)
+}
+
+fn texts(statements: &str, search_path: &str) -> [Option<CString>; 2] {
+    [statements, search_path].map(|text| CString::new(text).ok())
 }
 
 /// What a node answers to a query.
@@ -109,4 +140,15 @@ fn run_here(statements: &str, search_path: &str) {
     let path = CString::new(search_path).unwrap_or_default();
     let result = server::with_setting(c"search_path", Some(&path), || here(|| Spi::run(statements)));
     crate::partitioning::convert::done(result);
+}
+
+/// Executes a statement that a user has given to another node, with his rights. What functions name may not be here.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn run_statement(statement: &str, search_path: &str) {
+    server::with_setting(c"check_function_bodies", Some(c"off"), || {
+        while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_here(statement, search_path)));
+    });
 }

@@ -13,7 +13,7 @@ const DEFAULT: &str = "default";
 const NONE: &str = "none";
 
 /// What a user asks for.
-pub struct Wish<'a> {
+pub struct GroupRequest<'a> {
     pub shards: Option<i32>,
     /// `default`, `none`, or the name of a table.
     pub with: &'a str,
@@ -21,7 +21,7 @@ pub struct Wish<'a> {
     pub table: Option<Oid>,
 }
 
-impl<'a> Wish<'a> {
+impl<'a> GroupRequest<'a> {
     /// Looks up the table that is named.
     pub fn new(shards: Option<i32>, with: &'a str) -> Result<Self, spi::Error> {
         let table = match with {

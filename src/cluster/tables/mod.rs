@@ -3,17 +3,26 @@
 //! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
 //! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`anew`] writes. [`reference`]: tables that are whole on each.
-//! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster.
+//! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
+//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes.
+//! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
-//! - [`teach`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
+//! - [`teach`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
 
+mod adapt;
 mod anew;
 mod convert;
+mod definitions;
+mod dump;
 mod elsewhere;
 mod everywhere;
 mod group;
 mod health;
+pub mod indexes;
 mod key;
+mod maintenance;
+mod named;
+mod objects;
 mod obstacles;
 mod reference;
 mod rows;
@@ -25,6 +34,7 @@ mod status;
 mod teach;
 mod undistribute;
 mod value;
+mod views;
 mod waiting;
 
 use crate::cluster::raft;

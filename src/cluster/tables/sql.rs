@@ -1,7 +1,7 @@
 //! SQL functions about distributed tables.
 
 use super::everywhere::Everywhere;
-use super::group::Wish;
+use super::group::GroupRequest;
 use super::{convert, key, reference, undistribute};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::done;
@@ -26,7 +26,7 @@ fn create_distributed_table(
         OrochiError::NotPreloaded.raise();
     }
     let (NotNull(column), NotNull(with)) = (distribution_column, colocate_with);
-    let wish = done(Wish::new(shard_count, with));
+    let request = done(GroupRequest::new(shard_count, with));
     // Whoever waits for the turn must hold no table.
     server::require_owner_of(table_name.0);
     let nodes = Everywhere::begin().or_raise();
@@ -34,7 +34,7 @@ fn create_distributed_table(
     done(server::with_system_names(|| {
         let key = key::find(open.rel(), column)?;
         drop(open);
-        let group = wish.group(table_name.0, key.family)?;
+        let group = request.group(table_name.0, key.family)?;
         convert::convert(table_name.0, &key, group, nodes.as_ref())
     }));
 }

@@ -4,16 +4,18 @@
 //! is not known here to work is refused.
 
 use super::everywhere::{self, Everywhere};
-use super::{anew, obstacles, sequences, teach, waiting};
-use crate::cluster::definition::Distribution;
+use super::maintenance::{self, Maintenance};
+use super::named::Named;
+use super::objects::{self, Definition};
+use super::{adapt, anew, dump, obstacles, sequences, teach, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::{self, HashKey};
+use crate::pg::partition::HashKey;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, NodeTag, Oid, RangeVar};
+use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
 
@@ -22,6 +24,8 @@ const AIM: Aim = Aim { table: "what the statement asks for", column: "the distri
 /// What is left to do when this node has executed a statement.
 pub enum Pending {
     Run(Shared),
+    Define(Definition),
+    Maintain(Maintenance),
     /// A statement that drops what depends on something else must leave these tables as they are described here.
     Compare(Vec<(Oid, String, Vec<String>)>),
     /// A table of this node may refer to a distributed one now.
@@ -62,7 +66,11 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_SecLabelStmt
             | T_CreateStmt
             | T_DropOwnedStmt
-    )
+            | T_VacuumStmt
+            | T_ReindexStmt
+            | T_CopyStmt
+            | T_DeclareCursorStmt
+    ) || objects::may_concern(tag)
 }
 
 /// Looks at a statement before this node executes it. The result is null if the other nodes have nothing to do with it; else they have the statement to execute, by [`after`].
@@ -76,6 +84,10 @@ pub unsafe extern "C-unwind" fn before(
     context: pg_sys::ProcessUtilityContext::Type,
 ) -> *mut Pending {
     let nothing = std::ptr::null_mut();
+    if everywhere::is_for_user() {
+        // SAFETY: the caller's promise; the statement is executed once, from a tree of its own.
+        unsafe { adapt::adapt((*statement).utilityStmt) };
+    }
     if everywhere::is_here()
         || context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
         || server::in_recovery()
@@ -86,7 +98,24 @@ pub unsafe extern "C-unwind" fn before(
     unsafe {
         let node = (*statement).utilityStmt;
         let own = |pending| PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(pending);
+        dump::check(node).or_raise();
+        if Maintenance::is(node) {
+            let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
+            let others = (!maintenance::is_for_one(text)).then(|| Maintenance::of(node, is_top_level));
+            return others.flatten().map_or(nothing, |others| own(Pending::Maintain(others)));
+        }
+        if (*node).type_ == NodeTag::T_IndexStmt
+            && (*node.cast::<pg_sys::IndexStmt>()).concurrent
+            && maintenance::is_for_one(text)
+        {
+            return nothing;
+        }
         let named = Named::by(node);
+        // pg_dump locks each partition.
+        let named = if (*node).type_ == NodeTag::T_LockStmt { named.without_shards() } else { named };
+        if let Some(definition) = objects::before(node, &named, || own_text(&*statement, text)) {
+            return own(Pending::Define(definition));
+        }
         if named.is_local() && drops_more(node) {
             let tables = done(server::with_system_names(teach::tables));
             if tables.is_empty() || map::current().or_raise().is_none() {
@@ -104,8 +133,8 @@ pub unsafe extern "C-unwind" fn before(
         if named.is_local() || map::current().or_raise().is_none() {
             return nothing;
         }
-        let tables = named.tables();
-        let (added, compares) = check(node);
+        let tables = named.tables(adapt::has_list(node));
+        let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node) };
         // Whoever waits for the turn must not hold a table that another one needs for his.
         if (*node).type_ != NodeTag::T_LockStmt {
             drop(Everywhere::begin().or_raise());
@@ -119,7 +148,7 @@ pub unsafe extern "C-unwind" fn before(
 ///
 /// # Safety
 /// `node` must be a valid utility statement.
-unsafe fn drops_more(node: *mut pg_sys::Node) -> bool {
+pub unsafe fn drops_more(node: *mut pg_sys::Node) -> bool {
     // SAFETY: the caller's promise; the tag says which type the node has.
     unsafe {
         match (*node).type_ {
@@ -139,7 +168,10 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
     // SAFETY: the caller's promise.
     let pending = match unsafe { &*pending } {
         Pending::Run(pending) => pending,
+        // SAFETY: the caller's promise.
+        Pending::Define(definition) => return unsafe { objects::after(definition) },
         Pending::Compare(tables) => return tables.iter().for_each(check_unchanged),
+        Pending::Maintain(others) => return others.execute().or_raise(),
         Pending::Guard => return done(waiting::guard()),
     };
     if pending.compares {
@@ -150,7 +182,7 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
         }
     }
     let Some(nodes) = Everywhere::go_on().or_raise() else { return };
-    nodes.run(&pending.text, &pending.search_path).or_raise();
+    nodes.execute(&pending.text, &pending.search_path).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
             anew::compare(&nodes, *table).or_raise();
@@ -198,142 +230,6 @@ unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> Stri
     String::from_utf8_lossy(&whole[start..end]).into_owned()
 }
 
-/// The relations that a statement names.
-#[derive(Default)]
-struct Named {
-    /// Tables of the cluster.
-    ours: Vec<(Oid, String)>,
-    /// The name of one of their shards.
-    shard: Option<String>,
-    /// The name of another relation.
-    other: Option<String>,
-}
-
-impl Named {
-    /// # Safety
-    /// `node` must be a valid utility statement.
-    unsafe fn by(node: *mut pg_sys::Node) -> Self {
-        use pg_sys::ObjectType::*;
-        let mut named = Self::default();
-        // SAFETY: the tag says which type the node has, and its kind of object what its lists hold.
-        unsafe {
-            let mut one = |name: *mut RangeVar| named.add(name);
-            let of_list = |name: *mut pg_sys::Node| pg_sys::makeRangeVarFromNameList(name.cast());
-            // The name of something that belongs to a table comes last.
-            let without_last = |name: *mut pg_sys::Node| {
-                let list = pg_sys::list_copy(name.cast());
-                pg_sys::makeRangeVarFromNameList(pg_sys::list_truncate(list, (*list).length - 1))
-            };
-            match (*node).type_ {
-                NodeTag::T_DropStmt => {
-                    let drop = &*node.cast::<pg_sys::DropStmt>();
-                    for name in pointers::<pg_sys::Node>(drop.objects) {
-                        match drop.removeType {
-                            OBJECT_TABLE | OBJECT_INDEX => one(of_list(name)),
-                            OBJECT_POLICY | OBJECT_TRIGGER | OBJECT_RULE => one(without_last(name)),
-                            _ => {}
-                        }
-                    }
-                }
-                NodeTag::T_TruncateStmt => {
-                    pointers((*node.cast::<pg_sys::TruncateStmt>()).relations).into_iter().for_each(one)
-                }
-                NodeTag::T_LockStmt => pointers((*node.cast::<pg_sys::LockStmt>()).relations).into_iter().for_each(one),
-                NodeTag::T_AlterTableStmt => one((*node.cast::<pg_sys::AlterTableStmt>()).relation),
-                NodeTag::T_RenameStmt => one((*node.cast::<pg_sys::RenameStmt>()).relation),
-                NodeTag::T_IndexStmt => one((*node.cast::<pg_sys::IndexStmt>()).relation),
-                NodeTag::T_AlterObjectSchemaStmt => one((*node.cast::<pg_sys::AlterObjectSchemaStmt>()).relation),
-                NodeTag::T_CreatePolicyStmt => one((*node.cast::<pg_sys::CreatePolicyStmt>()).table),
-                NodeTag::T_AlterPolicyStmt => one((*node.cast::<pg_sys::AlterPolicyStmt>()).table),
-                NodeTag::T_CreateTrigStmt => one((*node.cast::<pg_sys::CreateTrigStmt>()).relation),
-                NodeTag::T_RuleStmt => one((*node.cast::<pg_sys::RuleStmt>()).relation),
-                NodeTag::T_CreateStatsStmt => {
-                    let relations = pointers::<pg_sys::Node>((*node.cast::<pg_sys::CreateStatsStmt>()).relations);
-                    relations
-                        .into_iter()
-                        .filter(|name| (**name).type_ == NodeTag::T_RangeVar)
-                        .for_each(|name| one(name.cast()));
-                }
-                NodeTag::T_CreateStmt => {
-                    let create = &*node.cast::<pg_sys::CreateStmt>();
-                    pointers(create.inhRelations).into_iter().for_each(one);
-                }
-                NodeTag::T_GrantStmt => {
-                    let grant = &*node.cast::<pg_sys::GrantStmt>();
-                    if grant.objtype == OBJECT_TABLE && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT {
-                        pointers(grant.objects).into_iter().for_each(one);
-                    }
-                }
-                NodeTag::T_CommentStmt => {
-                    let comment = &*node.cast::<pg_sys::CommentStmt>();
-                    match comment.objtype {
-                        OBJECT_TABLE | OBJECT_INDEX => one(of_list(comment.object)),
-                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_POLICY => one(without_last(comment.object)),
-                        _ => {}
-                    }
-                }
-                NodeTag::T_SecLabelStmt => {
-                    let label = &*node.cast::<pg_sys::SecLabelStmt>();
-                    match label.objtype {
-                        OBJECT_TABLE => one(of_list(label.object)),
-                        OBJECT_COLUMN => one(without_last(label.object)),
-                        _ => {}
-                    }
-                }
-                _ => {}
-            }
-        }
-        named
-    }
-
-    /// # Safety
-    /// `name` must be null or valid.
-    unsafe fn add(&mut self, name: *mut RangeVar) {
-        if name.is_null() {
-            return;
-        }
-        // SAFETY: the caller's promise; looks into the catalog.
-        let (relation, shown) = unsafe {
-            let lock = pg_sys::NoLock as pg_sys::LOCKMODE;
-            let if_there = pg_sys::RVROption::RVR_MISSING_OK;
-            let found = pg_sys::RangeVarGetRelidExtended(name, lock, if_there, None, std::ptr::null_mut());
-            let of_index = pg_sys::IndexGetRelation(found, true);
-            (
-                if of_index == pg_sys::InvalidOid { found } else { of_index },
-                CStr::from_ptr((*name).relname).to_string_lossy().into_owned(),
-            )
-        };
-        if relation == pg_sys::InvalidOid {
-            return;
-        }
-        if Distribution::of(relation).is_some() {
-            self.ours.push((relation, shown));
-        } else if partition::topmost(relation).is_some_and(|table| Distribution::of(table).is_some()) {
-            self.shard = Some(shown);
-        } else {
-            self.other = Some(shown);
-        }
-    }
-
-    /// Whether no table of the cluster is concerned.
-    fn is_local(&self) -> bool {
-        self.ours.is_empty() && self.shard.is_none()
-    }
-
-    /// The tables of the cluster, which are all that the statement may name.
-    fn tables(self) -> Vec<(Oid, String)> {
-        if let Some(shard) = self.shard {
-            let what = format!("\"{shard}\" is a shard of a distributed table");
-            OrochiError::Unsupported { what, hint: Some("Name the distributed table instead.") }.raise();
-        }
-        if let Some(other) = self.other {
-            let what = format!("\"{other}\" is on this node alone, and other tables of the statement are on all nodes");
-            OrochiError::Unsupported { what, hint: Some("Use a statement for each.") }.raise();
-        }
-        self.ours
-    }
-}
-
 /// Refuses what nodes might do in different ways. The columns that the statement adds, and whether what comes out is to be compared.
 ///
 /// # Safety
@@ -351,13 +247,7 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             NodeTag::T_DropStmt => {
                 use pg_sys::ObjectType::*;
                 let drop = &*node.cast::<pg_sys::DropStmt>();
-                if drop.concurrent {
-                    refuse("DROP INDEX CONCURRENTLY", Some("Leave CONCURRENTLY out."));
-                }
                 return (added, drop.removeType != OBJECT_TABLE);
-            }
-            NodeTag::T_IndexStmt if (*node.cast::<pg_sys::IndexStmt>()).concurrent => {
-                refuse("CREATE INDEX CONCURRENTLY", Some("Leave CONCURRENTLY out."))
             }
             NodeTag::T_RuleStmt => refuse("CREATE RULE", None),
             NodeTag::T_SecLabelStmt => {
@@ -404,9 +294,9 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     if command.subtype == AT_AddColumn {
                         added.push(CStr::from_ptr((*column).colname).to_string_lossy().into_owned());
                     }
-                    if command.subtype == AT_AlterColumnType && !(*column).raw_default.is_null() {
+                    if command.subtype == AT_AlterColumnType && !only_casts((*column).raw_default) {
                         refuse(
-                            "ALTER COLUMN ... TYPE ... USING",
+                            "ALTER COLUMN ... TYPE ... USING with more than casts of a column",
                             Some("Add a column, fill it with UPDATE, and drop the old one."),
                         );
                     }
@@ -416,4 +306,18 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
         }
     }
     (added, true)
+}
+
+/// Whether an expression does no more to a column than ALTER COLUMN ... TYPE does by itself; tools for migrations write such ones.
+///
+/// # Safety
+/// `expression` must be null, or as the parser has made it.
+unsafe fn only_casts(expression: *mut pg_sys::Node) -> bool {
+    // SAFETY: the caller's promise; the tag says which type the node has.
+    unsafe {
+        expression.as_ref().is_none_or(|node| match node.type_ {
+            NodeTag::T_TypeCast => only_casts((*expression.cast::<pg_sys::TypeCast>()).arg),
+            tag => tag == NodeTag::T_ColumnRef,
+        })
+    }
 }

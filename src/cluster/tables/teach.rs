@@ -1,6 +1,7 @@
 //! What a node has to learn when it joins.
 
 use super::anew::Recipe;
+use super::definitions::Definitions;
 use super::elsewhere::label;
 use super::everywhere::{Everywhere, run_on};
 use super::{SYSTEM, reference, rows, sequences};
@@ -12,12 +13,14 @@ use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
-/// Makes all tables of the cluster on a node that has none of them yet: distributed ones without shards, reference tables with their rows. It is in the map, and no
-/// other session changes tables until the end of the transaction.
+/// Makes all tables of the cluster on a node that has none of them yet: distributed ones without shards, reference tables with their rows; and what they and their
+/// users need. It is in the map, and no other session changes tables until the end of the transaction.
 pub fn teach(node: NodeId) -> Result<(), OrochiError> {
     drop(Everywhere::begin()?);
     let link = connection::to(node)?;
     let internal = |error: spi::Error| OrochiError::Internal(error.to_string());
+    let mut definitions = Definitions::here().map_err(internal)?;
+    definitions.make_on(node, true);
     let mut later = String::new();
     for (table, clauses) in server::with_system_names(tables).map_err(internal)? {
         let Some(distribution) = Distribution::of(table) else { continue };
@@ -33,7 +36,16 @@ pub fn teach(node: NodeId) -> Result<(), OrochiError> {
         }
         later += &format!("{}{}{}", recipe.links, recipe.row_security, label(&name, &distribution));
     }
-    run_on(&link, &later, SYSTEM)
+    run_on(&link, &later, SYSTEM)?;
+    definitions.make_on(node, false);
+    definitions.report(node);
+    Ok(())
+}
+
+/// The tables of the cluster with their names, which are kept from others' changes.
+pub fn named_tables() -> Result<Vec<(Oid, String)>, spi::Error> {
+    let name = |table| OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    Ok(tables()?.into_iter().map(|(table, _)| (table, name(table))).collect())
 }
 
 /// The tables of the cluster, each with how it is partitioned.

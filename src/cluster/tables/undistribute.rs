@@ -71,7 +71,7 @@ fn sequences(table: Oid, name: &str, nodes: Option<&Everywhere>) -> Result<Strin
     let others = nodes.into_iter().flat_map(Everywhere::others);
     let others = others.map(|link| ask_rows(link, NUMBERS, &arguments)).collect::<Result<Vec<_>, _>>().or_raise();
     let given = others.into_iter().flatten().map(|row| match &row[..] {
-        [sequence, last] if !last.is_empty() => format!("({}, {last}::bigint)", quoted(sequence)),
+        [sequence, last] if !last.is_empty() => format!("({}, {last}::bigint)", spi::quote_literal(sequence)),
         _ => "(NULL, NULL)".into(),
     });
     let given: Vec<_> = std::iter::once("(NULL::text, NULL::bigint)".into()).chain(given).collect();
@@ -87,10 +87,6 @@ fn sequences(table: Oid, name: &str, nodes: Option<&Everywhere>) -> Result<Strin
         given.join(", ")
     );
     Ok(one(&statement, &[table.into()])?.unwrap_or_default())
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.

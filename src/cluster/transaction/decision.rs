@@ -2,19 +2,23 @@
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::server;
+use crate::pg::{server, statement};
 use pgrx::prelude::*;
+use std::ffi::CString;
+
+const WRITE: &str = "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants) VALUES ($1, true, $2::pg_catalog.int4[])";
 
 /// Writes that a transaction is committed: it counts when the current transaction, which is that, has been. What is written here is on disk then, whatever
 /// `synchronous_commit` says, for others will rely on it.
-pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) {
-    let participants: Vec<i32> = participants.map(|id| id as i32).collect();
-    let statement =
-        "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants) VALUES ($1, true, $2)";
-    let write = || Spi::run_with_args(statement, &[name.into(), participants.into()]);
-    done(server::with_snapshot(|| server::as_superuser(write)));
+pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
+    let participants = participants.map(|id| id.to_string()).collect::<Vec<_>>().join(",");
+    let parameters = [name.to_owned(), format!("{{{participants}}}")].map(|value| CString::new(value).ok());
+    // SAFETY: nobody wants the row.
+    let write = || unsafe { statement::execute_planned(WRITE, &parameters, std::ptr::null_mut()) };
+    server::with_snapshot(|| server::as_superuser(write))?;
     // SAFETY: a flag of the transaction.
     unsafe { pg_sys::ForceSyncCommit() };
+    Ok(())
 }
 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.

@@ -58,6 +58,9 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     if !connection::is_unused() {
         end_transaction(event);
     }
+    if [pg_sys::XactEvent::XACT_EVENT_COMMIT, pg_sys::XactEvent::XACT_EVENT_ABORT].contains(&event) {
+        connection::budget::at_end_of_transaction();
+    }
 }
 
 #[pgrx::pg_guard]
@@ -100,7 +103,9 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     if links.len() == 1 && !counts_here {
         return commit(&links);
     }
-    let (writers, readers) = writers(links)?;
+    let (mut writers, unsure): (Links, Links) = links.into_iter().partition(|link| link.has_written_rows.get());
+    let (others, readers) = self::writers(unsure)?;
+    writers.extend(others);
     if is_serializable {
         commit(&readers)?;
     } else {
@@ -113,7 +118,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     let name = name::new(map.me);
     snapshot::let_readers_go_first();
     snapshot::mark();
-    decision::write(&name, writers.iter().map(|link| link.node().id));
+    decision::write(&name, writers.iter().map(|link| link.node().id))?;
     PREPARED.replace(Some(Prepared { name: name.clone(), links: writers.clone() }));
     run_on_all(&writers, &format!("PREPARE TRANSACTION '{name}'"))
 }
@@ -131,7 +136,7 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
     }
 }
 
-/// Which nodes have written, and which have only read. Constraints are checked now: it would be too late when they prepare.
+/// Which nodes have written, and which have only read. Constraints that have waited are checked now, for their triggers may write.
 fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
     let script =
         "SET CONSTRAINTS ALL IMMEDIATE; SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
@@ -193,6 +198,7 @@ fn roll_back() {
     links.retain(|link| !link.forget_unbegun());
     links.iter().for_each(|link| link.forget_unsent());
     let deadline = Instant::now() + END_TIMEOUT;
+    connection::calm_readers(deadline);
     for link in &links {
         link.calm(deadline);
     }

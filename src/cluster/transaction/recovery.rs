@@ -18,8 +18,8 @@ use std::ffi::CString;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often the maintenance worker looks.
-const PERIOD: Duration = Duration::from_secs(2);
+/// How often the maintenance worker looks. What is in doubt holds locks.
+const PERIOD: Duration = Duration::from_secs(1);
 /// A look takes milliseconds, but each node may keep it waiting for some seconds.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 /// Transactions that one run ends or forgets.
@@ -27,7 +27,7 @@ const BATCH: i64 = 1_000;
 
 /// What has been prepared here and should have been ended: who prepared it ends it within milliseconds.
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts
-    WHERE database = pg_catalog.current_database() AND gid LIKE 'orochi\\_%' AND prepared < pg_catalog.clock_timestamp() - interval '3 seconds'
+    WHERE database = pg_catalog.current_database() AND gid LIKE 'orochi\\_%' AND prepared < pg_catalog.clock_timestamp() - interval '2 seconds'
     ORDER BY prepared LIMIT $1";
 
 /// What was decided here, with each participant.
@@ -121,7 +121,10 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     let mut waiting: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut names = Vec::new();
     for (name, participant) in decided {
-        if let Ok(Some(participant)) = participant {
+        // A node that was removed ends nothing any more.
+        if let Ok(Some(participant)) = participant
+            && map.node(participant as NodeId).is_some()
+        {
             waiting.entry(participant as NodeId).or_default().push(name.clone());
         }
         names.push(name);

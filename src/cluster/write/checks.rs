@@ -1,6 +1,7 @@
 //! What is refused.
 
 use super::colocated::{self, Together};
+use super::triggers::does;
 use super::{sent, subquery, with};
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::{self, pointers};
@@ -77,8 +78,7 @@ unsafe fn triggers(table: Rel, query: *const Query, distribution: &Distribution)
     // SAFETY: the table is open.
     unsafe {
         let Some(triggers) = (*table.raw()).trigdesc.as_ref() else { return Ok(()) };
-        let merges = pointers::<pg_sys::MergeAction>((*query).mergeActionList);
-        let does = |what| (*query).commandType == what || merges.iter().any(|action| (**action).commandType == what);
+        let does = |what| does(query, what);
         let updates = does(CmdType::CMD_UPDATE) || !(*query).onConflict.is_null();
         let shows_rows = does(CmdType::CMD_INSERT) && triggers.trig_insert_new_table
             || does(CmdType::CMD_DELETE) && triggers.trig_delete_old_table

@@ -50,7 +50,7 @@ unsafe extern "C-unwind" fn fill_in(node: *mut Node, root: *mut c_void) -> *mut 
 }
 
 /// Whether nodes of this kind compute something. Others are constants, or say where things are.
-fn may_be_constant(tag: NodeTag) -> bool {
+pub fn may_be_constant(tag: NodeTag) -> bool {
     use NodeTag::*;
     matches!(
         tag,

@@ -2,10 +2,13 @@
 
 use super::checks::{self, refused};
 use super::node::Sender;
+use super::parcels::{Fault, Parcels};
 use super::target::{self, Target};
+use super::text;
 use super::triggers::Triggers;
 use crate::cluster::definition::Distribution;
-use crate::pg::copy::{CopyInput, Statement};
+use crate::cluster::{map, part};
+use crate::pg::copy::{CopyInput, Load, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::values::attributes;
 use crate::pg::{Rel, server};
@@ -16,6 +19,11 @@ pub fn fill(statement: &Statement) -> Result<Option<u64>, OrochiError> {
     if !statement.reads_into_table() {
         return Ok(None);
     }
+    let part = statement.without(part::COPY_OPTION);
+    if let (Some((_, version)), Some(map)) = (&part, map::current()?) {
+        map.check_version(version.parse().unwrap_or(0))?;
+    }
+    let (statement, is_part) = part.as_ref().map_or((statement, false), |(statement, _)| (statement, true));
     let Some(open) = statement.open() else { return Ok(None) };
     let table = open.rel();
     let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
@@ -44,10 +52,55 @@ pub fn fill(statement: &Statement) -> Result<Option<u64>, OrochiError> {
     let target = Target::of(table)?;
     // SAFETY: the table and the parse state live until the end.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
+    // Triggers of users may need the links while rows are on their way.
+    let is_dealt = is_part || condition.is_null() && !target.is_reference() && target.search_path.is_none();
     // SAFETY: as above.
-    let rows = input.in_context(|input| unsafe { send(input, insert, condition, table, &target) })?;
+    let rows = input.in_context(|input| unsafe {
+        match is_dealt {
+            true => {
+                let load = Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults());
+                Ok(deal(input, load, table, &target, is_part))
+            }
+            false => send(input, insert, condition, table, &target),
+        }
+    })?;
     input.end();
     Ok(Some(rows))
+}
+
+/// Stores the rows of this node, and sends the others to theirs, which store them at the same time.
+///
+/// # Safety
+/// `load` must be one of the table, into which rows are copied.
+unsafe fn deal(input: &mut CopyInput, mut load: Load, table: Rel, target: &Target, is_part: bool) -> u64 {
+    let routing = load.routing();
+    let mut parcels = Parcels::new(table, target);
+    let key = target.key().map_or(0, |key| usize::from(key.column().unsigned_abs()));
+    while load.read(input) {
+        pgrx::check_for_interrupts!();
+        match target.node_of(load.value(key)).filter(|node| !is_part && *node != target.map.me) {
+            // SAFETY: the caller's promise.
+            Some(node) => unsafe {
+                let sent = parcels.add(node, input.place().0, |column| load.value(column));
+                sent.unwrap_or_else(|fault| raise(input, fault));
+            },
+            None => load.store(&routing, input),
+        }
+    }
+    load.forget_batches(input);
+    let rows = load.end(routing);
+    rows + parcels.finish().unwrap_or_else(|fault| raise(input, fault))
+}
+
+/// Raises an error of another node, which says what line of the input it is about.
+fn raise(input: &mut CopyInput, fault: Fault) -> ! {
+    let Fault { error, line } = fault;
+    let Some(line) = line else { error.raise() };
+    input.at_lines(|at| {
+        at(line);
+        error.raise()
+    });
+    unreachable!("an error was raised")
 }
 
 /// Whether the user sees some rows of the table only, so that COPY refuses to fill it.
@@ -88,7 +141,8 @@ unsafe fn send(
         let context = pg_sys::MakePerTupleExprContext(estate);
         let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
         let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
-        let mut sender = Sender::new(insert, table, target, None)?;
+        let text = text::insert(table, insert, target.map.version)?;
+        let mut sender = Sender::new(text, table, target, None);
         pg_sys::AfterTriggerBeginQuery();
         let triggers = Triggers::of_copy(estate, table);
         triggers.before();

@@ -5,7 +5,7 @@
 //!
 //! - INSERT: rows are computed here, once, and sent in batches to the node that has their shard ([`shipment`]).
 //! - MERGE: each node gets the rows that its own may match ([`merge`]).
-//! - UPDATE and DELETE: the same text for all nodes, with values that only this session knows filled in ([`text`]). Rows whose distribution column changes move ([`moves`]).
+//! - UPDATE and DELETE: the same text for all nodes, with values that only this session knows filled in ([`text`]). Those that concern one value of the distribution column are planned once ([`direct`]). Rows whose distribution column changes move ([`moves`]).
 //!
 //! What cannot be done so is refused when the statement is planned ([`checks`]): no statement changes only what this node has.
 
@@ -13,11 +13,13 @@ mod checks;
 pub mod colocated;
 mod constants;
 pub mod copy;
+mod direct;
 mod key;
 mod literal;
 mod merge;
 mod moves;
 mod node;
+mod parcels;
 mod parts;
 mod plan;
 mod returned;

@@ -39,10 +39,10 @@ pub unsafe fn update(
         (*delete).targetList = std::ptr::null_mut();
         let delete = text::for_part(delete, target.map.version);
         let mut rows = Returned::new(table.desc());
-        let order = |node| Order { node, statement: &delete, parameters: &[], rows: rows.all() };
+        let order = |node| Order { node, statement: &delete, parameters: &[], rows: rows.all(), is_planned: false };
         run::on_nodes(target, &nodes.into_iter().map(order).collect::<Vec<_>>(), Some(&rows))?;
 
-        let mut sender = Sender::new(insert, table, target, returned)?;
+        let mut sender = Sender::new(text::insert(table, insert, target.map.version)?, table, target, returned);
         loop {
             let slot = rows.next();
             if slot.is_null() {

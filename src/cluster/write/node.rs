@@ -1,11 +1,13 @@
 //! The node at work: it stands where ModifyTable would.
 
 use super::constants::filled_in;
+use super::direct::Direct;
 use super::literal::{self, Rows};
 use super::returned::{Returned, Sorter};
 use super::run::{self, Order};
 use super::shipment::{Batch, Shipment};
 use super::target::{self, Target};
+use super::text::Pieces;
 use super::triggers::Triggers;
 use super::{checks, key, merge, moves, sent, text, with};
 use crate::cluster::map::NodeId;
@@ -15,16 +17,11 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{Rel, error_fields};
 use pgrx::pg_sys::*;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 use std::result::Result;
 use std::string::String;
 
-/// Name of the node in plans.
-const NAME: &CStr = c"ClusterWrite";
-
-/// Makes the node of a plan.
-pub static SCAN_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: NAME.as_ptr(), CreateCustomScanState: Some(create) });
+custom_node::named_node!(c"ClusterWrite", State);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -36,14 +33,8 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ..custom_node::NO_METHODS
 });
 
-/// Makes the node known by name. Once, in `_PG_init`.
-pub fn register() {
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
-
 /// What the statement has returned, once it is done.
-struct State {
+pub struct State {
     done: bool,
     returned: Option<Returned>,
 }
@@ -61,6 +52,8 @@ struct Private {
     relation: u32,
     /// Which plans give the rows of the queries in WITH that write.
     places: Vec<i32>,
+    /// What nodes get, if that is known: of an INSERT its [`Pieces`], of others a [`Direct`] statement.
+    known: *mut List,
 }
 
 /// # Safety
@@ -69,12 +62,13 @@ unsafe fn private(node: *mut CustomScanState) -> Result<Private, OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
         let plan = (*node).ss.ps.plan.cast::<CustomScan>();
-        let [statement, numbers] = pointers::<List>((*plan).custom_private)[..] else {
+        let [statement, numbers, ref known @ ..] = pointers::<List>((*plan).custom_private)[..] else {
             return Err(OrochiError::Internal("a plan has no statement".into()));
         };
         let mut places = int_list(numbers);
         let relation = places.drain(..1).next().unwrap_or(0).cast_unsigned();
-        Ok(Private { statement: statement.cast(), relation, places })
+        let known = known.first().copied().unwrap_or(std::ptr::null_mut());
+        Ok(Private { statement: statement.cast(), relation, places, known })
     }
 }
 
@@ -98,7 +92,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
     // SAFETY: core's arguments.
     error_fields::keep(|| unsafe {
         perform(node);
-        custom_node::state::<State>(node).returned.as_mut().map_or(std::ptr::null_mut(), Returned::next)
+        state(node).returned.as_mut().map_or(std::ptr::null_mut(), Returned::next)
     })
 }
 
@@ -109,7 +103,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 unsafe fn perform(node: *mut CustomScanState) {
     // SAFETY: the caller's promise.
     unsafe {
-        if std::mem::replace(&mut custom_node::state::<State>(node).done, true) {
+        if std::mem::replace(&mut state(node).done, true) {
             return;
         }
         let estate = (*node).ss.ps.state;
@@ -120,12 +114,13 @@ unsafe fn perform(node: *mut CustomScanState) {
                 perform(earlier);
             }
         }
-        let Private { statement, relation, places } = private(node).or_raise();
+        let private = private(node).or_raise();
+        let Private { statement, relation, .. } = private;
         let triggers = Triggers::of(estate, relation, statement);
         triggers.before();
         let mut returned = None;
-        let written = write(node, statement, &places, &mut returned).or_raise();
-        custom_node::state::<State>(node).returned = returned;
+        let written = write(node, &private, &mut returned).or_raise();
+        state(node).returned = returned;
         triggers.after();
         if (*statement).canSetTag && (*(*estate).es_plannedstmt).canSetTag {
             (*estate).es_processed += written;
@@ -139,8 +134,7 @@ unsafe fn perform(node: *mut CustomScanState) {
 /// `node` must have begun, and the rest be what its plan says.
 unsafe fn write(
     node: *mut CustomScanState,
-    statement: *mut Query,
-    places: &[i32],
+    &Private { statement, ref places, known, .. }: &Private,
     returned: &mut Option<Returned>,
 ) -> Result<u64, OrochiError> {
     // SAFETY: the caller's promise.
@@ -151,20 +145,36 @@ unsafe fn write(
         if !(*plan).scan.plan.targetlist.is_null() {
             *returned = Some(Returned::new((*(*node).ss.ss_ScanTupleSlot).tts_tupleDescriptor));
         }
-        let statement = with_written_rows(estate, statement, places)?;
-        let statement = filled_in(statement, (*estate).es_param_list_info);
+        if (*statement).commandType != CmdType::CMD_INSERT
+            && let Some(direct) = Direct::decode(known)
+        {
+            let entry = list_nth((*statement).rtable, 0).cast::<RangeTblEntry>();
+            let written = direct.execute(node, (*entry).relid, returned.as_ref())?;
+            MemoryContextSwitchTo(old);
+            return Ok(written);
+        }
+        let statement = match known.is_null() {
+            true => filled_in(with_written_rows(estate, statement, places)?, (*estate).es_param_list_info),
+            false => statement,
+        };
         let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
         let table = target::open((*entry).relid);
         let target = Target::of(table.rel())?;
         if !matches!((*statement).commandType, CmdType::CMD_INSERT | CmdType::CMD_MERGE) {
             sent::along(statement, table.rel().oid(), &target, (*estate).es_param_list_info)?;
         }
-        checks::functions(statement, table.rel().oid(), target.is_reference())?;
+        if known.is_null() {
+            checks::functions(statement, table.rel().oid(), target.is_reference())?;
+        }
         if target.is_reference() {
             run::lock(table.rel(), target.map.me, &target.nodes())?;
         }
         let written = match (*statement).commandType {
-            CmdType::CMD_INSERT => insert(node, statement, table.rel(), &target, returned.as_mut())?,
+            CmdType::CMD_INSERT => {
+                let text = (!known.is_null()).then(|| Pieces::decode(known).text(target.map.version));
+                let text = text.map_or_else(|| text::insert(table.rel(), statement, target.map.version), Ok)?;
+                insert(node, text, table.rel(), &target, returned.as_mut())?
+            }
             CmdType::CMD_MERGE => {
                 let parameters = (*estate).es_param_list_info;
                 let texts = merge::texts(statement, table.rel().oid(), &target, parameters)?;
@@ -233,8 +243,13 @@ unsafe fn execute_all(
     // All nodes return the same rows of a reference table.
     let wanted = |node| !target.is_reference() || node == target.map.me;
     let rows = |node| returned.filter(|_| wanted(node)).map_or(std::ptr::null_mut(), Returned::all);
-    let orders =
-        texts.iter().map(|(node, statement)| Order { node: *node, statement, parameters: &[], rows: rows(*node) });
+    let orders = texts.iter().map(|(node, statement)| Order {
+        node: *node,
+        statement,
+        parameters: &[],
+        rows: rows(*node),
+        is_planned: false,
+    });
     let orders: Vec<_> = orders.collect();
     // SAFETY: the caller's promise.
     total(&unsafe { run::on_nodes(target, &orders, returned)? }, target)
@@ -243,17 +258,17 @@ unsafe fn execute_all(
 /// INSERT.
 ///
 /// # Safety
-/// `statement` must have its constants filled in, and `node` give the rows.
+/// `text` must insert rows into the table, and `node` give them.
 unsafe fn insert(
     node: *mut CustomScanState,
-    statement: *mut Query,
+    text: String,
     table: Rel,
     target: &Target,
     returned: Option<&mut Returned>,
 ) -> Result<u64, OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        let mut sender = Sender::new(statement, table, target, returned)?;
+        let mut sender = Sender::new(text, table, target, returned);
         loop {
             let slot = ExecProcNode((*node).ss.ps.lefttree);
             if slot.is_null() || u32::from((*slot).tts_flags) & TTS_FLAG_EMPTY != 0 {
@@ -275,16 +290,9 @@ pub struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// # Safety
-    /// `statement` must be an INSERT into `table` with its constants filled in, which returns the columns of `returned`.
-    pub unsafe fn new(
-        statement: *mut Query,
-        table: Rel,
-        target: &'a Target,
-        returned: Option<&'a mut Returned>,
-    ) -> Result<Self, OrochiError> {
-        // SAFETY: the caller's promise.
-        let text = unsafe { text::insert(table, statement, target.map.version)? };
-        Ok(Self { text, target, shipment: Shipment::new(table), returned, written: 0 })
+    /// `text` must be an INSERT into `table`, which returns the columns of `returned`.
+    pub unsafe fn new(text: String, table: Rel, target: &'a Target, returned: Option<&'a mut Returned>) -> Self {
+        Self { text, target, shipment: Shipment::new(table), returned, written: 0 }
     }
 
     /// Sends a row, with others.
@@ -341,6 +349,7 @@ unsafe fn send(text: &str, batch: Batch, target: &Target, returned: Option<&mut 
             statement: text,
             parameters: array(number),
             rows: rows(*node),
+            is_planned: true,
         });
         let counts = run::on_nodes(target, &orders.collect::<Vec<_>>(), returned.as_deref())?;
         if let (Some(sorter), Some(returned)) = (sorter, returned) {
@@ -380,7 +389,7 @@ unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
         if !child.is_null() {
             ExecEndNode(child);
         }
-        if let Some(returned) = custom_node::state::<State>(node).returned.take() {
+        if let Some(returned) = state(node).returned.take() {
             returned.end();
         }
         custom_node::drop_state::<State>(node);

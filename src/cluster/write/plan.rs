@@ -1,9 +1,12 @@
 //! Puts our nodes in the places of ModifyTable.
 
+use super::direct::Direct;
 use super::node::SCAN_METHODS;
+use super::text::{self, Pieces};
 use super::{checks, parts, subquery, target, with};
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
+use crate::execution::custom_node;
 use crate::pg::compat::{self, list, list_of_ints, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::error_fields;
@@ -169,7 +172,7 @@ unsafe fn whole(query: *mut Query) -> *mut Query {
 /// Columns of the same types and names, without what they are computed from.
 unsafe fn described(returned: *mut List) -> *mut List {
     // SAFETY: the list has what a statement returns.
-    unsafe { list(pointers::<TargetEntry>(returned).into_iter().map(|entry| column(entry, false))) }
+    unsafe { list(pointers::<TargetEntry>(returned).into_iter().map(|entry| custom_node::column(entry, false))) }
 }
 
 /// Puts our nodes into a plan, in the places of those that write.
@@ -208,6 +211,21 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, statements: *mut L
     }
 }
 
+/// What nodes get of an INSERT, if nothing of it depends on the session.
+unsafe fn pieces(statement: *mut Query) -> Option<*mut List> {
+    // SAFETY: `statement` is an INSERT without its rows.
+    unsafe {
+        if !(*statement).onConflict.is_null() || !(*statement).returningList.is_null() {
+            return None;
+        }
+        let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
+        let table = target::open((*entry).relid);
+        let write = |version| text::insert(table.rel(), copyObjectImpl(statement.cast()).cast(), version);
+        let pieces = write(0).ok().and_then(|_| Pieces::new(|version| write(version).unwrap_or_default()));
+        pieces.map(|pieces| pieces.encode())
+    }
+}
+
 /// Our node for a statement, in the place of another one. `places` says which plans give the rows of the queries in WITH that write.
 unsafe fn node(modify: *mut ModifyTable, statement: *mut Query, places: &[i32]) -> *mut CustomScan {
     // SAFETY: both are of the same statement; the node is zeroed, then its fields are set.
@@ -221,34 +239,19 @@ unsafe fn node(modify: *mut ModifyTable, statement: *mut Query, places: &[i32]) 
             total_cost: (*modify).plan.total_cost,
             plan_rows: if returned.is_empty() { 0.0 } else { (*modify).plan.plan_rows },
             plan_node_id: -1,
-            targetlist: list(returned.iter().map(|entry| column(*entry, true))),
+            targetlist: list(returned.iter().map(|entry| custom_node::column(*entry, true))),
             lefttree: if inserts { (*modify).plan.lefttree } else { std::ptr::null_mut() },
             initPlan: (*modify).plan.initPlan,
             extParam: (*modify).plan.extParam,
             allParam: (*modify).plan.allParam,
             ..Default::default()
         };
-        (*scan).custom_scan_tlist = list(returned.iter().map(|entry| column(*entry, false)));
+        (*scan).custom_scan_tlist = list(returned.iter().map(|entry| custom_node::column(*entry, false)));
         let numbers = std::iter::once((*modify).nominalRelation.cast_signed()).chain(places.iter().copied());
-        (*scan).custom_private = list([statement.cast::<Node>(), list_of_ints(numbers).cast()]);
+        let known = if inserts { pieces(statement) } else { Direct::of(statement).map(|direct| direct.encode()) };
+        let private = [statement.cast::<Node>(), list_of_ints(numbers).cast()].into_iter();
+        (*scan).custom_private = list(private.chain(known.map(|known| known.cast())));
         (*scan).methods = &raw const SCAN_METHODS.0;
         scan
-    }
-}
-
-/// A column that is returned: as the node gives it, or as the node describes it.
-///
-/// # Safety
-/// `entry` must be valid.
-unsafe fn column(entry: *mut TargetEntry, given: bool) -> *mut TargetEntry {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let expression = (*entry).expr.cast::<Node>();
-        let (kind, modifier, collation) = (exprType(expression), exprTypmod(expression), exprCollation(expression));
-        let column = match given {
-            true => makeVar(INDEX_VAR as _, (*entry).resno, kind, modifier, collation, 0).cast::<Expr>(),
-            false => makeNullConst(kind, modifier, collation).cast(),
-        };
-        makeTargetEntry(column, (*entry).resno, (*entry).resname, false)
     }
 }

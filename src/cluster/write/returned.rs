@@ -1,6 +1,7 @@
 //! Rows that a statement returns, from all nodes. They are stored until the last node has done its part, in memory or in a file.
 
 use crate::cluster::map::NodeId;
+use crate::pg::exact::ExactArrays;
 use crate::pg::libpq::Answer;
 use crate::pg::memory::ScratchContext;
 use pgrx::pg_sys::{self, AttInMetadata, TupleDesc, TupleTableSlot, Tuplestorestate};
@@ -45,6 +46,7 @@ impl Returned {
     /// The answer must have rows of these columns.
     pub unsafe fn add(&self, store: *mut Tuplestorestate, answer: &Answer) {
         let _scratch = ScratchContext::enter();
+        let _exact = ExactArrays::begin();
         for row in 0..answer.rows() {
             let mut values: Vec<_> = (0..answer.columns())
                 .map(|column| answer.value(row, column).map_or(std::ptr::null(), CStr::as_ptr).cast_mut())

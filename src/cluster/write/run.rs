@@ -2,11 +2,11 @@
 
 use super::returned::Returned;
 use super::target::Target;
-use crate::cluster::connection;
+use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::Status;
-use crate::pg::{Rel, statement};
+use crate::pg::{Rel, server, statement};
 use pgrx::pg_sys::Tuplestorestate;
 use std::ffi::CString;
 
@@ -17,6 +17,33 @@ pub struct Order<'a> {
     pub parameters: &'a [Option<CString>],
     /// Where rows go that it returns; null if nobody wants them.
     pub rows: *mut Tuplestorestate,
+    /// The same text comes again and again, so it is planned once.
+    pub is_planned: bool,
+}
+
+/// How many rows a statement on another node has written, once it has ended. Those that it returns are added to `rows`.
+///
+/// # Safety
+/// `rows` must be null or a valid store, and the statement return the columns of `returned`.
+pub unsafe fn written(
+    reply: &Reply,
+    rows: *mut Tuplestorestate,
+    returned: Option<&Returned>,
+) -> Result<u64, OrochiError> {
+    let mut count = 0;
+    while let Some(answer) = reply.next()? {
+        if answer.status() == Status::Rows
+            && let Some(returned) = returned.filter(|_| !rows.is_null())
+        {
+            // SAFETY: the caller's promise.
+            unsafe { returned.add(rows, &answer) };
+        }
+        count = answer.affected();
+    }
+    if count > 0 {
+        reply.note_written();
+    }
+    Ok(count)
 }
 
 /// Other nodes find names in PostgreSQL's own schema only, which is right for the statements that they get.
@@ -45,12 +72,22 @@ pub unsafe fn on_nodes(
     }
     // Triggers here may use the same links before all has been read.
     let others = orders.iter().filter(|order| order.node != me);
-    let replies = others.map(|order| connection::to(order.node)?.query(order.statement, order.parameters));
+    let send = |order: &Order| {
+        let link = connection::to(order.node)?;
+        link.may_have_written.set(true);
+        match order.is_planned {
+            true => link.query_planned(order.statement, order.parameters),
+            false => link.query_reading(order.statement, order.parameters),
+        }
+    };
+    let replies = others.map(send);
     let mut replies = replies.collect::<Result<Vec<_>, _>>()?.into_iter();
     let mut here = None;
     if let Some(order) = orders.iter().find(|order| order.node == me) {
+        let execute = if order.is_planned { statement::execute_planned } else { statement::execute };
         // SAFETY: the caller's promise.
-        here = Some(unsafe { statement::execute(order.statement, order.parameters, order.rows)? });
+        let run = || unsafe { execute(order.statement, order.parameters, order.rows) };
+        here = Some(server::with_standard_literals(run)?);
     }
     let mut counts = Vec::with_capacity(orders.len());
     for order in orders {
@@ -58,17 +95,8 @@ pub unsafe fn on_nodes(
             Some(count) => count,
             None => {
                 let Some(reply) = replies.next() else { break };
-                let mut count = 0;
-                while let Some(answer) = reply.next()? {
-                    if answer.status() == Status::Rows
-                        && let Some(returned) = returned.filter(|_| !order.rows.is_null())
-                    {
-                        // SAFETY: the caller's promise.
-                        unsafe { returned.add(order.rows, &answer) };
-                    }
-                    count = answer.affected();
-                }
-                count
+                // SAFETY: the caller's promise.
+                unsafe { written(&reply, order.rows, returned)? }
             }
         };
         counts.push(count);

@@ -99,7 +99,8 @@ impl Target {
     }
 }
 
-fn has_triggers(table: Rel) -> bool {
+/// Whether a table has triggers that are not PostgreSQL's own.
+pub fn has_triggers(table: Rel) -> bool {
     // SAFETY: the table is open.
     unsafe {
         (*table.raw()).trigdesc.as_ref().is_some_and(|triggers| {

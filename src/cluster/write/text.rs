@@ -2,10 +2,10 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
+use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::exact::ExactText;
-use crate::pg::{Rel, server};
-use pgrx::pg_sys::{self, Node, NodeTag, Query, RangeTblEntry};
+use crate::pg::{Rel, plan_tree, server};
+use pgrx::pg_sys::{self, List, Node, NodeTag, Query, RangeTblEntry};
 use std::ffi::{CStr, CString, c_void};
 
 /// The statement for the part of its tables that a node has, which get other names for that.
@@ -14,7 +14,6 @@ use std::ffi::{CStr, CString, c_void};
 /// `query` must be an analysed INSERT, UPDATE or DELETE with its constants filled in.
 pub unsafe fn for_part(query: *mut Query, version: u64) -> String {
     let mut names = Names { version, next: 1 };
-    let _exact = ExactText::begin();
     // SAFETY: the caller's promise.
     unsafe {
         let target = pg_sys::list_nth((*query).rtable, (*query).resultRelation - 1).cast::<RangeTblEntry>();
@@ -22,9 +21,40 @@ pub unsafe fn for_part(query: *mut Query, version: u64) -> String {
         // Where it was reached through a view, it seems to be among the tables that it is joined with.
         (*target).inFromCl = false;
         name_parts(query.cast(), (&raw mut names).cast());
-        server::with_system_names(|| {
+        server::with_portable_settings(|| {
             CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned()
         })
+    }
+}
+
+/// A statement for nodes that is written once, and complete when the version of the map is known.
+pub struct Pieces(Vec<String>);
+
+impl Pieces {
+    /// What `write` gives for any version; `None` if a value looks like the name of a table.
+    pub fn new(write: impl Fn(u64) -> String) -> Option<Self> {
+        let pieces = |version| write(version).split(&part::alias(version, 0)).map(str::to_owned).collect::<Vec<_>>();
+        let first = pieces(0);
+        (first == pieces(1)).then_some(Self(first))
+    }
+
+    pub fn text(&self, version: u64) -> String {
+        self.0.join(&part::alias(version, 0))
+    }
+
+    /// Writes them for a plan, in the current memory context.
+    pub fn encode(&self) -> *mut List {
+        // SAFETY: texts are nodes.
+        unsafe { list(self.0.iter().map(|piece| plan_tree::string(piece))) }
+    }
+
+    /// Reads what [`Self::encode`] wrote.
+    ///
+    /// # Safety
+    /// `pieces` must come from there.
+    pub unsafe fn decode(pieces: *mut List) -> Self {
+        // SAFETY: the caller's promise.
+        unsafe { Self(pointers::<Node>(pieces).into_iter().map(|piece| plan_tree::text(piece)).collect()) }
     }
 }
 

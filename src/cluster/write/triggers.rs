@@ -8,6 +8,18 @@ use pgrx::pg_sys::{
 };
 use std::ffi::CStr;
 
+/// Whether a statement, or a part of a MERGE, does something.
+///
+/// # Safety
+/// `statement` must be analysed.
+pub unsafe fn does(statement: *const Query, what: CmdType::Type) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let actions = pointers::<MergeAction>((*statement).mergeActionList);
+        (*statement).commandType == what || actions.iter().any(|action| (**action).commandType == what)
+    }
+}
+
 /// The triggers of a table for what a statement does.
 pub struct Triggers {
     estate: *mut EState,
@@ -29,16 +41,13 @@ impl Triggers {
             let table = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
             pg_sys::ExecInitResultRelation(estate, table, relation);
             pg_sys::MemoryContextSwitchTo(old);
-            let merges = pointers::<MergeAction>((*statement).mergeActionList);
-            let does =
-                |what| (*statement).commandType == what || merges.iter().any(|action| (**action).commandType == what);
             let conflict = (*statement).onConflict.as_ref().map(|conflict| conflict.action);
             Self {
                 estate,
                 table,
-                inserts: does(CmdType::CMD_INSERT),
-                updates: does(CmdType::CMD_UPDATE) || conflict == Some(OnConflictAction::ONCONFLICT_UPDATE),
-                deletes: does(CmdType::CMD_DELETE),
+                inserts: does(statement, CmdType::CMD_INSERT),
+                updates: does(statement, CmdType::CMD_UPDATE) || conflict == Some(OnConflictAction::ONCONFLICT_UPDATE),
+                deletes: does(statement, CmdType::CMD_DELETE),
             }
         }
     }

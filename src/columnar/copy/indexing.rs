@@ -3,10 +3,10 @@
 //! A row gets its number from the session and its place in a stripe from a worker, which may sort it. So entries are made when all stripes
 //! are stored, of the rows as they lie there: no index is among these that could find a row wrong.
 
-use crate::columnar::reader::RowReader;
-use crate::columnar::slot::OwnSlot;
-use crate::columnar::store::Store;
-use crate::columnar::{stripe, tid};
+use crate::columnar::read::reader::RowReader;
+use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::{Store, tid};
+use crate::columnar::stripe;
 use crate::encoding::StripeMeta;
 use crate::pg::Rel;
 use crate::pg::copy::RowTarget;

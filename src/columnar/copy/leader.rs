@@ -6,9 +6,9 @@
 use super::batch::{Batch, TooLarge};
 use super::output::{Event, Output};
 use super::{message, worker};
-use crate::columnar::numbers;
-use crate::columnar::options::Options;
 use crate::columnar::store::Store;
+use crate::columnar::write::options::Options;
+use crate::columnar::write::reservation;
 use crate::encoding::StripeMeta;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::copy::{self, CopyInput, Deferred, Link, Task};
@@ -44,7 +44,7 @@ pub fn load(
     before: u64,
     cid: pg_sys::CommandId,
 ) -> Option<Loaded> {
-    // Opened before parallel mode, in which no companion could be made.
+    // Opened before parallel mode, in which no storage relation could be made.
     let store = Store::open_for_write(table);
     let memory = settings::write_buffer_bytes();
     let wanted = settings::copy_workers().min(parallel::most_workers()).min(memory / LEAST_MEMORY).max(1);
@@ -60,7 +60,7 @@ pub fn load(
     pgrx::debug1!("COPY into columnar table \"{}\" uses {launched} parallel workers", table.name());
     counters::add(Counter::CopyWorkersStarted, launched as u64);
     links.iter().enumerate().for_each(|(index, link)| workers.bind(index, &link.sender, &link.receiver));
-    let blocks = numbers::whole_stripe(Options::of(table).stripe_row_limit());
+    let blocks = reservation::whole_stripe(Options::of(table).stripe_row_limit());
     let mut leader = Leader {
         output: Output::new(store, cid),
         hands: links.into_iter().map(Hand::new).collect(),

@@ -10,7 +10,8 @@ mod message;
 mod output;
 mod worker;
 
-use super::{am, insert, ordering, write_buffer};
+use super::am;
+use super::write::{insert, ordering, route, write_buffer};
 use crate::pg::copy::{self, CopyInput, RowTarget, Statement};
 use crate::pg::error::OrRaise;
 use crate::pg::server::shmem;
@@ -53,7 +54,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
     let mut may_share = input.has_lines();
     loop {
         pgrx::check_for_interrupts!();
-        if may_share && insert::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {
+        if may_share && route::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {
             may_share = false;
             // Workers see nothing that is in this process's memory, and in parallel mode nothing could be flushed.
             write_buffer::settle_all();

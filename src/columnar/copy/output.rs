@@ -1,11 +1,11 @@
 //! What workers of a COPY send on its way into the table: stripes, one after the other, and row numbers for them.
 
 use super::message;
-use crate::columnar::blob::BlobWriter;
-use crate::columnar::key::ROWS_PER_BLOCK;
-use crate::columnar::numbers::{self, Interval};
 use crate::columnar::store::Store;
+use crate::columnar::store::key::ROWS_PER_BLOCK;
 use crate::columnar::stripe;
+use crate::columnar::stripe::blob::BlobWriter;
+use crate::columnar::write::reservation::{self, Interval};
 use crate::encoding::{StripeMeta, StripeSummary};
 use crate::pg::error::OrochiError;
 use crate::pg::heap;
@@ -46,7 +46,7 @@ impl Output {
         if self.discards {
             return (0, u64::from(blocks) * ROWS_PER_BLOCK - 1);
         }
-        let Interval { first, last, reservation } = numbers::reserve(&self.store, blocks, self.cid);
+        let Interval { first, last, reservation } = reservation::reserve(&self.store, blocks, self.cid);
         self.reservations.push(reservation);
         (first, last)
     }
@@ -81,7 +81,7 @@ impl Output {
     pub fn release(self) -> Vec<StripeMeta> {
         for reservation in self.reservations {
             // They were made by this command, so only a later one may.
-            heap::delete(self.store.companion(), reservation, self.cid + 1, std::ptr::null_mut(), true, false);
+            heap::delete(self.store.relation(), reservation, self.cid + 1, std::ptr::null_mut(), true, false);
         }
         self.stripes
     }

@@ -1,9 +1,9 @@
 //! A worker of a COPY: makes rows out of texts, and stripes out of rows.
 
 use super::{batch, message};
-use crate::columnar::options::Options;
-use crate::columnar::stripe_builder::StripeBuilder;
-use crate::columnar::write_buffer::writer_error;
+use crate::columnar::write::options::Options;
+use crate::columnar::write::stripe_builder::StripeBuilder;
+use crate::columnar::write::write_buffer::writer_error;
 use crate::encoding::{Finished, Limits};
 use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
 use crate::pg::error::OrochiError;

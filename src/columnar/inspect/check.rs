@@ -1,6 +1,5 @@
 //! Reading all of a stripe and saying what is wrong with it.
 
-use crate::columnar::reader::column_name;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, OpenStripe};
 use crate::encoding::{MAX_VECTOR_ROWS, Selection};
@@ -20,7 +19,7 @@ pub fn check(store: &Store, described: Described, findings: &mut Vec<Finding>) {
     let mut found = |column: Option<usize>, vector: Option<usize>, error: OrochiError| {
         findings.push(Finding {
             stripe,
-            column: column.map(|column| column_name(store, column)),
+            column: column.map(|column| store.column_name(column)),
             vector: vector.map(|vector| vector as u32),
             problem: error.to_string(),
         });
@@ -70,7 +69,7 @@ fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Res
             what: format!(
                 "stripe {}, column \"{}\": a value lies outside its zone map",
                 stripe.meta.stripe_id,
-                column_name(store, column)
+                store.column_name(column)
             ),
         }),
     }

@@ -8,7 +8,7 @@ mod sql;
 use super::am;
 use super::store::Store;
 use super::stripe::{self, Described};
-use super::write_buffer;
+use super::write::write_buffer;
 use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::snapshot::LatestMvcc;

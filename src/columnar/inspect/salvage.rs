@@ -1,12 +1,11 @@
 //! Reading what can be read of a damaged table.
 
-use crate::columnar::dead_set::DeadSet;
-use crate::columnar::key::{KeyRange, RowNumber};
-use crate::columnar::reader::RowReader;
-use crate::columnar::slot::OwnSlot;
-use crate::columnar::store::Store;
+use crate::columnar::read::reader::RowReader;
+use crate::columnar::store::key::{KeyRange, RowNumber};
+use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::tombstones::TombstoneSet;
+use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::{self, Described};
-use crate::columnar::{metapage, row};
 use crate::encoding::Position;
 use crate::pg::error::OrochiError;
 use crate::pg::snapshot::{LatestMvcc, Snap};
@@ -45,7 +44,7 @@ fn salvage_stripe(
         Ok(open) => open,
         Err(error) => return pgrx::warning!("{error}; its {} rows are lost", meta.row_count),
     };
-    let dead = DeadSet::of_stripe(store, &meta, snapshot);
+    let dead = TombstoneSet::of_stripe(store, &meta, snapshot);
     let mut reader = RowReader::for_scan(open.clone(), None).leniently();
     for vector in 0..open.footer().vector_count() {
         let rows = match open.rows(store, vector) {

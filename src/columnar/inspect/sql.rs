@@ -2,7 +2,6 @@
 
 use super::check::{self, Finding};
 use super::{distinct, for_each_stripe, open_owned, salvage};
-use crate::columnar::reader::column_name;
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::encoding::ColumnDirectory;
@@ -84,7 +83,7 @@ fn columnar_stats(
             rows.push((
                 i64::from(described.meta.stripe_id),
                 column as i32 + 1,
-                column_name(store, column),
+                store.column_name(column),
                 i64::from(described.meta.row_count),
                 i64::from(entry.null_count),
                 distinct::count(store, &open, column).or_raise(),

@@ -1,12 +1,13 @@
 //! Rows of the row store on their way into a stripe.
 
 use super::builder;
-use crate::columnar::key::{Item, Key, KeyRange, RowNumber, SPARSE_SPAN};
-use crate::columnar::options::Options;
-use crate::columnar::slot::OwnSlot;
-use crate::columnar::store::{Store, Stored};
-use crate::columnar::stripe_builder::StripeBuilder;
-use crate::columnar::{blob, metapage, row, write_buffer};
+use crate::columnar::store::key::{Item, Key, KeyRange, RowNumber, SPARSE_SPAN};
+use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::{Store, Stored, activity, metapage, row};
+use crate::columnar::stripe::blob;
+use crate::columnar::write::options::Options;
+use crate::columnar::write::stripe_builder::StripeBuilder;
+use crate::columnar::write::write_buffer;
 use crate::encoding::{DeleteBitmap, StripeMeta};
 use crate::pg::error::OrochiError;
 use crate::pg::heap::{self, TM_Result};
@@ -97,7 +98,7 @@ pub fn move_rows(
     snapshot: Snap,
     cid: pg_sys::CommandId,
 ) -> Result<(TakenOut, usize), OrochiError> {
-    super::publish()?;
+    activity::publish_move()?;
     let (started, target) = (Instant::now(), settings::mover_lock_target());
     let (mut out, mut done) = (TakenOut::default(), 0);
     while done < rows.len() && (done < AT_LEAST || started.elapsed() < target) {
@@ -125,7 +126,7 @@ fn take_out(store: &Store, rows: &[Taken], snapshot: Snap, cid: pg_sys::CommandI
     let is_same = |number: usize, tuple: View<'_>| {
         tuple.key().zip(keys.get(number)).is_some_and(|((id, seq), key)| *key == Key { id, seq })
     };
-    let mut out = page_delete::delete(store.companion(), &places, cid, is_same);
+    let mut out = page_delete::delete(store.relation(), &places, cid, is_same);
     for (number, taken) in rows.iter().enumerate() {
         if out >> number & 1 == 0 {
             out |= u64::from(taken.take_out_alone(store, snapshot, cid)) << number;
@@ -141,6 +142,6 @@ impl Taken {
     fn take_out_alone(&self, store: &Store, snapshot: Snap, cid: pg_sys::CommandId) -> bool {
         let there = store.fetch(self.at, snapshot).filter(Stored::visible);
         there.is_some_and(|stored| stored.item == (Item::Row { row: self.row, part: 0 }))
-            && heap::delete(store.companion(), self.at, cid, std::ptr::null_mut(), false, false).0 == TM_Result::TM_Ok
+            && heap::delete(store.relation(), self.at, cid, std::ptr::null_mut(), false, false).0 == TM_Result::TM_Ok
     }
 }

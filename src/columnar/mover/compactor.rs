@@ -3,15 +3,16 @@
 use super::compact;
 use super::fill::{fill, parts};
 use crate::columnar::am;
-use crate::pg::OpenRel;
-use crate::pg::server::errand::{self, Errand};
-use crate::pg::server::process;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
+use crate::pg::server::{self, process};
+use crate::pg::{OpenRel, Rel};
 use crate::settings;
-use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Oid};
+use pgrx::{Spi, pg_guard};
 
-const COMPACTOR: Errand = Errand { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
+const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
 
 /// Processes that move rows into stripes at the same time, besides the session: as many as index builds may use, where other sessions leave them processors.
 fn helpers() -> usize {
@@ -28,7 +29,7 @@ fn helpers() -> usize {
 pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
     let mut goal = None;
     process::let_others_go_first();
-    errand::serve(|[table, parts], turns| {
+    background_task::serve(|[table, parts], turns| {
         let open = OpenRel::table(Oid::from(table as u32), pg_sys::ShareUpdateExclusiveLock);
         let table = open.rel();
         am::is_columnar(table.raw())
@@ -42,10 +43,32 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
 /// Gives a columnar table full and sorted stripes. Other processes must see the table as this one does.
 pub fn compact_elsewhere(table: Oid) -> Result<(), Failure> {
     // Keeps the mover from the stripes that are being filled. The processes are in this session's lock group, so they need not wait.
-    let parts = parts(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel());
-    let (number, processes) = (i64::from(table.to_u32()), helpers().min(parts as usize));
-    if processes > 1 {
-        COMPACTOR.run_by(processes, [number, parts.into()])?;
+    fill_elsewhere(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel())?;
+    COMPACTOR.run([table.to_u32().into(), 0])
+}
+
+/// Has several processes fill stripes at the same time, if there are processors for them and rows for several stripes. What is left, which may be all, is for whoever compacts the table next.
+fn fill_elsewhere(table: Rel) -> Result<(), Failure> {
+    let parts = parts(table);
+    match helpers().min(parts as usize) {
+        ..=1 => Ok(()),
+        processes => COMPACTOR.offer_to(processes, [table.oid().to_u32().into(), parts.into()]),
     }
-    COMPACTOR.run([number, 0])
+}
+
+/// The same before a session compacts a table itself, unless other processes would not see the table or not write its stripes as this session does.
+pub fn help(table: Rel) -> Result<(), Failure> {
+    let private = table.is_temporary()
+        || table.is_new_in_transaction()
+        || table.is_locked_by_me(pg_sys::AccessExclusiveLock)
+        || has_own_settings();
+    if private { Ok(()) } else { fill_elsewhere(table) }
+}
+
+/// Whether this session has settings of its own for new stripes.
+fn has_own_settings() -> bool {
+    let question = "SELECT EXISTS (SELECT FROM pg_settings WHERE source IN ('user', 'database user', 'client', 'session') AND name IN
+        ('orochi.compression', 'orochi.compression_level', 'orochi.stripe_row_limit'))";
+    let found = server::with_system_names(|| Spi::get_one::<bool>(question));
+    found.map_err(|error| OrochiError::Internal(format!("could not read settings: {error}"))).or_raise().unwrap_or(true)
 }

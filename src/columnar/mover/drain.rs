@@ -3,8 +3,8 @@
 use super::batch::{self, Batch, TakenOut};
 use super::rewrite::{all_missing, command, describe, fresh_snapshot};
 use super::{Effort, transfer};
-use crate::columnar::store::Store;
-use crate::columnar::{blob, metapage};
+use crate::columnar::store::{Store, metapage};
+use crate::columnar::stripe::blob;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::snapshot::Snap;

@@ -2,13 +2,14 @@
 //! others away.
 
 use super::{Effort, go_on, open, progress, set_progress};
-use crate::columnar::options::Options;
-use crate::columnar::{metapage, numbers};
+use crate::columnar::store::metapage;
+use crate::columnar::write::options::Options;
+use crate::columnar::write::reservation;
 use crate::pg::Rel;
 
 /// Virtual blocks of a part, all of whose rows fit into one stripe.
 fn part_length(table: Rel) -> u32 {
-    (numbers::whole_stripe(Options::of(table).stripe_row_limit() + 1) - 1).max(1)
+    (reservation::whole_stripe(Options::of(table).stripe_row_limit() + 1) - 1).max(1)
 }
 
 /// Into how many parts the rows that a table has now are divided, each about as large as a stripe.

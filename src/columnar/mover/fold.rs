@@ -1,17 +1,17 @@
-//! Putting the marks on a stripe's rows into its delete bitmap.
+//! Putting the tombstones on a stripe's rows into its delete bitmap.
 
-use super::rewrite::{command, describe_anew, load_marks, remove};
-use crate::columnar::key::RowNumber;
+use super::rewrite::{command, describe_anew, load_tombstones, remove};
 use crate::columnar::store::Store;
+use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, Described};
-use crate::columnar::write_buffer;
+use crate::columnar::write::write_buffer;
 use crate::encoding::DeleteBitmap;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::snapshot::LatestMvcc;
 
-/// Describes a stripe anew with a delete bitmap that has the rows of all marks that every snapshot sees, and removes these; false if there are none.
-/// Who reads marks reads them before stripes, and so finds the row deleted by one or the other.
+/// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
+/// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.
 pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
     let fail = |error| write_buffer::writer_error(store.table(), &error);
     let old = stripe::open_described(store, *described)?;
@@ -20,10 +20,10 @@ pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Resu
         None => DeleteBitmap::new(described.meta.row_count).map_err(fail)?,
     };
     let mut folded = Vec::new();
-    for (row, mark) in load_marks(store, described, snapshot) {
+    for (row, tombstone) in load_tombstones(store, described, snapshot) {
         let Some(at) = old.find(store, RowNumber(row))? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
-        folded.push(mark);
+        folded.push(tombstone);
     }
     if folded.is_empty() {
         return Ok(false);
@@ -31,6 +31,6 @@ pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Resu
     let cid = command();
     describe_anew(store, described, &bitmap, cid)?;
     counters::add(Counter::MarksFolded, folded.len() as u64);
-    folded.into_iter().try_for_each(|mark| remove(store, mark, cid))?;
+    folded.into_iter().try_for_each(|tombstone| remove(store, tombstone, cid))?;
     Ok(true)
 }

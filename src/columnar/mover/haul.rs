@@ -1,13 +1,13 @@
 //! Moving the vectors of stripes into the user's bucket, and back.
 //!
-//! Rows, their numbers and marks stay as they are: a stripe gets a new description, as when the mover folds marks. So writers and readers go on.
+//! Rows, their numbers and tombstones stay as they are: a stripe gets a new description, as when the mover folds tombstones. So writers and readers go on.
 
 use super::rewrite::{command, fresh_snapshot, remove};
 use super::stripes;
-use crate::columnar::blob::{self, BlobWriter};
-use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, OpenStripe};
-use crate::columnar::{far, metapage, write_buffer};
+use crate::columnar::store::{Store, metapage};
+use crate::columnar::stripe::blob::{self, BlobWriter};
+use crate::columnar::stripe::{self, Described, OpenStripe, far};
+use crate::columnar::write::write_buffer;
 use crate::encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta};
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;

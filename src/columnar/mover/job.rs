@@ -1,7 +1,8 @@
 //! The mover as a job of the maintenance worker.
 
 use super::{Effort, next_look, step};
-use crate::columnar::{am, pressure};
+use crate::columnar::am;
+use crate::columnar::write::pressure;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::{OpenRel, server};
 use crate::settings;

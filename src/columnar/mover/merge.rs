@@ -1,12 +1,12 @@
 //! Making one stripe out of several small ones, or anew out of one that has lost many rows.
 
 use super::fold::fold;
-use super::rewrite::{fresh_snapshot, into_one, load_marks};
+use super::rewrite::{fresh_snapshot, into_one, load_tombstones};
 use super::{Effort, stripes};
-use crate::columnar::key::{RowNumber, SPARSE_SPAN};
-use crate::columnar::options::Options;
 use crate::columnar::store::Store;
+use crate::columnar::store::key::{RowNumber, SPARSE_SPAN};
 use crate::columnar::stripe::{self, Described};
+use crate::columnar::write::options::Options;
 use crate::encoding::StripeMeta;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
@@ -34,7 +34,7 @@ pub fn merge_small(store: &Store, goal: Option<u32>, effort: Effort) -> Result<b
     run.map_or(Ok(false), |run| rewrite(store, &all[run], &snapshot).map(|()| true))
 }
 
-/// Writes a stripe anew that has lost many rows, or its delete bitmap if there are marks enough for that, of those that start at row number `from` or behind it. Returns where to go on; `None` if there
+/// Writes a stripe anew that has lost many rows, or its delete bitmap if there are tombstones enough for that, of those that start at row number `from` or behind it. Returns where to go on; `None` if there
 /// is no such stripe.
 pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -> Result<Option<u64>, OrochiError> {
     let snapshot = fresh_snapshot();
@@ -49,7 +49,7 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
         if worn {
             rewrite(store, &all[i..=i], &snapshot)?;
         }
-        if worn || (marked >= many_marks(effort) && fold(store, described, &snapshot)?) {
+        if worn || (marked >= many_tombstones(effort) && fold(store, described, &snapshot)?) {
             return Ok(Some(described.meta.first_row + 1));
         }
     }
@@ -64,24 +64,24 @@ fn worn_part(effort: Effort) -> u32 {
     }
 }
 
-/// So many marks on a stripe that is not worn go into its delete bitmap: each takes a tuple, which keeps its page from being used for pieces of
-/// streams, and an entry of the companion's index.
-fn many_marks(effort: Effort) -> u32 {
+/// So many tombstones on a stripe that is not worn go into its delete bitmap: each takes a tuple, which keeps its page from being used for pieces of
+/// streams, and an entry of the storage relation's index.
+fn many_tombstones(effort: Effort) -> u32 {
     match effort {
         Effort::Thorough => 8,
         Effort::Economic => 1024,
     }
 }
 
-/// How many rows of a stripe are marked as deleted for every snapshot. Marks in the stripe's interval may be of other stripes.
+/// How many rows of a stripe are marked as deleted for every snapshot. Tombstones in the stripe's interval may be of other stripes.
 fn marked_rows(store: &Store, all: &[Described], index: usize, snapshot: &LatestMvcc) -> Result<u32, OrochiError> {
-    let marks = load_marks(store, &all[index], snapshot);
-    if marks.is_empty() {
+    let tombstones = load_tombstones(store, &all[index], snapshot);
+    if tombstones.is_empty() {
         return Ok(0);
     }
     let stripe = stripe::open_described(store, all[index])?;
     let mut found = 0;
-    for row in marks.keys() {
+    for row in tombstones.keys() {
         found += u32::from(stripe.find(store, RowNumber(*row))?.is_some());
     }
     Ok(found)

@@ -20,25 +20,22 @@ mod sql;
 mod sweep;
 mod transfer;
 
-use super::key::RowNumber;
-use super::options::Options;
-use super::store::Store;
+use super::store::key::RowNumber;
+use super::store::{Store, metapage};
 use super::stripe::{self, Described};
-use super::stripe_builder::StripeBuilder;
-use super::{metapage, pressure, transaction, write_buffer};
+use super::write::options::Options;
+use super::write::stripe_builder::StripeBuilder;
+use super::write::{pressure, write_buffer};
 use crate::encoding::Limits;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::Rel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::relation::FileId;
-use crate::pg::server::process;
 use crate::pg::snapshot::LatestMvcc;
 use crate::settings;
-use crate::workers::mover_xids::{self, MoverXidGuard};
 use batch::TakenOut;
 use pace::Pace;
 use pack::Packing;
-use pgrx::pg_sys;
 use recluster::Clustered;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -153,7 +150,6 @@ impl Progress {
 
 thread_local! {
     static PROGRESS: RefCell<HashMap<FileId, Progress>> = RefCell::new(HashMap::new());
-    static PUBLISHED: RefCell<Vec<MoverXidGuard>> = const { RefCell::new(Vec::new()) };
 }
 
 fn progress(table: Rel) -> Progress {
@@ -164,29 +160,6 @@ fn set_progress(table: Rel, progress: Progress) {
     PROGRESS.with_borrow_mut(|map| {
         map.insert(table.file(), progress);
     });
-}
-
-/// Publishes the transaction id under which rows are about to be locked, until the transaction ends: whoever must not wait
-/// for row locks can then tell the mover's.
-fn publish() -> Result<(), OrochiError> {
-    if PUBLISHED.with_borrow(Vec::is_empty) {
-        transaction::touch();
-        // SAFETY: the mover runs in a transaction.
-        let guard = mover_xids::publish(unsafe { pg_sys::GetCurrentTransactionId() })
-            .map_err(|error| OrochiError::Internal(error.to_string()))?;
-        PUBLISHED.with_borrow_mut(|published| published.push(guard));
-    }
-    Ok(())
-}
-
-/// True if the current transaction has moved rows. A parallel worker does not know what its leader has done, so there it is true while anybody's has.
-pub fn has_moved() -> bool {
-    PUBLISHED.with_borrow(|published| !published.is_empty()) || (process::is_parallel_worker() && mover_xids::any())
-}
-
-/// The transaction is over.
-pub fn release_published() {
-    PUBLISHED.with_borrow_mut(Vec::clear);
 }
 
 /// Begins a compaction, which looks at everything that there is; returns its goal.
@@ -271,7 +244,7 @@ fn move_batch(store: &Store, now: &mut Progress, effort: Effort) -> bool {
         || renew_worn(store, now, effort)
         || recluster(store, now, effort)
         || pack(store, now, effort)
-        // At last, for the anchors that it removes are locked until the transaction ends.
+        // At last, for the lock tuples that it removes are locked until the transaction ends.
         || sweep(store, now, effort)
 }
 
@@ -325,7 +298,7 @@ fn recluster(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     more
 }
 
-/// Removes anchors that are not used; true if there may be more.
+/// Removes lock tuples that are not used; true if there may be more.
 fn sweep(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     if !now.is_due(now.sweeps, effort) {
         return false;

@@ -1,17 +1,15 @@
-//! Moving what lies at the end of the companion into room before it, so that VACUUM can cut the file.
+//! Moving what lies at the end of the storage relation into room before it, so that VACUUM can cut the file.
 //!
 //! What the mover writes anew leaves pages behind that VACUUM hands to others, wherever they are, and only the last ones can be cut off. Pieces of
-//! streams and descriptions of stripes keep their keys when they are moved: a snapshot sees one of two tuples that say the same. Marks are read
+//! streams and descriptions of stripes keep their keys when they are moved: a snapshot sees one of two tuples that say the same. Tombstones are read
 //! without such a snapshot, which could meet neither of the two, so they go into delete bitmaps.
 
+use super::Effort;
 use super::fold::fold;
 use super::rewrite::{command, fresh_snapshot, remove};
-use super::{Effort, publish};
-use crate::columnar::blob;
-use crate::columnar::key::{Item, RowNumber};
-use crate::columnar::store::{Store, Stored};
-use crate::columnar::stripe::{self, Described};
-use crate::columnar::tid;
+use crate::columnar::store::key::{Item, RowNumber};
+use crate::columnar::store::{Store, Stored, activity, tid};
+use crate::columnar::stripe::{self, Described, blob};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::room;
@@ -61,7 +59,7 @@ pub fn pack(store: &Store, packing: &mut Option<Packing>, effort: Effort) -> Res
 
 /// Where to begin, if the file is so much larger than what it holds that packing pays.
 fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<Packing>, OrochiError> {
-    let blocks = store.companion().physical_blocks();
+    let blocks = store.relation().physical_blocks();
     let needed: u64 = super::stripes(store, snapshot, None)?
         .iter()
         .map(|described| {
@@ -83,7 +81,7 @@ fn move_pages(store: &Store, now: &mut Packing, snapshot: &LatestMvcc) -> Result
     let mut known = super::stripes(store, snapshot, None)?;
     let stop = now.end.max(now.tail.saturating_sub(BATCH));
     // Somebody else may have cut the file.
-    now.tail = now.tail.min(store.companion().physical_blocks());
+    now.tail = now.tail.min(store.relation().physical_blocks());
     while now.tail > stop {
         pgrx::check_for_interrupts!();
         if !move_page(store, now, &mut known, snapshot)? {
@@ -117,13 +115,13 @@ fn move_page(
                 // A reservation leaves by itself.
                 None => true,
             },
-            Item::Dead(row) => {
+            Item::Tombstone(row) => {
                 drop(stored);
                 fold_stripe_of(store, row, known, snapshot)?;
                 true
             }
-            // So do rows and anchors.
-            Item::Row { .. } | Item::Anchor(_) => true,
+            // So do rows and lock tuples.
+            Item::Row { .. } | Item::LockTuple(_) => true,
         };
         if !done {
             return Ok(false);
@@ -135,7 +133,7 @@ fn move_page(
     Ok(true)
 }
 
-/// Folds the marks of the stripe that has a row, if it is one of those that are known, which it is not any more then.
+/// Folds the tombstones of the stripe that has a row, if it is one of those that are known, which it is not any more then.
 fn fold_stripe_of(
     store: &Store,
     row: RowNumber,
@@ -145,7 +143,7 @@ fn fold_stripe_of(
     for place in 0..known.len() {
         let described = known[place];
         if described.meta.contains(row.0) && stripe::open_described(store, described)?.find(store, row)?.is_some() {
-            publish()?;
+            activity::publish_move()?;
             fold(store, &described, snapshot)?;
             known.remove(place);
             break;
@@ -161,15 +159,15 @@ fn relocate(store: &Store, now: &mut Packing, stored: Stored) -> Result<bool, Or
     let block = tid::block(&at);
     let wanted = payload.len() + OVERHEAD;
     let room = &mut now.room[usize::from(wanted < pg_sys::BLCKSZ as usize / 2)];
-    while *room < block && room::room(store.companion(), *room, wanted) < wanted {
+    while *room < block && room::room(store.relation(), *room, wanted) < wanted {
         pgrx::check_for_interrupts!();
         *room += 1;
     }
     if *room >= block {
         return Ok(false);
     }
-    publish()?;
-    room::prefer(store.companion(), *room);
+    activity::publish_move()?;
+    room::prefer(store.relation(), *room);
     let cid = command();
     store.insert(key, &payload, cid, 0);
     remove(store, at, cid)?;

@@ -7,14 +7,14 @@
 
 use super::rewrite::{command, for_each_row, fresh_snapshot, remove_old};
 use super::{Effort, merge, stripes};
-use crate::columnar::key::{RowNumber, WIDE_SPAN};
-use crate::columnar::options::Options;
-use crate::columnar::reader::RowReader;
-use crate::columnar::slot::OwnSlot;
+use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
+use crate::columnar::store::key::{RowNumber, WIDE_SPAN};
+use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::stripe::{self, Described};
-use crate::columnar::stripe_builder::StripeBuilder;
-use crate::columnar::{ordering, write_buffer};
+use crate::columnar::write::options::Options;
+use crate::columnar::write::stripe_builder::StripeBuilder;
+use crate::columnar::write::{ordering, write_buffer};
 use crate::encoding::{EncodingError, Limits, Position};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::Rel;

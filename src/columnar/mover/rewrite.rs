@@ -1,12 +1,12 @@
 //! Writing the rows of some stripes anew, without those that nobody can see any more.
 
 use super::builder;
-use crate::columnar::key::{Item, KeyRange, RowNumber};
-use crate::columnar::reader::RowReader;
-use crate::columnar::slot::OwnSlot;
-use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, OpenStripe};
-use crate::columnar::{blob, metapage, write_buffer};
+use crate::columnar::read::reader::RowReader;
+use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::{Store, metapage};
+use crate::columnar::stripe::{self, Described, OpenStripe, blob};
+use crate::columnar::write::write_buffer;
 use crate::encoding::{DeleteBitmap, Position, StripeMeta};
 use crate::pg::error::OrochiError;
 use crate::pg::heap::{self, TM_Result};
@@ -16,25 +16,25 @@ use pgrx::pg_sys;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Marks that every snapshot sees: row number and place.
-type Marks = HashMap<u64, pg_sys::ItemPointerData>;
+/// Tombstones that every snapshot sees: row number and place.
+type Places = HashMap<u64, pg_sys::ItemPointerData>;
 
 /// A row: its number, its stripe's place among those that are written anew, and its place there.
 type RowAt = (u64, usize, Position);
 
-/// The marks within a stripe's interval that every snapshot sees.
-pub fn load_marks(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Marks {
+/// The tombstones within a stripe's interval that every snapshot sees.
+pub fn load_tombstones(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Places {
     let horizon = Horizon::oldest(store.table());
-    let range = KeyRange::marks(RowNumber(described.meta.first_row), RowNumber(described.meta.last_row));
-    let mut marks = Marks::new();
+    let range = KeyRange::tombstones(RowNumber(described.meta.first_row), RowNumber(described.meta.last_row));
+    let mut tombstones = Places::new();
     let mut items = store.scan(range, snapshot.snap());
     while let Some(stored) = items.next_visible() {
-        let Item::Dead(row) = stored.item else { continue };
+        let Item::Tombstone(row) = stored.item else { continue };
         if horizon.passed(stored.pinned.xmin()) {
-            marks.insert(row.0, stored.pinned.tid());
+            tombstones.insert(row.0, stored.pinned.tid());
         }
     }
-    marks
+    tombstones
 }
 
 /// What there is now, with all that the transaction has written itself: a snapshot does not see what its own command writes.
@@ -69,7 +69,7 @@ pub fn into_one(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Re
     remove_old(store, group, &dropped)
 }
 
-/// Hands out the rows of some stripes in the order of their numbers, or in any; returns the places of the marks of those that are left out.
+/// Hands out the rows of some stripes in the order of their numbers, or in any; returns the places of the tombstones of those that are left out.
 pub fn for_each_row(
     store: &Store,
     group: &[Described],
@@ -80,9 +80,9 @@ pub fn for_each_row(
     let (mut dropped, slot) = (Vec::new(), OwnSlot::new(store));
     // What may come in any order comes stripe by stripe, so that the places of one stripe's rows are in memory at a time.
     for stripes in group.chunks(if any_order { 1 } else { group.len().max(1) }) {
-        let (mut readers, mut rows, mut marks) = (Vec::new(), Vec::new(), Marks::new());
+        let (mut readers, mut rows, mut tombstones) = (Vec::new(), Vec::new(), Places::new());
         for (i, described) in stripes.iter().enumerate() {
-            marks.extend(load_marks(store, described, snapshot));
+            tombstones.extend(load_tombstones(store, described, snapshot));
             let stripe = stripe::open_described(store, *described)?;
             list_rows(store, &stripe, i, &mut rows)?;
             // Rows that are put in the order of their numbers are all over a sorted stripe.
@@ -94,8 +94,8 @@ pub fn for_each_row(
         }
         for (row, reader, at) in rows {
             pgrx::check_for_interrupts!();
-            if let Some(mark) = marks.get(&row) {
-                dropped.push(*mark);
+            if let Some(tombstone) = tombstones.get(&row) {
+                dropped.push(*tombstone);
                 continue;
             }
             // SAFETY: the slot is one of ours, of the table's row type, and the reader keeps its values.
@@ -156,8 +156,12 @@ pub fn describe_anew(
     Ok(new)
 }
 
-/// Deletes stripes whose rows are elsewhere now, and marks that are not needed any more.
-pub fn remove_old(store: &Store, group: &[Described], marks: &[pg_sys::ItemPointerData]) -> Result<(), OrochiError> {
+/// Deletes stripes whose rows are elsewhere now, and tombstones that are not needed any more.
+pub fn remove_old(
+    store: &Store,
+    group: &[Described],
+    tombstones: &[pg_sys::ItemPointerData],
+) -> Result<(), OrochiError> {
     let cid = command();
     for described in group {
         remove(store, described.tid, cid)?;
@@ -166,12 +170,12 @@ pub fn remove_old(store: &Store, group: &[Described], marks: &[pg_sys::ItemPoint
             blob::delete(store, bitmap, cid);
         }
     }
-    marks.iter().try_for_each(|mark| remove(store, *mark, cid))
+    tombstones.iter().try_for_each(|tombstone| remove(store, *tombstone, cid))
 }
 
 /// Deletes a tuple that nobody but the mover touches.
 pub fn remove(store: &Store, at: pg_sys::ItemPointerData, cid: pg_sys::CommandId) -> Result<(), OrochiError> {
-    match heap::delete(store.companion(), at, cid, std::ptr::null_mut(), true, false).0 {
+    match heap::delete(store.relation(), at, cid, std::ptr::null_mut(), true, false).0 {
         TM_Result::TM_Ok => Ok(()),
         other => Err(OrochiError::Internal(format!(
             "could not replace a stripe of columnar table \"{}\" (outcome {other})",

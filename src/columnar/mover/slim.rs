@@ -1,4 +1,4 @@
-//! Building the companion's index anew once the rows for which it grew have left: VACUUM empties its pages, but never gives them back.
+//! Building the storage relation's index anew once the rows for which it grew have left: VACUUM empties its pages, but never gives them back.
 
 use crate::monitor::counters::{self, Counter};
 use crate::pg::{OpenRel, Rel, reindex};
@@ -8,24 +8,24 @@ use pgrx::pg_sys;
 const ENTRIES: f64 = 366.0;
 /// Pages that an index may have more than twice what it needs.
 const SPARE: f64 = 64.0;
-/// Pages of the companion at most, which is read while nobody can write to it. Where many of them are empty, VACUUM cuts them off first; a larger table needs a
+/// Pages of the storage relation at most, which is read while nobody can write to it. Where many of them are empty, VACUUM cuts them off first; a larger table needs a
 /// REINDEX CONCURRENTLY.
 const MOST: pg_sys::BlockNumber = 1 << 16;
 
 /// Builds the index anew if VACUUM has found it mostly empty and nobody uses it; true if so.
 pub fn slim(table: Rel) -> bool {
-    let done = worth_it(table).is_some_and(|index| reindex::rebuild_unless_used(table.companion(), index));
+    let done = worth_it(table).is_some_and(|index| reindex::rebuild_unless_used(table.storage_relation(), index));
     counters::add(Counter::IndexesSlimmed, done.into());
     done
 }
 
-/// The companion's index, if it has many more pages than entries for them.
+/// The storage relation's index, if it has many more pages than entries for them.
 fn worth_it(table: Rel) -> Option<pg_sys::Oid> {
     let lock = pg_sys::AccessShareLock;
-    let companion = OpenRel::try_table(table.companion(), lock)?;
-    let [oid] = companion.rel().index_oids()[..] else { return None };
-    let short = companion.rel().physical_blocks() <= MOST;
-    companion.unlock(lock);
+    let storage = OpenRel::try_table(table.storage_relation(), lock)?;
+    let [oid] = storage.rel().index_oids()[..] else { return None };
+    let short = storage.rel().physical_blocks() <= MOST;
+    storage.unlock(lock);
     let index = OpenRel::index(oid, lock);
     let (measured, blocks) = (index.rel().measured_rows(), index.rel().physical_blocks());
     index.unlock(lock);

@@ -1,6 +1,6 @@
 //! Moving on demand.
 
-use super::{Effort, begin, step};
+use super::{Effort, begin, compactor, step};
 use crate::columnar::am;
 use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
@@ -9,11 +9,14 @@ use crate::pg::server::shmem;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 
-/// Begins a compaction of a columnar table: the steps that follow in this session look at everything anew. Returns their goal, the virtual
+/// Begins a compaction of a columnar table: other processes fill stripes if there are processors for them, and the steps that follow in this session look at everything anew. Returns their goal, the virtual
 /// block behind the rows that there are.
 #[pg_extern(volatile, parallel_unsafe)]
 fn columnar_compact_goal(table_name: RegClass) -> i64 {
     let table = open(table_name, c"orochi.columnar_compact_goal()");
+    if let Err(failure) = compactor::help(table.rel()) {
+        failure.raise_as(format!("could not compact \"{}\"", table.rel().name()));
+    }
     begin(table.rel()).into()
 }
 

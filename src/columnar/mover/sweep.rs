@@ -1,32 +1,31 @@
-//! Removing anchors that nobody holds, and reservations whose transactions are over.
+//! Removing lock tuples that nobody holds, and reservations whose transactions are over.
 
 use super::Effort;
 use super::rewrite::{command, fresh_snapshot};
-use crate::columnar::key::{Item, KeyRange, RowNumber, block_start};
-use crate::columnar::metapage;
-use crate::columnar::store::Store;
+use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
+use crate::columnar::store::{Store, activity, metapage};
 use crate::columnar::stripe;
 use crate::pg::error::OrochiError;
 use crate::pg::heap;
 use crate::pg::snapshot::Snap;
 use pgrx::pg_sys;
 
-/// Anchors removed in one transaction at most.
+/// Lock tuples removed in one transaction at most.
 const BATCH: usize = 4096;
-/// In the background fewer anchors than this are left alone: rows that are locked often would only need them again.
+/// In the background fewer lock tuples than this are left alone: rows that are locked often would only need them again.
 const WORTH_IT: usize = 1024;
 
-/// Removes unused anchors; true if there may be more.
+/// Removes unused lock tuples; true if there may be more.
 pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
     // Keeps VACUUM from handing the places that are noted to other tuples.
     let snapshot = fresh_snapshot();
     let mut unused = Vec::new();
     let numbers_end = block_start(metapage::next_block(store.table()));
-    let mut items = store.scan(KeyRange::anchors(RowNumber(0), numbers_end), Snap::latest());
+    let mut items = store.scan(KeyRange::lock_tuples(RowNumber(0), numbers_end), Snap::latest());
     while unused.len() < BATCH
         && let Some(stored) = items.next_visible()
     {
-        if let Item::Anchor(_) = stored.item
+        if let Item::LockTuple(_) = stored.item
             && u32::from(stored.pinned.header().t_infomask) & pg_sys::HEAP_XMAX_INVALID != 0
         {
             unused.push(stored.pinned.tid());
@@ -42,9 +41,9 @@ pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
         return Ok(false);
     }
     let cid = command();
-    super::publish()?;
+    activity::publish_move()?;
     for at in unused.iter().chain(&stale) {
-        heap::delete(store.companion(), *at, cid, std::ptr::null_mut(), false, false);
+        heap::delete(store.relation(), *at, cid, std::ptr::null_mut(), false, false);
     }
     Ok(unused.len() == BATCH)
 }

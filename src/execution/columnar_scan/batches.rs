@@ -1,9 +1,9 @@
 //! Batches of a columnar scan.
 
 use super::node::{self, State};
-use crate::columnar::cursor::{Part, RowSink};
-use crate::columnar::row_image::{Field, Layout};
-use crate::columnar::scan;
+use crate::columnar::read::cursor::{Part, RowSink};
+use crate::columnar::read::scan;
+use crate::columnar::store::row_image::{Field, Layout};
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind, column_of};
 use crate::execution::batch_node::Batch;

@@ -3,8 +3,7 @@
 use super::predicate::{Finder, Predicate};
 use super::zone_filter::{Condition, all_can_have, all_can_pass, vectors_that_can_pass};
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, OpenStripe};
-use crate::columnar::summaries;
+use crate::columnar::stripe::{self, OpenStripe, summaries};
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;

@@ -7,8 +7,9 @@ use super::predicate::{Finder, Predicate};
 use super::runtime_filter::RuntimeFilter;
 use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
-use crate::columnar::{scan, slot};
-use crate::execution::batch_node::{self, BatchNode};
+use crate::columnar::read::scan;
+use crate::columnar::store::slot;
+use crate::execution::batch_node::BatchNode;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::Rel;
 use crate::pg::compat::{custom_scan, pointers};
@@ -22,12 +23,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::result::Result;
 
-/// Name of the node in plans.
-pub const NAME: &std::ffi::CStr = c"ColumnarScan";
-
-/// Makes the node of a plan.
-pub static SCAN_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: NAME.as_ptr(), CreateCustomScanState: Some(create) });
+custom_node::named_node!(c"ColumnarScan", State, &BATCH_NODE);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -54,13 +50,6 @@ static BATCH_NODE: BatchNode = BatchNode {
     lineage: None,
     instead: |_, _| None,
 };
-
-/// Makes the node known by name, for plans that come from another process, and to nodes of ours.
-pub fn register() {
-    batch_node::register(&BATCH_NODE);
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
 
 /// The node, if it is a columnar scan that can be asked for batches.
 ///
@@ -89,15 +78,6 @@ pub struct State {
     pub runtime_filters: Vec<RuntimeFilter>,
     /// Rows that these took out, for EXPLAIN.
     pub filtered_out: usize,
-}
-
-/// Our part of a node.
-///
-/// # Safety
-/// `node` must come from [`create`], and no other reference to its state may be in use.
-pub unsafe fn state<'a>(node: *mut CustomScanState) -> &'a mut State {
-    // SAFETY: the caller's promise.
-    unsafe { custom_node::state(node) }
 }
 
 #[pg_guard]

@@ -2,7 +2,7 @@
 
 use super::node;
 use super::zone_filter::Counts;
-use crate::columnar::scan;
+use crate::columnar::read::scan;
 use crate::execution::shared_state::Piece;
 use crate::pg::error::{OrRaise, OrochiError};
 use pgrx::pg_guard;
@@ -13,8 +13,8 @@ use std::ffi::c_void;
 #[derive(Default)]
 struct Common {
     counts: Counts,
-    /// What the leader knows of marks on stripes.
-    marks: Piece,
+    /// What the leader knows of tombstones on stripes.
+    tombstones: Piece,
 }
 
 /// The access method's part comes after it, aligned as PostgreSQL's allocators align.
@@ -41,7 +41,7 @@ pub unsafe extern "C-unwind" fn initialize(
         let snapshot = (*(*node).ss.ps.state).es_snapshot;
         table_parallelscan_initialize((*node).ss.ss_currentRelation, scan_part(shared), snapshot);
         attach(node, shared);
-        tell_marks(node, shared).or_raise();
+        tell_tombstones(node, shared).or_raise();
     }
 }
 
@@ -60,32 +60,32 @@ pub unsafe extern "C-unwind" fn initialize_worker(node: *mut CustomScanState, _t
     // SAFETY: core's arguments; the leader has initialised the memory.
     unsafe {
         attach(node, shared);
-        learn_marks(node, shared).or_raise();
+        learn_tombstones(node, shared).or_raise();
     }
 }
 
 /// # Safety
 /// The node must have been attached to `shared`.
-unsafe fn tell_marks(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
+unsafe fn tell_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
     // SAFETY: the caller's promise.
     let (area, told) =
-        unsafe { ((*(*node).ss.ps.state).es_query_dsa, scan::tell_marks((*node).ss.ss_currentScanDesc)) };
+        unsafe { ((*(*node).ss.ps.state).es_query_dsa, scan::tell_tombstones((*node).ss.ss_currentScanDesc)) };
     // Without an area there are no workers.
     if area.is_null() || told.is_empty() {
         return Ok(());
     }
     // SAFETY: as above.
-    unsafe { (*shared.cast::<Common>()).marks.put(told.into_iter(), area) }
+    unsafe { (*shared.cast::<Common>()).tombstones.put(told.into_iter(), area) }
 }
 
 /// # Safety
 /// As for [`tell_marks`].
-unsafe fn learn_marks(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
+unsafe fn learn_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
     // SAFETY: the caller's promise; the leader wrote the piece before it started workers.
     unsafe {
-        if let Some((block, len)) = (*shared.cast::<Common>()).marks.locate((*(*node).ss.ps.state).es_query_dsa)? {
+        if let Some((block, len)) = (*shared.cast::<Common>()).tombstones.locate((*(*node).ss.ps.state).es_query_dsa)? {
             let told = block.read(0, len / size_of::<u64>()).unwrap_or_default();
-            scan::learn_marks((*node).ss.ss_currentScanDesc, told);
+            scan::learn_tombstones((*node).ss.ss_currentScanDesc, told);
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Clauses of a scan's condition that zone maps can decide.
 
 use super::zone_filter::Condition;
-use crate::columnar::columns;
+use crate::columnar::stripe::columns;
 use crate::encoding::{ColumnType, Order, Physical, Test, Zone, equality_hash, order_keys};
 use crate::pg::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;

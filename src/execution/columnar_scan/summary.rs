@@ -1,7 +1,7 @@
 //! Answers from metadata: of a stripe that has lost no row its footer says how many rows there are, and between which values each column lies.
 
-use crate::columnar::key::{KeyRange, RowNumber};
 use crate::columnar::store::Store;
+use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::stripe::OpenStripe;
 use crate::encoding::{Order, Zone};
 use crate::pg::error::OrochiError;
@@ -54,8 +54,8 @@ impl Summary {
         if stripe.has_deleted() || !self.columns.iter().all(fits) {
             return Ok(false);
         }
-        let marks = KeyRange::marks(RowNumber(stripe.meta.first_row), RowNumber(stripe.meta.last_row));
-        if store.scan(marks, self.snapshot.for_metadata()).next_visible().is_some() {
+        let tombstones = KeyRange::tombstones(RowNumber(stripe.meta.first_row), RowNumber(stripe.meta.last_row));
+        if store.scan(tombstones, self.snapshot.for_metadata()).next_visible().is_some() {
             return Ok(false);
         }
         self.rows += u64::from(footer.row_count());

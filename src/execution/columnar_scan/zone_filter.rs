@@ -1,8 +1,8 @@
 //! Skipping stripes and vectors by what their metadata says of their values.
 
 use super::summary::Summary;
-use crate::columnar::cursor::Filter;
-use crate::columnar::reader::RowReader;
+use crate::columnar::read::cursor::Filter;
+use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::OpenStripe;
 use crate::encoding::{ColumnEntry, Order, Physical, Selection, Test, VectorEntry, Zone, order_keys};

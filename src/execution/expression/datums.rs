@@ -1,7 +1,7 @@
 //! Columns from PostgreSQL's values and back.
 
 use super::decimal_list::DecimalList;
-use crate::columnar::columns;
+use crate::columnar::stripe::columns;
 use crate::encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use crate::execution::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use crate::pg::error::OrochiError;

@@ -2,7 +2,7 @@
 
 use super::like::Pattern;
 use super::substring::{substrings, unfilled};
-use crate::columnar::columns;
+use crate::columnar::stripe::columns;
 use crate::encoding::{Order, Selection};
 use crate::execution::batch::{
     Bytes, Column, Comparison, Exact, FloatOp, IntegerOp, Operand, Values, combine_decimals, compare_bytes,

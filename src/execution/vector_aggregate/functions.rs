@@ -1,6 +1,6 @@
 //! Which aggregate functions of PostgreSQL are vectorised, and how.
 
-use crate::columnar::columns;
+use crate::columnar::stripe::columns;
 use crate::encoding;
 use crate::execution::aggregate::{Equality, Function, Order};
 use crate::execution::batch::Kind;

@@ -25,6 +25,7 @@ mod spread;
 mod state;
 mod together;
 
+pub use dependence::all_depend;
 pub use functions::equality_of;
 pub use node::register;
 pub use server::Server;

@@ -8,7 +8,7 @@ use super::together::phase;
 use super::{fallback, metadata, output, planning};
 use crate::encoding::Selection;
 use crate::execution::batch::MAX_ROWS;
-use crate::execution::batch_node::{self, Batch, BatchNode, Keys};
+use crate::execution::batch_node::{Batch, BatchNode, Keys};
 use crate::execution::batch_source::Source;
 use crate::execution::custom_node::{self, Methods};
 use crate::execution::shared_state::{self, SharedState};
@@ -19,7 +19,7 @@ use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 use std::result::Result;
 
-custom_node::named_node!(c"VectorAggregate", State);
+custom_node::computing_node!(c"VectorAggregate", State, &BATCH_NODE);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -48,13 +48,6 @@ static BATCH_NODE: BatchNode = BatchNode {
     instead: fallback::reason,
 };
 
-/// Makes the node known by name, for plans that come from another process, and to nodes of ours.
-pub fn register() {
-    batch_node::register(&BATCH_NODE);
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
-
 /// The child and its column, if a column of the node's input is one that it groups by: groups without a key may be left out, but no rows of others.
 ///
 /// # Safety
@@ -80,11 +73,6 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
         (*node).custom_ps = lappend(std::ptr::null_mut(), child.cast());
         custom_node::set_state(node, compile(node, scan).or_raise());
     }
-}
-
-unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::computed_row(node, next) }
 }
 
 /// The next batch of groups; `None` at the end. Of its columns at least those are there that are asked for.

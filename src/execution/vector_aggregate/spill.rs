@@ -8,16 +8,13 @@ use crate::encoding::{Physical, Selection};
 use crate::execution::aggregate::{Aggregate, Groups, KeyValue, Reader, put};
 use crate::execution::batch::{Column, Kind, MAX_ROWS, content};
 use crate::execution::records::{self, Records};
+use crate::execution::spread::{BITS, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::temp_file::TempFile;
 use crate::pg::values::{fetch_columns, pointed_bytes};
 use pgrx::pg_sys::{self, Datum};
 
-/// Files that groups are spread over at a time.
-pub const FILES: usize = 16;
-/// Bits of the hash that tell these files apart.
-const BITS: u32 = 4;
 /// So often groups are spread: beyond that memory has to do.
 const MAX_LEVEL: u32 = 8;
 
@@ -27,7 +24,7 @@ pub struct Spill {
     /// Files yet to be read, and how often their groups were spread.
     files: Vec<(u32, TempFile)>,
     /// Those that are being written.
-    open: Vec<Option<TempFile>>,
+    open: Spread,
     /// How often the groups at hand were spread.
     pub level: u32,
     /// Files written in all, for EXPLAIN.
@@ -41,7 +38,7 @@ impl Spill {
     /// Removes all files.
     pub fn forget(&mut self) {
         let files = self.files.drain(..).map(|(_, file)| file);
-        files.chain(self.open.drain(..).flatten()).for_each(TempFile::close);
+        files.chain(self.open.take().flatten()).for_each(TempFile::close);
         *self = Self::default();
     }
 }
@@ -83,21 +80,18 @@ impl State {
         }
         let mut spill = std::mem::take(&mut self.spill);
         let Spill { open, level, record, partitions, bytes, .. } = &mut spill;
-        open.resize_with(FILES, || None);
+        open.open();
         let before = *bytes;
         for group in 0..self.groups.len() {
             if group % MAX_ROWS == 0 {
                 pgrx::check_for_interrupts!();
             }
             self.save(group, record);
-            let part = (self.groups.key_hash(group) >> (*level * BITS)) as usize % FILES;
-            let Some(file) = open.get_mut(part) else { continue };
-            let file = file.get_or_insert_with(|| {
-                *partitions += 1;
-                // SAFETY: the context lives as long as the query.
-                unsafe { shared.map_or_else(|| TempFile::create(), |shared| shared.write(GROUPS, part)) }
-            });
-            *bytes += records::write(file, record);
+            let hash = self.groups.key_hash(group) >> (*level * BITS);
+            // SAFETY: the context lives as long as the query.
+            let written = unsafe { open.write(hash, record, shared.map(|shared| (shared, GROUPS))) };
+            *partitions += u64::from(written.opened);
+            *bytes += written.bytes;
         }
         counters::add(Counter::AggregateSpillBytes, *bytes - before);
         self.spill = spill;
@@ -126,7 +120,7 @@ impl State {
     pub unsafe fn publish_groups(&mut self, memory: pg_sys::MemoryContext) {
         // SAFETY: the caller's promise.
         unsafe { self.spill_groups(memory) };
-        self.spill.open.drain(..).flatten().for_each(TempFile::publish);
+        self.spill.open.publish();
     }
 
     /// Writes what is left, after all rows, if anything was written before; then [`Self::next_file`] has to be called.
@@ -134,11 +128,11 @@ impl State {
     /// # Safety
     /// As for [`Self::spill_if_large`].
     pub unsafe fn finish_spill(&mut self, memory: pg_sys::MemoryContext) {
-        if !self.spill.open.is_empty() {
+        if self.spill.open.is_open() {
             // SAFETY: the caller's promise.
             unsafe { self.spill_groups(memory) };
             let level = self.spill.level + 1;
-            self.spill.files.extend(self.spill.open.drain(..).flatten().map(|file| (level, file)));
+            self.spill.files.extend(self.spill.open.take().flatten().map(|file| (level, file)));
         }
     }
 

@@ -4,12 +4,12 @@
 //! are; the others are put together, a part after the other, by whoever comes first. To tell them apart, each process leaves its mark on a place that a hash of a
 //! group's keys says: where two have left theirs, the group may have been met by both.
 
-use super::spill::FILES;
 use super::state::{State, short};
 use crate::execution::aggregate::{KeyValue, OutOfMemory, Reader};
 use crate::execution::batch::Kind;
 use crate::execution::records::{Records, broken};
 use crate::execution::shared_state::{Member, SharedState};
+use crate::execution::spread::FILES;
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys::{MemoryContext, MemoryContextSwitchTo, dsa_area};
 use std::sync::atomic::{AtomicU8, Ordering};

@@ -4,7 +4,7 @@ use super::build::Contexts;
 use super::compile::compile;
 use super::state::State;
 use super::{fallback, key_filters, planning};
-use crate::execution::batch_node::{self, Batch, BatchNode};
+use crate::execution::batch_node::{Batch, BatchNode};
 use crate::execution::custom_node::{self, Methods};
 use crate::execution::shared_state;
 use crate::pg::compat::pointers;
@@ -13,7 +13,7 @@ use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 use std::result::Result;
 
-custom_node::named_node!(c"VectorJoin", State);
+custom_node::computing_node!(c"VectorJoin", State, &BATCH_NODE);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -41,13 +41,6 @@ static BATCH_NODE: BatchNode = BatchNode {
     lineage: Some(key_filters::lineage),
     instead: fallback::reason,
 };
-
-/// Makes the node known by name, for plans that come from another process, and to nodes of ours.
-pub fn register() {
-    batch_node::register(&BATCH_NODE);
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
@@ -97,11 +90,6 @@ unsafe fn next_batch(
         };
         custom_node::instrumented(node.cast(), search, |batch| batch.rows.count())
     }
-}
-
-unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::computed_row(node, next) }
 }
 
 /// The next row.

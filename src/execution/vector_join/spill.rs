@@ -8,16 +8,13 @@ use crate::execution::batch::{Column, Kind, MAX_ROWS};
 use crate::execution::batch_node::Batch;
 use crate::execution::records::{self, Records};
 use crate::execution::shared_state::SharedState;
+use crate::execution::spread::{BITS, FILES, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::temp_file::TempFile;
 use pgrx::pg_sys;
 use std::rc::Rc;
 
-/// Files that rows are spread over at a time.
-const FILES: usize = 16;
-/// Bits of the hash that tell these files apart, from its upper end: the table uses the lower one.
-const BITS: u32 = 4;
 /// So often rows are spread: beyond that they have the same keys, and memory has to do.
 const MAX_LEVEL: u32 = 6;
 
@@ -43,8 +40,8 @@ pub struct Spill {
     /// Yet to be joined.
     parts: Vec<Part>,
     /// Files that are being written.
-    build: Vec<Option<TempFile>>,
-    probe: Vec<Option<TempFile>>,
+    build: Spread,
+    probe: Spread,
     /// The probe side of the part at hand.
     source: Option<TempFile>,
     /// How often the rows at hand were spread.
@@ -64,7 +61,7 @@ pub struct Spill {
 impl Spill {
     /// Whether rows are written instead of being kept.
     pub fn is_open(&self) -> bool {
-        !self.build.is_empty()
+        self.build.is_open()
     }
 
     /// Whether rows were written.
@@ -75,7 +72,7 @@ impl Spill {
     /// Removes all files.
     pub fn forget(&mut self) {
         let parts = self.parts.drain(..).flat_map(|part| [part.build, part.probe]);
-        let open = self.build.drain(..).chain(self.probe.drain(..));
+        let open = self.build.take().chain(self.probe.take());
         parts.chain(open).chain([self.source.take()]).flatten().for_each(TempFile::close);
         self.level = 0;
         self.written = 0;
@@ -88,20 +85,18 @@ impl Spill {
     /// The current memory context must live as long as the files.
     unsafe fn write(&mut self, batch: &Batch, rows: &Selection, hashes: &[u64; MAX_ROWS], build: bool) {
         let before = self.bytes;
-        let shared = self.shared.filter(|_| self.level == 0);
+        let shared = self.shared.filter(|_| self.level == 0).map(|shared| (shared, kind(build)));
         let files = if build { &mut self.build } else { &mut self.probe };
         for row in rows.iter() {
             self.record.clear();
             batch.columns.iter().for_each(|column| records::put_value(&mut self.record, column, row));
-            let part = (hashes[row] >> (64 - BITS * (self.level + 1))) as usize % FILES;
-            let Some(file) = files.get_mut(part) else { continue };
-            let file = file.get_or_insert_with(|| {
-                self.partitions += u64::from(build);
-                self.written += 1;
-                // SAFETY: the caller's promise.
-                unsafe { shared.map_or_else(|| TempFile::create(), |shared| shared.write(kind(build), part)) }
-            });
-            self.bytes += records::write(file, &self.record);
+            // From the upper end of the hash: the table uses the lower one.
+            let hash = hashes[row] >> (64 - BITS * (self.level + 1));
+            // SAFETY: the caller's promise.
+            let written = unsafe { files.write(hash, &self.record, shared) };
+            self.partitions += u64::from(build && written.opened);
+            self.written += u64::from(written.opened);
+            self.bytes += written.bytes;
         }
         counters::add(Counter::JoinSpillBytes, self.bytes - before);
     }
@@ -109,7 +104,7 @@ impl Spill {
     /// The files that were written are to be joined.
     fn close(&mut self) {
         let level = self.level + 1;
-        let pairs = self.build.drain(..).zip(self.probe.drain(..));
+        let pairs = self.build.take().zip(self.probe.take());
         self.parts.extend(pairs.map(|(build, probe)| Part { level, build, probe }));
     }
 
@@ -117,13 +112,18 @@ impl Spill {
     pub fn open_for(&mut self, shared: SharedState) {
         self.shared = Some(shared);
         self.written += 1;
-        self.build.resize_with(FILES, || None);
-        self.probe.resize_with(FILES, || None);
+        self.open();
+    }
+
+    fn open(&mut self) {
+        self.build.open();
+        self.probe.open();
     }
 
     /// Lets the others read what was written.
     pub fn publish(&mut self) {
-        self.build.drain(..).chain(self.probe.drain(..)).flatten().for_each(TempFile::publish);
+        self.build.publish();
+        self.probe.publish();
     }
 
     /// The next part that is to be joined.
@@ -176,8 +176,7 @@ impl State {
         if used <= unsafe { pg_sys::get_hash_memory_limit() } || self.spill.level >= MAX_LEVEL {
             return Ok(());
         }
-        self.spill.build.resize_with(FILES, || None);
-        self.spill.probe.resize_with(FILES, || None);
+        self.spill.open();
         // SAFETY: the caller's promise.
         unsafe { self.write_table(contexts) }
     }

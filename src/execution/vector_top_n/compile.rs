@@ -3,8 +3,8 @@
 use super::passes::Pass;
 use super::plan::{self, SortColumn, Wanted};
 use super::rows::Rows;
-use super::state::{Goal, Phase, State};
-use crate::columnar::columns;
+use super::state::{Goal, Phase, State, keeps_most};
+use crate::columnar::stripe::columns;
 use crate::encoding::Order;
 use crate::execution::batch::Kind;
 use crate::execution::batch_source::Source;
@@ -70,6 +70,7 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
             origin: origin.map(|origin| (origin, Owner(node as usize))),
             phase: Phase::Copy,
             pass: Pass::ALL,
+            sorts_all: keeps_most((*scan).scan.plan.plan_rows, (*(*child).plan).plan_rows),
             sorter: None,
             sort_keys,
             found: None,

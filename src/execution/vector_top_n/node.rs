@@ -9,7 +9,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 
-custom_node::named_node!(c"VectorTopN", State);
+custom_node::computing_node!(c"VectorTopN", State);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -20,12 +20,6 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ExplainCustomScan: Some(super::explain::explain),
     ..custom_node::NO_METHODS
 });
-
-/// Makes the node known by name, for plans that come from another process.
-pub fn register() {
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
@@ -41,11 +35,6 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
         (*node).custom_ps = lappend(std::ptr::null_mut(), child.cast());
         custom_node::set_state(node, compile(node, child).or_raise());
     }
-}
-
-unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::computed_row(node, next) }
 }
 
 /// The next row.

@@ -2,7 +2,7 @@
 
 use super::node;
 use super::plan::{self, SortColumn, Wanted};
-use crate::columnar::columns;
+use crate::columnar::stripe::columns;
 use crate::encoding::Order;
 use crate::execution::batch::Kind;
 use crate::execution::batch_path::{batch_cost, batch_source};

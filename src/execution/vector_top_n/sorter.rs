@@ -1,6 +1,6 @@
 //! PostgreSQL's sort, for rows that take more memory than they may.
 
-use crate::pg::sort::SortKey;
+use crate::pg::sort::{self, SortKey};
 use pgrx::pg_sys::{self, MemoryContext, MinimalTuple, TupleDesc, TupleTableSlot};
 
 /// Rows in PostgreSQL's sort, which writes what does not fit to temporary files.
@@ -15,25 +15,11 @@ impl Sorter {
     /// # Safety
     /// `memory` must live as long as the sorter, and `desc` as long as it; the keys must be of its columns.
     pub unsafe fn new(memory: MemoryContext, desc: TupleDesc, keys: &[SortKey]) -> Self {
-        let mut attributes: Vec<i16> = keys.iter().map(|key| key.attribute).collect();
-        let mut operators: Vec<pg_sys::Oid> = keys.iter().map(|key| key.operator).collect();
-        let mut collations: Vec<pg_sys::Oid> = keys.iter().map(|key| key.collation).collect();
-        let mut nulls_first: Vec<bool> = keys.iter().map(|key| key.nulls_first).collect();
-        // SAFETY: the caller's promise; the keys are copied.
+        // SAFETY: the caller's promise.
         unsafe {
             let old = pg_sys::MemoryContextSwitchTo(memory);
             let slot = pg_sys::MakeSingleTupleTableSlot(desc, &raw const pg_sys::TTSOpsMinimalTuple);
-            let state = pg_sys::tuplesort_begin_heap(
-                desc,
-                keys.len() as i32,
-                attributes.as_mut_ptr(),
-                operators.as_mut_ptr(),
-                collations.as_mut_ptr(),
-                nulls_first.as_mut_ptr(),
-                pg_sys::work_mem,
-                std::ptr::null_mut(),
-                pg_sys::TUPLESORT_RANDOMACCESS as i32,
-            );
+            let state = sort::begin(desc, keys, pg_sys::work_mem, pg_sys::TUPLESORT_RANDOMACCESS);
             pg_sys::MemoryContextSwitchTo(old);
             Self { state, slot }
         }

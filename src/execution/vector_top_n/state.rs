@@ -18,6 +18,14 @@ use crate::pg;
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys;
 
+/// So many rows that are kept here take time to free when the query is cancelled, for each has values of its own.
+const MANY: f64 = 100_000.0;
+
+/// Whether all rows of a child are better sorted by PostgreSQL, because many are wanted and few others would be left out.
+pub fn keeps_most(wanted: f64, rows: f64) -> bool {
+    wanted > MANY && wanted * 4.0 > rows
+}
+
 /// What a node looks for.
 #[derive(Debug, Clone)]
 pub enum Goal {
@@ -64,6 +72,8 @@ pub struct State {
     pub origin: Option<(ScanColumn, Owner)>,
     /// What is looked for now.
     pub pass: Pass,
+    /// Whether PostgreSQL's sort gets all rows from the beginning.
+    pub sorts_all: bool,
     /// Where all rows go once those that are kept take too much memory, and by what they are sorted there.
     pub sorter: Option<Sorter>,
     pub sort_keys: Vec<pg::sort::SortKey>,
@@ -108,12 +118,19 @@ impl State {
     pub unsafe fn fill(&mut self, memory: pg_sys::MemoryContext) -> Result<(), OrochiError> {
         // SAFETY: the caller's promise.
         unsafe {
+            if self.sorts_all {
+                self.hand_over();
+            }
             self.phase = match &self.goal {
-                Goal::OfEach(_) if self.has_more_columns() && passes::can_repeat(self.source.node) => Phase::Note,
+                Goal::OfEach(_)
+                    if !self.sorts_all && self.has_more_columns() && passes::can_repeat(self.source.node) =>
+                {
+                    Phase::Note
+                }
                 _ => Phase::Copy,
             };
             let passes = match (&self.goal, &self.origin, self.keys.first()) {
-                (Goal::First(limit), Some((origin, _)), Some(key)) => {
+                (Goal::First(limit), Some((origin, _)), Some(key)) if !self.sorts_all => {
                     passes::passes(self.source.node, origin, key, *limit)?
                 }
                 _ => vec![Pass::ALL],

@@ -11,14 +11,8 @@ use crate::pg::unguarded;
 use pgrx::pg_sys::*;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
-use std::ffi::CStr;
 
-/// Name of the node in plans.
-const NAME: &CStr = c"ChunkGuard";
-
-/// Makes the node of a plan.
-pub static SCAN_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: NAME.as_ptr(), CreateCustomScanState: Some(create) });
+custom_node::named_node!(c"ChunkGuard", State);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -35,18 +29,13 @@ thread_local! {
     static BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes the node known by name. Once, in `_PG_init`.
-pub fn register() {
-    // SAFETY: called while the library is loaded; the methods are constant.
-    unsafe { RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
-}
-
 /// Whether guards have begun since the last call, so that [`bind`] has to be called.
 pub fn begun() -> bool {
     BEGUN.replace(false)
 }
 
-struct State {
+/// What the node knows besides core's part.
+pub struct State {
     /// Which column of the rows has the time, from 1. Those of a MERGE do not have it, nor those of an UPDATE that only triggers give another time: 0.
     place: usize,
     /// Of a MERGE.
@@ -94,7 +83,7 @@ pub unsafe extern "C-unwind" fn bind(query: *mut QueryDesc) {
                 return;
             }
             if let Some(guard) = custom_node::with_methods((*node).lefttree, &raw const EXEC_METHODS.0) {
-                let (state, statement) = (custom_node::state::<State>(guard), node.cast::<ModifyTableState>());
+                let (state, statement) = (state(guard), node.cast::<ModifyTableState>());
                 state.gate = Gate::new(Routing::new(statement));
                 let Some(column) = state.gate.as_ref().map(|gate| gate.column() as AttrNumber) else { return };
                 if (*statement).operation == CmdType::CMD_MERGE {
@@ -190,7 +179,7 @@ pub unsafe extern "C-unwind" fn refuse(
 ) {
     // SAFETY: the caller's promise.
     unsafe {
-        if let State { gate: Some(gate), triggered: false, .. } = custom_node::state::<State>(node)
+        if let State { gate: Some(gate), triggered: false, .. } = state(node)
             && gate.needs_time()
         {
             error_fields::keep(|| untimed::refuse(gate.routing.statement(), table, row));
@@ -206,7 +195,7 @@ pub unsafe extern "C-unwind" fn refuse(
 unsafe extern "C-unwind" fn admit(node: *mut CustomScanState, value: Datum) {
     // SAFETY: the caller's promise.
     unsafe {
-        if let State { gate: Some(gate), .. } = custom_node::state::<State>(node) {
+        if let State { gate: Some(gate), .. } = state(node) {
             gate.admit(value);
         }
     }
@@ -222,7 +211,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
     // SAFETY: core's arguments.
     unsafe {
-        let state = custom_node::state::<State>(node);
+        let state = state(node);
         if let Some(gate) = &mut state.gate {
             gate.routing.end();
         }
@@ -237,7 +226,7 @@ unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, _ancestors: *mut
     // SAFETY: core's arguments; nothing runs meanwhile.
     unsafe {
         if (*out).analyze {
-            let missing = custom_node::state::<State>(node).gate.as_ref().map_or(0, |gate| gate.missing);
+            let missing = state(node).gate.as_ref().map_or(0, |gate| gate.missing);
             ExplainPropertyInteger(c"Missing Chunks".as_ptr(), std::ptr::null(), missing, out);
         }
     }

@@ -708,3 +708,18 @@ pub unsafe fn owns_relation(relation: pg_sys::Oid, role: pg_sys::Oid) -> bool {
         return pg_sys::object_ownercheck(pg_sys::RelationRelationId, relation, role);
     }
 }
+
+/// Builds the index of a partition that belongs to one of its table. Rights are not checked.
+///
+/// # Safety
+/// The partition must be locked, and `statement` analysed for it.
+pub unsafe fn define_partition_index(partition: pg_sys::Oid, statement: *mut pg_sys::IndexStmt, parent: pg_sys::Oid) {
+    let none = pg_sys::InvalidOid;
+    // SAFETY: the caller's promise.
+    unsafe {
+        #[cfg(feature = "pg15")]
+        pg_sys::DefineIndex(partition, statement, none, parent, none, false, false, true, false, true);
+        #[cfg(not(feature = "pg15"))]
+        pg_sys::DefineIndex(partition, statement, none, parent, none, -1, false, false, true, false, true);
+    }
+}

@@ -18,6 +18,19 @@ pub unsafe fn index_beginscan(
     unsafe { pg_sys::index_beginscan(table, index, snapshot, std::ptr::null_mut(), keys, 0) }
 }
 
+/// What says which of the plans of an Append are needed; null if all are.
+///
+/// # Safety
+/// Both must be valid, and the one be part of the other.
+pub unsafe fn pruning(plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Append) -> *mut pg_sys::PartitionPruneInfo {
+    // SAFETY: the caller's promise.
+    match unsafe { (*append).part_prune_index } {
+        ..0 => std::ptr::null_mut(),
+        // SAFETY: as above.
+        place => unsafe { pg_sys::list_nth((*plan).partPruneInfos, place).cast() },
+    }
+}
+
 /// Fills the core part of a parallel scan's shared state.
 ///
 /// # Safety
@@ -164,6 +177,15 @@ pub fn forget_pages(form: &mut pg_sys::FormData_pg_class) {
     form.relpages = 0;
     form.relallvisible = 0;
     form.relallfrozen = 0;
+}
+
+/// Runs a query to its end.
+///
+/// # Safety
+/// `query` must have started, and not have run.
+pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
+    // SAFETY: the caller's promise.
+    unsafe { pg_sys::ExecutorRun(query, pg_sys::ScanDirection::ForwardScanDirection, 0) }
 }
 
 /// Runs a portal to its end; nobody gets its rows.

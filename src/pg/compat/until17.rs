@@ -18,6 +18,15 @@ pub unsafe fn index_beginscan(
     unsafe { pg_sys::index_beginscan(table, index, snapshot, keys, 0) }
 }
 
+/// What says which of the plans of an Append are needed; null if all are.
+///
+/// # Safety
+/// Both must be valid.
+pub unsafe fn pruning(_plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Append) -> *mut pg_sys::PartitionPruneInfo {
+    // SAFETY: the caller's promise.
+    unsafe { (*append).part_prune_info }
+}
+
 /// Fills the core part of a parallel scan's shared state.
 ///
 /// # Safety
@@ -154,6 +163,15 @@ pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, colum
 pub fn forget_pages(form: &mut pg_sys::FormData_pg_class) {
     form.relpages = 0;
     form.relallvisible = 0;
+}
+
+/// Runs a query to its end.
+///
+/// # Safety
+/// `query` must have started, and not have run.
+pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
+    // SAFETY: the caller's promise.
+    unsafe { pg_sys::ExecutorRun(query, pg_sys::ScanDirection::ForwardScanDirection, 0, true) }
 }
 
 /// Runs a portal to its end; nobody gets its rows.

@@ -74,6 +74,21 @@ impl Statement {
         }
     }
 
+    /// The same statement without an option of ours, and what that says; `None` if it is not there.
+    pub fn without(&self, name: &str) -> Option<(Self, String)> {
+        // SAFETY: the list holds options, whose names are terminated; the copy shares all but the list.
+        unsafe {
+            let is_it =
+                |option: &*mut pg_sys::DefElem| CStr::from_ptr((**option).defname).to_bytes() == name.as_bytes();
+            let options = compat::pointers::<pg_sys::DefElem>(self.get().options);
+            let value = CStr::from_ptr(pg_sys::defGetString(*options.iter().find(|option| is_it(option))?));
+            let copy = pg_sys::palloc0(size_of::<pg_sys::CopyStmt>()).cast::<pg_sys::CopyStmt>();
+            *copy = *self.get();
+            (*copy).options = compat::list(options.into_iter().filter(|option| !is_it(option)));
+            Some((Self { raw: copy, ..*self }, value.to_string_lossy().into_owned()))
+        }
+    }
+
     /// The table, open and locked as COPY locks it; `None` if there is none of the name.
     pub fn open(&self) -> Option<OpenRel> {
         self.open_with(pg_sys::RowExclusiveLock)

@@ -1,7 +1,7 @@
 //! The server as a set of processes: shared memory, locks on it, signals, background workers.
 
+pub mod background_task;
 pub mod database;
-pub mod errand;
 pub mod lwlock;
 pub mod process;
 pub mod restored;
@@ -245,11 +245,7 @@ pub fn with_system_names<R>(body: impl FnOnce() -> R) -> R {
 
 /// Runs `body`, in which values and expressions become text that means the same in another session: one whose `search_path` has only PostgreSQL's own schema.
 pub fn with_portable_settings<R>(body: impl FnOnce() -> R) -> R {
-    with_system_names(|| {
-        with_setting(c"datestyle", Some(c"ISO"), || {
-            with_setting(c"intervalstyle", Some(c"postgres"), || with_setting(c"extra_float_digits", Some(c"3"), body))
-        })
-    })
+    with_system_names(|| with_portable_text(body))
 }
 
 /// Runs `body` with all rights: it must run no code of users. Tables go where their statements say, or where the database is.
@@ -284,8 +280,19 @@ fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
 /// Runs `body` while values are written as text in forms that every server reads in the same way.
 pub fn with_portable_text<R>(body: impl FnOnce() -> R) -> R {
     with_setting(c"datestyle", Some(c"ISO"), || {
-        with_setting(c"intervalstyle", Some(c"postgres"), || with_setting(c"extra_float_digits", Some(c"3"), body))
+        with_setting(c"intervalstyle", Some(c"postgres"), || {
+            with_setting(c"extra_float_digits", Some(c"3"), || with_standard_literals(body))
+        })
     })
+}
+
+/// Runs `body` while backslashes in literals and NULL in arrays mean what they do by default.
+pub fn with_standard_literals<R>(body: impl FnOnce() -> R) -> R {
+    // SAFETY: variables of this process.
+    if unsafe { pg_sys::standard_conforming_strings && pg_sys::Array_nulls } {
+        return body();
+    }
+    with_setting(c"standard_conforming_strings", Some(c"on"), || with_setting(c"array_nulls", Some(c"on"), body))
 }
 
 /// The session's `search_path`.

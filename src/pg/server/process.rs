@@ -121,6 +121,13 @@ pub fn wake(pid: i32) {
     }
 }
 
+/// Has a session that waits for its client run an empty transaction, as it does when it has to catch up with changes of the catalogs. Callbacks of
+/// transactions are called then. Does nothing if it is gone.
+pub fn run_empty_transaction(pid: i32) {
+    // SAFETY: finds the process by its number; one that is busy notices it later.
+    unsafe { pg_sys::SendProcSignal(pid, pg_sys::ProcSignalReason::PROCSIG_CATCHUP_INTERRUPT, -1) };
+}
+
 /// Asks a worker process to end: first to continue if it was stopped, then to terminate as by `pg_terminate_backend`.
 /// Returns false if it is gone. `pid` must come from the registry, which forgets a process when it exits. SIGKILL is
 /// no option: it makes the server restart.

@@ -1,9 +1,8 @@
 //! What the stripes of a table know of a column, put together.
 
 use super::growth::Distinct;
-use crate::columnar::columns;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, OpenStripe};
+use crate::columnar::stripe::{self, Described, OpenStripe, columns};
 use crate::encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;

@@ -6,7 +6,7 @@ mod gather;
 mod growth;
 mod outputs;
 
-use crate::columnar::summaries;
+use crate::columnar::stripe::summaries;
 use crate::pg::error::OrRaise;
 use crate::pg::memory::ScratchContext;
 use crate::pg::ranks::{Different, Kind, Result};

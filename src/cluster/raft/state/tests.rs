@@ -106,3 +106,18 @@ fn rules_hold_after_any_commands() {
         }
     }
 }
+
+#[test]
+fn a_command_that_comes_late_changes_nothing() {
+    let mut state = cluster(1);
+    let once = |number, after, command| Command::Once { ticket: (1, 1, number), after, command: Box::new(command) };
+    let first = once(1, 0, create("a", 1));
+    assert_eq!(state.apply(&first), Outcome::Done);
+    assert_eq!(state.apply(&once(2, 1, Command::DropShards { group: "a".into() })), Outcome::Done);
+    assert_eq!((state.apply(&first), state.groups.len()), (Outcome::Done, 0));
+    for number in 3..3 + MOST_RECENT {
+        state.apply(&once(number, number, create("b", 1)));
+    }
+    assert_eq!((state.apply(&first), state.groups.len()), (Outcome::Refused(Refusal::TooLate), 1));
+    assert_eq!(state.recent.len() as u64, MOST_RECENT);
+}

@@ -1,0 +1,15 @@
+//! What the tasks of a member run on: tokio, or, in unit tests, a simulation of time and of processes that die.
+
+#[cfg(not(test))]
+pub use openraft::TokioRuntime as Runtime;
+#[cfg(not(test))]
+pub use tokio::{
+    spawn,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+
+#[cfg(test)]
+pub mod simulated;
+#[cfg(test)]
+pub use simulated::{Instant, JoinHandle, Runtime, sleep, spawn, timeout};

@@ -1,0 +1,72 @@
+-- What tables use and who may use it, as statements that make it on another node: a step, the object's number, its name, and what makes it.
+-- Some columns are not there on every major, so they are read as fields of the row.
+WITH schemas AS (
+    SELECT n.* FROM pg_namespace n WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')
+        AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_namespace'::regclass AND e.objid = n.oid AND e.deptype = 'e')
+),
+objects (step, number, name, class, target, definition, owner, acl) AS (
+    SELECT 1, n.oid::bigint, 'schema ' || quote_ident(n.nspname), 'pg_namespace'::regclass, 'SCHEMA ' || quote_ident(n.nspname),
+        format('CREATE SCHEMA IF NOT EXISTS %I', n.nspname), n.nspowner, n.nspacl FROM schemas n
+    UNION ALL SELECT 3, c.oid::bigint, 'collation ' || c.oid::regcollation, 'pg_collation'::regclass, 'COLLATION ' || c.oid::regcollation,
+        format('CREATE COLLATION %s (%s, PROVIDER = %s, DETERMINISTIC = %s)', c.oid::regcollation,
+            coalesce('LOCALE = ' || quote_literal(coalesce(to_jsonb(c) ->> 'colllocale', to_jsonb(c) ->> 'colliculocale')), format('LC_COLLATE = %L, LC_CTYPE = %L', c.collcollate, c.collctype)),
+            CASE c.collprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END, CASE WHEN c.collisdeterministic THEN 'true' ELSE 'false' END), c.collowner, NULL
+        FROM pg_collation c JOIN schemas n ON n.oid = c.collnamespace
+    UNION ALL SELECT 3, t.oid::bigint, 'type ' || t.oid::regtype, 'pg_type'::regclass, 'TYPE ' || t.oid::regtype, CASE t.typtype
+            WHEN 'e' THEN format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
+                (SELECT string_agg(quote_literal(v.enumlabel), ', ' ORDER BY v.enumsortorder) FROM pg_enum v WHERE v.enumtypid = t.oid))
+            WHEN 'c' THEN format('CREATE TYPE %s AS (%s)', t.oid::regtype, (SELECT string_agg(concat(quote_ident(a.attname), ' ', format_type(a.atttypid, a.atttypmod),
+                    CASE WHEN a.attcollation <> y.typcollation THEN ' COLLATE ' || a.attcollation::regcollation END), ', ' ORDER BY a.attnum)
+                FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid WHERE a.attrelid = t.typrelid AND a.attnum > 0 AND NOT a.attisdropped))
+            WHEN 'd' THEN concat(format('CREATE DOMAIN %s AS %s', t.oid::regtype, format_type(t.typbasetype, t.typtypmod)),
+                (SELECT ' COLLATE ' || t.typcollation::regcollation FROM pg_type b WHERE b.oid = t.typbasetype AND b.typcollation <> t.typcollation),
+                ' DEFAULT ' || pg_get_expr(t.typdefaultbin, 0), CASE WHEN t.typnotnull THEN ' NOT NULL' END,
+                (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.conname) FROM pg_constraint k WHERE k.contypid = t.oid AND k.contype = 'c'))
+            WHEN 'r' THEN (SELECT concat(format('CREATE TYPE %s AS RANGE (SUBTYPE = %s, SUBTYPE_OPCLASS = %I.%I, MULTIRANGE_TYPE_NAME = %s', t.oid::regtype, r.rngsubtype::regtype,
+                    s.nspname, o.opcname, r.rngmultitypid::regtype), ', COLLATION = ' || nullif(r.rngcollation, 0)::regcollation, ', SUBTYPE_DIFF = ' || nullif(r.rngsubdiff::oid, 0)::regproc, ')')
+                FROM pg_range r JOIN pg_opclass o ON o.oid = r.rngsubopc JOIN pg_namespace s ON s.oid = o.opcnamespace WHERE r.rngtypid = t.oid AND r.rngcanonical = 0)
+        END, t.typowner, t.typacl
+        FROM pg_type t JOIN schemas n ON n.oid = t.typnamespace
+        WHERE t.typtype IN ('e', 'd', 'r') OR t.typtype = 'c' AND (SELECT relkind = 'c' FROM pg_class c WHERE c.oid = t.typrelid)
+    UNION ALL SELECT 3, p.oid::bigint, 'function ' || p.oid::regprocedure, 'pg_proc'::regclass, 'ROUTINE ' || p.oid::regprocedure, CASE WHEN p.prokind <> 'a' THEN pg_get_functiondef(p.oid) ELSE
+            (SELECT format('CREATE OR REPLACE AGGREGATE %s(%s) (%s)', p.oid::regproc, CASE p.pronargs WHEN 0 THEN '*' ELSE pg_get_function_identity_arguments(p.oid) END, concat_ws(', ',
+                'SFUNC = ' || a.aggtransfn, 'STYPE = ' || a.aggtranstype::regtype, 'SSPACE = ' || a.aggtransspace, 'INITCOND = ' || quote_literal(a.agginitval),
+                'FINALFUNC = ' || nullif(a.aggfinalfn::oid, 0)::regproc, CASE WHEN a.aggfinalextra THEN 'FINALFUNC_EXTRA' END,
+                'FINALFUNC_MODIFY = ' || CASE a.aggfinalmodify WHEN 'r' THEN 'READ_ONLY' WHEN 's' THEN 'SHAREABLE' ELSE 'READ_WRITE' END,
+                'COMBINEFUNC = ' || nullif(a.aggcombinefn::oid, 0)::regproc, 'SERIALFUNC = ' || nullif(a.aggserialfn::oid, 0)::regproc, 'DESERIALFUNC = ' || nullif(a.aggdeserialfn::oid, 0)::regproc,
+                'MSFUNC = ' || nullif(a.aggmtransfn::oid, 0)::regproc, 'MINVFUNC = ' || nullif(a.aggminvtransfn::oid, 0)::regproc,
+                CASE WHEN a.aggmtransfn <> 0 THEN concat('MSTYPE = ', a.aggmtranstype::regtype, ', MSSPACE = ', a.aggmtransspace, ', MINITCOND = ' || quote_literal(a.aggminitval)) END,
+                'MFINALFUNC = ' || nullif(a.aggmfinalfn::oid, 0)::regproc, CASE WHEN a.aggmfinalextra THEN 'MFINALFUNC_EXTRA' END, CASE WHEN a.aggkind = 'h' THEN 'HYPOTHETICAL' END,
+                'PARALLEL = ' || CASE p.proparallel WHEN 's' THEN 'SAFE' WHEN 'r' THEN 'RESTRICTED' ELSE 'UNSAFE' END)) FROM pg_aggregate a WHERE a.aggfnoid = p.oid) END, p.proowner, p.proacl
+        FROM pg_proc p JOIN schemas n ON n.oid = p.pronamespace
+    UNION ALL SELECT 3, o.oid::bigint, 'operator ' || o.oid::regoperator, 'pg_operator'::regclass, 'OPERATOR ' || o.oid::regoperator,
+        format('CREATE OPERATOR %I.%s (%s)', n.nspname, o.oprname, concat_ws(', ', 'FUNCTION = ' || o.oprcode, 'LEFTARG = ' || nullif(o.oprleft, 0)::regtype, 'RIGHTARG = ' || nullif(o.oprright, 0)::regtype,
+            (SELECT format('COMMUTATOR = OPERATOR(%I.%s)', s.nspname, c.oprname) FROM pg_operator c JOIN pg_namespace s ON s.oid = c.oprnamespace WHERE c.oid = o.oprcom),
+            (SELECT format('NEGATOR = OPERATOR(%I.%s)', s.nspname, c.oprname) FROM pg_operator c JOIN pg_namespace s ON s.oid = c.oprnamespace WHERE c.oid = o.oprnegate),
+            'RESTRICT = ' || nullif(o.oprrest::oid, 0)::regproc, 'JOIN = ' || nullif(o.oprjoin::oid, 0)::regproc, CASE WHEN o.oprcanhash THEN 'HASHES' END, CASE WHEN o.oprcanmerge THEN 'MERGES' END)),
+        o.oprowner, NULL
+        FROM pg_operator o JOIN schemas n ON n.oid = o.oprnamespace WHERE o.oprcode <> 0
+    UNION ALL SELECT 4, c.oid::bigint, 'view ' || c.oid::regclass, 'pg_class'::regclass, 'TABLE ' || c.oid::regclass,
+        concat('CREATE OR REPLACE VIEW ', c.oid::regclass, ' WITH (' || array_to_string(c.reloptions, ', ') || ')', ' AS ', rtrim(pg_get_viewdef(c.oid), ';')), c.relowner, c.relacl
+        FROM pg_class c JOIN schemas n ON n.oid = c.relnamespace WHERE c.relkind = 'v'
+)
+SELECT 0 AS step, r.oid::bigint AS number, 'role ' || quote_ident(r.rolname) AS name, concat(format('CREATE ROLE %I', r.rolname), CASE WHEN r.rolsuper THEN ' SUPERUSER' END,
+        CASE WHEN r.rolcreatedb THEN ' CREATEDB' END, CASE WHEN r.rolcreaterole THEN ' CREATEROLE' END, CASE WHEN NOT r.rolinherit THEN ' NOINHERIT' END, CASE WHEN r.rolcanlogin THEN ' LOGIN' END,
+        CASE WHEN r.rolreplication THEN ' REPLICATION' END, CASE WHEN r.rolbypassrls THEN ' BYPASSRLS' END, ' CONNECTION LIMIT ' || nullif(r.rolconnlimit, -1),
+        ' PASSWORD ' || quote_literal(r.rolpassword), ' VALID UNTIL ' || quote_literal(r.rolvaliduntil)) AS definition
+    FROM pg_authid r WHERE r.oid >= 16384 AND r.rolname !~ '^pg_'
+UNION ALL SELECT 0, 5000000000 + m.member::bigint, format('membership of %I in %I', pg_get_userbyid(m.member), pg_get_userbyid(m.roleid)),
+        format('GRANT %I TO %I', pg_get_userbyid(m.roleid), pg_get_userbyid(m.member)) || CASE WHEN m.admin_option THEN ' WITH ADMIN OPTION' ELSE '' END
+    FROM pg_auth_members m WHERE m.member >= 16384
+UNION ALL SELECT 0, 10000000000 + s.setrole::bigint, 'settings of role ' || quote_ident(pg_get_userbyid(s.setrole)), (SELECT string_agg(format('ALTER ROLE %I SET %s TO %s', pg_get_userbyid(s.setrole),
+            v.name, CASE WHEN v.name IN ('search_path', 'temp_tablespaces', 'session_preload_libraries', 'local_preload_libraries') THEN v.value ELSE quote_literal(v.value) END), '; ')
+        FROM (SELECT split_part(o, '=', 1), substr(o, strpos(o, '=') + 1) FROM unnest(s.setconfig) o) v (name, value))
+    FROM pg_db_role_setting s WHERE s.setrole >= 16384 AND s.setdatabase = 0
+UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname)
+    FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname NOT IN ('plpgsql', 'orochi')
+UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, format('; ALTER %s OWNER TO %I', o.target, pg_get_userbyid(o.owner)), CASE WHEN o.acl IS NOT NULL THEN format('; REVOKE ALL ON %s FROM PUBLIC', o.target) END,
+        (SELECT string_agg(format('; GRANT %s ON %s TO %s%s', a.privilege_type, o.target, CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(a.grantee)) END,
+            CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' ELSE '' END), '') FROM aclexplode(o.acl) a WHERE a.grantee <> o.owner))
+    FROM objects o WHERE o.definition IS NOT NULL
+        AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = o.class AND e.objid = o.number::oid AND e.deptype IN ('e', 'i'))
+ORDER BY step, number

@@ -1,0 +1,185 @@
+//! VACUUM, ANALYZE, REINDEX and DROP INDEX CONCURRENTLY of tables of a cluster. They end transactions as they go, so each node executes them by itself, after this one.
+
+use super::named::{self, Kind};
+use super::teach;
+use crate::cluster::connection;
+use crate::cluster::map::{self, NodeId};
+use crate::partitioning::convert::done;
+use crate::pg::compat::pointers;
+use crate::pg::error::OrochiError;
+use crate::pg::relation::qualified_name;
+use crate::pg::{plan_tree, server};
+use crate::settings;
+use pgrx::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
+use pgrx::spi::{quote_identifier, quote_literal};
+use std::ffi::{CStr, c_char};
+
+/// What a statement begins with that is for the node that gets it. No function could run it.
+const FOR_ONE: &str = "/* orochi_part */ ";
+
+/// A statement for each of the other nodes.
+pub struct Maintenance {
+    text: String,
+    /// It is part of the session's transaction, whose tables and rows it has to see.
+    is_in_transaction: bool,
+    /// Nodes that are away do without it.
+    is_optional: bool,
+}
+
+/// Whether another node has sent a statement, and sees to the rest itself.
+///
+/// # Safety
+/// `text` must be terminated.
+pub unsafe fn is_for_one(text: *const c_char) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe { CStr::from_ptr(text) }.to_bytes().starts_with(FOR_ONE.as_bytes())
+}
+
+impl Maintenance {
+    /// One that all nodes have to execute, outside of transactions.
+    pub fn needed(text: String) -> Self {
+        Self { text, is_in_transaction: false, is_optional: false }
+    }
+
+    /// Whether a statement is of these kinds.
+    ///
+    /// # Safety
+    /// `node` must be a valid utility statement, here and below.
+    pub unsafe fn is(node: *mut Node) -> bool {
+        // SAFETY: the caller's promise; the tag says which type the node has.
+        unsafe {
+            match (*node).type_ {
+                NodeTag::T_DropStmt => (*node.cast::<pg_sys::DropStmt>()).concurrent,
+                tag => matches!(tag, NodeTag::T_VacuumStmt | NodeTag::T_ReindexStmt),
+            }
+        }
+    }
+
+    /// What other nodes have to do for such a statement, if anything.
+    ///
+    /// # Safety
+    /// As above.
+    pub unsafe fn of(node: *mut Node, is_top_level: bool) -> Option<Self> {
+        // What is wrong with the map must not keep a server from being vacuumed.
+        map::current().ok().flatten()?;
+        // SAFETY: the caller's promise; the tag says which type the node has.
+        unsafe {
+            let text = match (*node).type_ {
+                NodeTag::T_DropStmt => {
+                    let name = *pointers((*node.cast::<pg_sys::DropStmt>()).objects).first()?;
+                    let index = shared(pg_sys::makeRangeVarFromNameList(name))?;
+                    return Some(Self::needed(format!("DROP INDEX CONCURRENTLY IF EXISTS {index}")));
+                }
+                _ if !settings::ddl_propagation() => return None,
+                NodeTag::T_VacuumStmt => vacuum(&*node.cast())?,
+                _ => reindex(&*node.cast())?,
+            };
+            let is_in_transaction = !is_top_level || pg_sys::IsTransactionBlock();
+            Some(Self {
+                text,
+                is_in_transaction,
+                is_optional: (*node).type_ == NodeTag::T_VacuumStmt && !is_in_transaction,
+            })
+        }
+    }
+
+    /// Has the other nodes execute it, all at once.
+    pub fn execute(&self) -> Result<(), OrochiError> {
+        let Some(map) = map::current()? else { return Ok(()) };
+        let mut replies = Vec::new();
+        for node in map.others() {
+            match self.start(node.id) {
+                Err(OrochiError::NotDone { what, .. }) if self.is_optional => pgrx::warning!("skipping a node: {what}"),
+                reply => replies.push(reply?),
+            }
+        }
+        // SAFETY: within a transaction. Who builds an index here for another node would wait for this snapshot.
+        unsafe { pg_sys::InvalidateCatalogSnapshot() };
+        for reply in replies {
+            while reply.next()?.is_some() {}
+        }
+        Ok(())
+    }
+
+    fn start(&self, node: NodeId) -> Result<connection::Reply, OrochiError> {
+        let text = format!("{FOR_ONE}{}", self.text);
+        let link =
+            if self.is_in_transaction { connection::to(node)? } else { connection::to_read(node, pg_sys::InvalidOid)? };
+        // Settings go first: statements that are sent together are one transaction.
+        link.start_reading("SELECT")?;
+        link.end()?;
+        if self.is_in_transaction { link.query(&text, &[]) } else { link.query_reading(&text, &[]) }
+    }
+}
+
+/// # Safety
+/// The statement must be valid, here and below.
+unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<String> {
+    // SAFETY: the caller's promise; the lists hold tables, and names of columns.
+    unsafe {
+        let named = |table: *mut pg_sys::VacuumRelation| {
+            let columns = pointers((*table).va_cols).into_iter().map(|name| quote_identifier(plan_tree::text(name)));
+            let name = shared((*table).relation)?;
+            let only = if (*(*table).relation).inh { "" } else { "ONLY " };
+            Some(format!("{only}{name}{}", in_parentheses(columns)))
+        };
+        let options = options(statement.options);
+        let tables: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
+            true => done(server::with_system_names(teach::tables))
+                .into_iter()
+                .filter_map(|(table, _)| name_of(table))
+                .collect(),
+            false => pointers(statement.rels).into_iter().filter_map(named).collect(),
+        };
+        let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
+        (!tables.is_empty()).then(|| format!("{command}{options} {}", tables.join(", ")))
+    }
+}
+
+/// # Safety
+/// As above.
+unsafe fn reindex(statement: &pg_sys::ReindexStmt) -> Option<String> {
+    let kind = if statement.kind == pg_sys::ReindexObjectType::REINDEX_OBJECT_INDEX { "INDEX" } else { "TABLE" };
+    // SAFETY: the caller's promise; only those two kinds name a relation.
+    unsafe { Some(format!("REINDEX{} {kind} {}", options(statement.params), shared(statement.relation)?)) }
+}
+
+/// # Safety
+/// `options` must be a list of `DefElem`.
+unsafe fn options(options: *mut pg_sys::List) -> String {
+    // SAFETY: the caller's promise.
+    let options = unsafe { pointers::<pg_sys::DefElem>(options) };
+    // SAFETY: names and values of options are terminated.
+    in_parentheses(options.into_iter().map(|option| unsafe {
+        let name = quote_identifier(CStr::from_ptr((*option).defname).to_string_lossy());
+        let Some(argument) = (*option).arg.as_ref() else { return name };
+        let value = CStr::from_ptr(pg_sys::defGetString(option)).to_string_lossy();
+        format!(
+            "{name} {}",
+            if argument.type_ == NodeTag::T_Integer { value.into_owned() } else { quote_literal(value) }
+        )
+    }))
+}
+
+fn in_parentheses(items: impl Iterator<Item = String>) -> String {
+    let items: Vec<_> = items.collect();
+    if items.is_empty() { String::new() } else { format!(" ({})", items.join(", ")) }
+}
+
+/// The whole name of a table or index that all nodes have.
+///
+/// # Safety
+/// `name` must be null or valid.
+unsafe fn shared(name: *mut RangeVar) -> Option<String> {
+    // SAFETY: the caller's promise; a name that is found is not null.
+    unsafe { (Kind::named(name)? == Kind::Table).then(|| name_of(named::relation(name)))? }
+}
+
+/// The name of a relation with its schema, unless it is gone.
+pub fn name_of(relation: Oid) -> Option<String> {
+    // SAFETY: looks into the catalog; a name that is there is terminated.
+    unsafe {
+        let (schema, name) = (pg_sys::get_rel_namespace(relation), pg_sys::get_rel_name(relation));
+        (!name.is_null()).then(|| qualified_name(schema, CStr::from_ptr(name)))
+    }
+}

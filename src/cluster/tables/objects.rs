@@ -1,0 +1,209 @@
+//! Statements about what tables use and who may use them: schemas, types, functions, views, roles, rights. All nodes execute them, for the cluster is one database.
+
+use super::everywhere::{Everywhere, ask};
+use super::named::{self, Named};
+use super::views::Reads;
+use super::{anew, teach};
+use crate::cluster::map;
+use crate::partitioning::convert::done;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{server, subtransaction};
+use crate::settings;
+use pgrx::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
+use pgrx::prelude::*;
+use std::ffi::CString;
+
+/// A statement that the other nodes have yet to execute.
+pub struct Definition {
+    text: String,
+    search_path: String,
+    /// Tables of the cluster that may be gone or changed afterwards, with their names.
+    tables: Vec<(Oid, String)>,
+    /// The view that it makes: who needs it depends on what it reads.
+    view: Option<*mut RangeVar>,
+}
+
+/// What all nodes have, of the kinds of objects that have no rows.
+const KINDS: [ObjectType::Type; 13] = {
+    use ObjectType::*;
+    [
+        OBJECT_SCHEMA,
+        OBJECT_TYPE,
+        OBJECT_ATTRIBUTE,
+        OBJECT_DOMAIN,
+        OBJECT_DOMCONSTRAINT,
+        OBJECT_FUNCTION,
+        OBJECT_PROCEDURE,
+        OBJECT_ROUTINE,
+        OBJECT_AGGREGATE,
+        OBJECT_OPERATOR,
+        OBJECT_COLLATION,
+        OBJECT_EXTENSION,
+        OBJECT_ROLE,
+    ]
+};
+
+/// Whether a statement may be for all nodes though it names no table of theirs. Raises nothing.
+pub fn may_concern(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    matches!(
+        tag,
+        T_CreateSchemaStmt
+            | T_CreateEnumStmt
+            | T_CompositeTypeStmt
+            | T_CreateRangeStmt
+            | T_CreateDomainStmt
+            | T_AlterEnumStmt
+            | T_AlterDomainStmt
+            | T_AlterTypeStmt
+            | T_CreateFunctionStmt
+            | T_AlterFunctionStmt
+            | T_DefineStmt
+            | T_CreateExtensionStmt
+            | T_ViewStmt
+            | T_AlterOwnerStmt
+            | T_AlterDefaultPrivilegesStmt
+            | T_CreateRoleStmt
+            | T_AlterRoleStmt
+            | T_AlterRoleSetStmt
+            | T_DropRoleStmt
+            | T_GrantRoleStmt
+            | T_ReassignOwnedStmt
+    )
+}
+
+/// Whether a statement is for all nodes though it names no table of theirs.
+///
+/// # Safety
+/// `node` must be a valid utility statement.
+unsafe fn is_for_all(node: *mut Node) -> bool {
+    use pg_sys::{GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA, ObjectType::*};
+    let is_known = |kind| KINDS.contains(&kind);
+    // SAFETY: the caller's promise; the tag says which type the node has.
+    unsafe {
+        match (*node).type_ {
+            NodeTag::T_DropStmt => is_known((*node.cast::<pg_sys::DropStmt>()).removeType),
+            NodeTag::T_RenameStmt => is_known((*node.cast::<pg_sys::RenameStmt>()).renameType),
+            NodeTag::T_CommentStmt => is_known((*node.cast::<pg_sys::CommentStmt>()).objtype),
+            NodeTag::T_AlterOwnerStmt => is_known((*node.cast::<pg_sys::AlterOwnerStmt>()).objectType),
+            NodeTag::T_AlterObjectSchemaStmt => is_known((*node.cast::<pg_sys::AlterObjectSchemaStmt>()).objectType),
+            NodeTag::T_DefineStmt => is_known((*node.cast::<pg_sys::DefineStmt>()).kind),
+            // ALTER TYPE ... ADD ATTRIBUTE.
+            NodeTag::T_AlterTableStmt => (*node.cast::<pg_sys::AlterTableStmt>()).objtype == OBJECT_TYPE,
+            NodeTag::T_GrantStmt => {
+                let grant = &*node.cast::<pg_sys::GrantStmt>();
+                is_known(grant.objtype) || grant.targtype == ACL_TARGET_ALL_IN_SCHEMA
+            }
+            NodeTag::T_DropOwnedStmt => true,
+            tag => may_concern(tag),
+        }
+    }
+}
+
+/// The statement, if the other nodes are to execute it: one that names no table of theirs.
+///
+/// # Safety
+/// `node` must be a valid utility statement.
+pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> String) -> Option<Definition> {
+    // SAFETY: the caller's promise; the variable is one of this process.
+    unsafe {
+        let is_wanted =
+            named.is_local() && is_for_all(node) && settings::ddl_propagation() && !pg_sys::creating_extension;
+        // A copy of a node has no map, and takes such statements for itself.
+        if !is_wanted || !matches!(map::current(), Ok(Some(_))) {
+            return None;
+        }
+        let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);
+        if view.is_none() {
+            // Whoever waits for the turn must not hold what another one needs for his.
+            drop(Everywhere::begin().or_raise());
+        }
+        let tables = match super::statements::drops_more(node) {
+            true => done(server::with_system_names(teach::named_tables)),
+            false => Vec::new(),
+        };
+        Some(Definition { text: text(), search_path: server::search_path(), tables, view })
+    }
+}
+
+/// Has the other nodes execute a statement that this one has executed.
+///
+/// # Safety
+/// The statement must still be there.
+pub unsafe fn after(definition: &Definition) {
+    if let Some(view) = definition.view {
+        // SAFETY: the caller's promise.
+        let Some((view, name)) = (unsafe { named::find(view) }) else { return };
+        // SAFETY: a look into the catalog.
+        if unsafe { pg_sys::get_rel_persistence(view) } as u8 != pg_sys::RELPERSISTENCE_PERMANENT {
+            return;
+        }
+        let reads = Reads::of(view);
+        if let Some(own) = reads.own {
+            if reads.shared {
+                pgrx::notice!("view \"{name}\" is on this node alone, for it reads {own}, which is");
+            }
+            return;
+        }
+        drop(Everywhere::begin().or_raise());
+    }
+    match run(definition) {
+        Ok(()) => {}
+        Err(error) if is_missing(&error) => {
+            pgrx::notice!("only this node has executed the statement, for others lack something that it needs: {error}")
+        }
+        Err(error) => error.raise(),
+    }
+    if let Some(nodes) = Everywhere::go_on().or_raise() {
+        definition.tables.iter().try_for_each(|table| compare(&nodes, table)).or_raise();
+    }
+}
+
+/// Has all other nodes execute a statement, or none.
+fn run(definition: &Definition) -> Result<(), OrochiError> {
+    let mut trouble = None;
+    let tried = subtransaction::attempt(|| {
+        let run = |nodes: Everywhere| nodes.execute(&definition.text, &definition.search_path);
+        if let Err(error) = Everywhere::go_on().and_then(|nodes| nodes.map_or(Ok(()), run)) {
+            trouble = Some(error);
+            OrochiError::Internal("another node has refused a statement".into()).raise();
+        }
+    });
+    match (tried, trouble) {
+        (Ok(()), _) => Ok(()),
+        (Err(_), Some(error)) => Err(error),
+        (Err(failure), None) => failure.raise_as("could not have other nodes execute the statement".into()),
+    }
+}
+
+/// Whether a node lacks what a statement names.
+fn is_missing(error: &OrochiError) -> bool {
+    use PgSqlErrorCode::*;
+    let known = [
+        ERRCODE_UNDEFINED_OBJECT,
+        ERRCODE_UNDEFINED_TABLE,
+        ERRCODE_UNDEFINED_FUNCTION,
+        ERRCODE_UNDEFINED_COLUMN,
+        ERRCODE_UNDEFINED_FILE,
+        ERRCODE_INVALID_SCHEMA_NAME,
+    ];
+    known.contains(&error.sqlstate())
+}
+
+/// Raises an error unless all nodes have the same of a table, which may be gone.
+fn compare(nodes: &Everywhere, (table, name): &(Oid, String)) -> Result<(), OrochiError> {
+    // SAFETY: a look into the catalog.
+    if unsafe { pg_sys::get_rel_relkind(*table) } != 0 {
+        return anew::compare(nodes, *table);
+    }
+    nodes.others().try_for_each(|link| {
+        let found = ask(link, "SELECT pg_catalog.to_regclass($1)", &[CString::new(name.as_str()).ok()])?;
+        match found.iter().all(String::is_empty) {
+            true => Ok(()),
+            false => Err(OrochiError::Unsupported {
+                what: format!("the statement would drop table {name}, which is on all nodes, on this one alone"),
+                hint: Some("Drop that table first."),
+            }),
+        }
+    })
+}

@@ -1,0 +1,38 @@
+//! Views: all nodes have those that read nothing that one node has for itself.
+
+use crate::cluster::map;
+use crate::partitioning::convert::done;
+use crate::pg::server;
+use crate::settings;
+use pgrx::pg_sys::{self, Oid};
+use pgrx::prelude::*;
+
+/// What the view `$1` reads, through other views: the name of a relation that this node has for itself, and whether there is one that all nodes have.
+const READS: &str = include_str!("views.sql");
+
+/// What a view reads besides other views.
+pub struct Reads {
+    /// A relation that this node has for itself, the view among them if it is temporary.
+    pub own: Option<String>,
+    /// Whether it reads a table of the cluster.
+    pub shared: bool,
+}
+
+impl Reads {
+    pub fn of(view: Oid) -> Self {
+        done(server::with_system_names(|| {
+            let (own, shared) = Spi::get_two_with_args::<String, bool>(READS, &[view.into()])?;
+            Ok(Self { own, shared: shared == Some(true) })
+        }))
+    }
+}
+
+/// Whether all nodes have a relation because it is a view of what all have, and statements about such are for all.
+pub fn is_shared(relation: Oid) -> bool {
+    // SAFETY: a look into the catalog, within a transaction.
+    let kind = unsafe { pg_sys::get_rel_relkind(relation) } as u8;
+    kind == pg_sys::RELKIND_VIEW
+        && settings::ddl_propagation()
+        && matches!(map::current(), Ok(Some(_)))
+        && Reads::of(relation).own.is_none()
+}

@@ -1,0 +1,570 @@
+//! Reading all rows that a snapshot sees, stripes and pieces of the row store in turn. Works in both directions.
+
+mod gap;
+mod parts;
+
+use super::reader::RowReader;
+use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
+use crate::columnar::store::tombstones::TombstoneSet;
+use crate::columnar::store::{Store, metapage, row, slot, tid};
+use crate::columnar::stripe::read_ahead::ReadAhead;
+use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
+use crate::encoding::{Position, RowBlock, Selection};
+use crate::monitor::counters::{self, Counter};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::snapshot::{DirtySnapshot, Kind, Snap};
+use pgrx::pg_sys;
+use std::rc::Rc;
+
+use gap::Gap;
+use parts::PlacesCursor;
+pub use parts::{Part, RowSink};
+
+/// Virtual blocks of the row store that one unit of a scan covers, at least.
+const UNIT_BLOCKS: u32 = 64;
+/// Units of the row store at most, so that a large table without a row store is not probed too often.
+const ROW_UNITS: u32 = 256;
+
+/// What a scan is divided into; parallel workers take units in turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    /// A stripe of the plan.
+    Stripe(usize),
+    /// The row store's rows of this interval, ends included.
+    Rows(RowNumber, RowNumber),
+}
+
+/// The division of one scan: every process that scans with the same snapshot makes the same one.
+///
+/// Units come in the order of their first row numbers, so that rows come as they were inserted, or as CLUSTER ordered them, until
+/// updates and moves mix them.
+pub struct Plan {
+    stripes: Vec<stripe::Described>,
+    units: Vec<Unit>,
+}
+
+impl Plan {
+    /// Divides the rows that the snapshot sees. `next_block` is where the row numbers end.
+    pub fn new(store: &Store, snapshot: Snap, next_block: u32) -> Result<Self, OrochiError> {
+        // A table without row numbers has no rows. TRUNCATE rebuilds indexes while that of the storage relation is still the old one.
+        let stripes = if next_block == 0 { Vec::new() } else { stripe::list(store, snapshot)? };
+        let firsts: Vec<u64> = stripes.iter().map(|described| described.meta.first_row).collect();
+        Ok(Self { units: divide(&firsts, next_block), stripes })
+    }
+
+    /// Number of units.
+    pub fn units(&self) -> u64 {
+        self.units.len() as u64
+    }
+
+    /// Description of a stripe of the plan.
+    pub fn describe(&self, index: usize) -> stripe::Described {
+        self.stripes[index]
+    }
+
+    /// Unit `index`, `None` past the last.
+    pub fn unit(&self, index: u64) -> Option<Unit> {
+        self.units.get(index as usize).copied()
+    }
+}
+
+/// Cuts the row store where stripes begin, and into pieces that parallel workers can share.
+fn divide(stripe_firsts: &[u64], next_block: u32) -> Vec<Unit> {
+    let piece = u64::from(UNIT_BLOCKS.max(next_block.div_ceil(ROW_UNITS))) * ROWS_PER_BLOCK;
+    let end = u64::from(next_block) * ROWS_PER_BLOCK;
+    let mut units = Vec::with_capacity(stripe_firsts.len() * 2 + ROW_UNITS as usize);
+    let mut next = 0;
+    let mut rows_until = |units: &mut Vec<Unit>, until: u64| {
+        while next < until {
+            let last = (next + piece).min(until) - 1;
+            units.push(Unit::Rows(RowNumber(next), RowNumber(last)));
+            next = last + 1;
+        }
+    };
+    for (index, first) in stripe_firsts.iter().enumerate() {
+        rows_until(&mut units, *first);
+        units.push(Unit::Stripe(index));
+    }
+    rows_until(&mut units, end);
+    units
+}
+
+/// Decides what a scan reads of a stripe. The default reads everything.
+pub trait Filter {
+    /// False if no row of the stripe can matter.
+    fn wants_stripe(&mut self, _store: &Store, _stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        Ok(true)
+    }
+
+    /// Learns that a vector was read, or how many were not.
+    fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
+
+    /// False if no row of the vector can matter.
+    fn wants_vector(&mut self, _store: &Store, _stripe: &OpenStripe, _vector: usize) -> Result<bool, OrochiError> {
+        Ok(true)
+    }
+
+    /// Takes rows of the reader's vector out that cannot matter; true if all those matter that are left.
+    fn narrow(&mut self, _store: &Store, _reader: &mut RowReader, _rows: &mut Selection) -> Result<bool, OrochiError> {
+        Ok(true)
+    }
+
+    /// The columns to decode, all if `None`.
+    fn columns(&self) -> Option<Rc<[bool]>> {
+        None
+    }
+}
+
+/// Reads everything.
+pub struct All;
+impl Filter for All {}
+
+impl Filter for Box<dyn Filter> {
+    fn wants_stripe(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        (**self).wants_stripe(store, stripe)
+    }
+
+    fn wants_vector(&mut self, store: &Store, stripe: &OpenStripe, vector: usize) -> Result<bool, OrochiError> {
+        (**self).wants_vector(store, stripe, vector)
+    }
+
+    fn note_vectors(&mut self, read: u64, skipped: u64) {
+        (**self).note_vectors(read, skipped);
+    }
+
+    fn narrow(&mut self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {
+        (**self).narrow(store, reader, rows)
+    }
+
+    fn columns(&self) -> Option<Rc<[bool]>> {
+        (**self).columns()
+    }
+}
+
+/// The unit that is being read.
+enum Open {
+    Stripe(Box<StripeCursor>),
+    Rows(RowsCursor),
+    /// Of a scan in parts.
+    Places(PlacesCursor),
+}
+
+/// Where a scan is.
+pub struct Cursor<F: Filter> {
+    snapshot: Snap,
+    plan: Plan,
+    filter: F,
+    open: Option<Open>,
+    /// Who is just writing the stripe that is open, if a dirty snapshot shows it.
+    writer: pg_sys::TransactionId,
+    unit: i64,
+    gap: Gap,
+}
+
+/// Gives out units.
+pub trait Units {
+    /// The unit to read after `current` (-1 before the first).
+    fn following(&mut self, current: i64, forward: bool) -> i64;
+}
+
+/// Units one after the other.
+pub struct Sequential;
+impl Units for Sequential {
+    fn following(&mut self, current: i64, forward: bool) -> i64 {
+        if forward { current + 1 } else { current - 1 }
+    }
+}
+
+impl<F: Filter> Cursor<F> {
+    /// Starts before the first row.
+    pub fn new(store: &Store, snapshot: Snap, filter: F, next_block: u32) -> Result<Self, OrochiError> {
+        let plan = Plan::new(store, snapshot, next_block)?;
+        Ok(Self {
+            snapshot,
+            plan,
+            filter,
+            open: None,
+            writer: pg_sys::InvalidTransactionId,
+            unit: -1,
+            gap: Gap::default(),
+        })
+    }
+
+    /// Goes back before the first row.
+    pub fn rewind(&mut self) {
+        self.open = None;
+        self.unit = -1;
+    }
+
+    /// Puts the next row into the slot if it is one of the vector being read; otherwise false, and [`Self::next`] has to be called. Goes
+    /// forward only, and calls nothing that can fail.
+    ///
+    /// # Safety
+    /// As for [`Self::next`], which must have filled the slot last.
+    #[inline]
+    pub unsafe fn next_ready(&mut self, slot: *mut pg_sys::TupleTableSlot) -> bool {
+        let Some(Open::Stripe(cursor)) = &mut self.open else { return false };
+        let Some((index, number)) = cursor.step() else { return false };
+        // SAFETY: the caller's promise.
+        unsafe {
+            cursor.reader.fill_loaded(index, slot);
+            (*slot).tts_tid = tid::to_tid(number);
+            slot::set_system(slot, cursor.reader.system());
+        }
+        true
+    }
+
+    /// Puts columns of the next row into `result` if it is one of the vector being read and needs no further look at its filter's
+    /// conditions; otherwise as [`Self::next_ready`]. Of the row's own slot only the TID changes.
+    ///
+    /// # Safety
+    /// As for [`Self::next_ready`] as to `slot`, and for [`RowReader::project`] as to `result` and `places`.
+    #[inline]
+    pub unsafe fn next_projected(
+        &mut self,
+        slot: *mut pg_sys::TupleTableSlot,
+        result: *mut pg_sys::TupleTableSlot,
+        places: &[Option<u16>],
+    ) -> bool {
+        let Some(Open::Stripe(cursor)) = &mut self.open else { return false };
+        let Some((index, number)) = cursor.decided.then(|| cursor.step()).flatten() else { return false };
+        // SAFETY: the caller's promise.
+        unsafe {
+            cursor.reader.project(index, result, places);
+            (*slot).tts_tid = tid::to_tid(number);
+        }
+        true
+    }
+
+    /// Puts the next row into the slot; false after the last one.
+    ///
+    /// # Safety
+    /// `slot` must be one of ours, of the table's row type.
+    pub unsafe fn next(
+        &mut self,
+        store: &Store,
+        units: &mut impl Units,
+        forward: bool,
+        slot: *mut pg_sys::TupleTableSlot,
+    ) -> Result<bool, OrochiError> {
+        if self.open.is_none() && self.unit == -1 && !forward {
+            self.unit = self.plan.units() as i64;
+        }
+        loop {
+            let found = match &mut self.open {
+                // SAFETY: the caller's promise.
+                Some(Open::Stripe(cursor)) => unsafe {
+                    if self.snapshot.kind() == Kind::Dirty {
+                        self.snapshot.report_dirty(self.writer, pg_sys::InvalidTransactionId);
+                    }
+                    cursor.next(store, &mut self.filter, forward, slot)?
+                },
+                // SAFETY: as above.
+                Some(Open::Rows(cursor)) => unsafe { cursor.next(store, self.snapshot, forward, slot)? },
+                Some(Open::Places(_)) | None => false,
+            };
+            if found {
+                // SAFETY: as above.
+                unsafe { (*slot).tts_tableOid = store.table().oid() };
+                return Ok(true);
+            }
+            pgrx::check_for_interrupts!();
+            if !self.advance(store, units, forward)? {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Opens the next unit; false if there is none.
+    fn advance(&mut self, store: &Store, units: &mut impl Units, forward: bool) -> Result<bool, OrochiError> {
+        self.open = None;
+        let end = self.plan.units() as i64;
+        if (forward && self.unit >= end) || (!forward && self.unit < 0) {
+            return Ok(false);
+        }
+        self.unit = units.following(self.unit, forward);
+        let Some(unit) = u64::try_from(self.unit).ok().and_then(|u| self.plan.unit(u)) else {
+            self.unit = if forward { end } else { -1 };
+            return Ok(false);
+        };
+        self.open = match unit {
+            Unit::Stripe(index) => {
+                self.open_stripe(store, index, forward)?.map(|cursor| Open::Stripe(Box::new(cursor)))
+            }
+            Unit::Rows(first, last) => {
+                let empty = self.gap.has(store, self.snapshot, first, last);
+                (!empty).then(|| Open::Rows(RowsCursor::new(first, last)))
+            }
+        };
+        Ok(true)
+    }
+
+    fn open_stripe(&mut self, store: &Store, index: usize, forward: bool) -> Result<Option<StripeCursor>, OrochiError> {
+        let described = self.plan.describe(index);
+        if self.snapshot.kind() == Kind::Dirty {
+            let mut dirty = DirtySnapshot::new();
+            let _ = store.fetch(described.tid, dirty.snap());
+            self.writer = dirty.inserter().unwrap_or(pg_sys::InvalidTransactionId);
+        }
+        let stripe = stripe::open_described(store, described)?;
+        if !self.filter.wants_stripe(store, &stripe)? {
+            counters::add(Counter::StripesSkipped, 1);
+            return Ok(None);
+        }
+        counters::add(Counter::StripesScanned, 1);
+        Ok(Some(StripeCursor::new(store, stripe, self.snapshot, &mut self.filter, forward)?))
+    }
+}
+
+/// Reads a stripe.
+struct StripeCursor {
+    reader: RowReader,
+    dead: Rc<TombstoneSet>,
+    /// Rows of the vector.
+    len: usize,
+    /// Their numbers, once somebody needs them.
+    numbers: Option<Rc<RowBlock>>,
+    /// Those of them that are read.
+    selected: Selection,
+    /// Whether each of these is known to matter.
+    decided: bool,
+    /// The vectors that are read.
+    vectors: Vec<u32>,
+    /// Which of these is being read; -1 and their number are the ends.
+    at: i64,
+    read_ahead: ReadAhead,
+    /// Row read last; one before the first and one behind the last at the ends.
+    index: i64,
+}
+
+impl StripeCursor {
+    fn new(
+        store: &Store,
+        stripe: Rc<OpenStripe>,
+        snapshot: Snap,
+        filter: &mut impl Filter,
+        forward: bool,
+    ) -> Result<Self, OrochiError> {
+        let dead = known_tombstones::of_stripe(store, &stripe.meta, snapshot.for_metadata());
+        let count = stripe.footer().vector_count();
+        let mut vectors = Vec::new();
+        for vector in 0..count {
+            if filter.wants_vector(store, &stripe, vector)? {
+                vectors.push(vector as u32);
+            }
+        }
+        let skipped = (count - vectors.len()) as u64;
+        filter.note_vectors(0, skipped);
+        counters::add(Counter::VectorsSkipped, skipped);
+        let at = if forward { -1 } else { vectors.len() as i64 };
+        let reader = RowReader::for_scan(stripe, filter.columns());
+        let (numbers, selected, read_ahead) = (None, Selection::none(), ReadAhead::new(store));
+        Ok(Self { reader, dead, len: 0, numbers, selected, decided: false, vectors, at, read_ahead, index: 0 })
+    }
+
+    /// Turns to the next row of the vector, if its columns are decoded, and says which one that is and its number.
+    #[inline]
+    fn step(&mut self) -> Option<(usize, RowNumber)> {
+        let numbers = self.numbers.as_ref().filter(|_| self.reader.is_loaded())?;
+        let index = self.selected.at_or_after((self.index + 1) as usize)?;
+        let number = numbers.get(index)?;
+        self.index = index as i64;
+        Some((index, RowNumber(number)))
+    }
+
+    /// # Safety
+    /// As for [`Cursor::next`].
+    unsafe fn next(
+        &mut self,
+        store: &Store,
+        filter: &mut impl Filter,
+        forward: bool,
+        slot: *mut pg_sys::TupleTableSlot,
+    ) -> Result<bool, OrochiError> {
+        loop {
+            let next = match forward {
+                true => self.selected.at_or_after((self.index + 1) as usize),
+                false => self.selected.before(self.index as usize),
+            };
+            if let Some(index) = next
+                && let Some(number) = self.numbers(store)?.get(index)
+            {
+                self.index = index as i64;
+                let at = Position { vector: self.vector(), index: index as u16 };
+                // SAFETY: the caller's promise.
+                unsafe {
+                    self.reader.fill(store, at, slot)?;
+                    (*slot).tts_tid = tid::to_tid(RowNumber(number));
+                    slot::set_system(slot, self.reader.system());
+                }
+                return Ok(true);
+            }
+            if !self.next_vector(store, filter, forward)? {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// The vector being read.
+    fn vector(&self) -> u32 {
+        usize::try_from(self.at).ok().and_then(|at| self.vectors.get(at).copied()).unwrap_or(u32::MAX)
+    }
+
+    /// The numbers of the vector's rows. Operators that work on batches do without.
+    fn numbers(&mut self, store: &Store) -> Result<Rc<RowBlock>, OrochiError> {
+        if let Some(numbers) = &self.numbers {
+            return Ok(numbers.clone());
+        }
+        let numbers = self.reader.stripe().rows(store, self.vector() as usize)?;
+        self.numbers = Some(numbers.clone());
+        Ok(numbers)
+    }
+
+    fn next_vector(&mut self, store: &Store, filter: &mut impl Filter, forward: bool) -> Result<bool, OrochiError> {
+        (self.numbers, self.selected) = (None, Selection::none());
+        let count = self.vectors.len() as i64;
+        self.at = (self.at + if forward { 1 } else { -1 }).clamp(-1, count);
+        if !(0..count).contains(&self.at) {
+            return Ok(false);
+        }
+        pgrx::check_for_interrupts!();
+        let stripe = self.reader.stripe().clone();
+        if forward {
+            let columns = || self.reader.wanted_columns();
+            self.read_ahead.reach(store, &stripe, columns, &self.vectors, self.at as usize)?;
+        }
+        filter.note_vectors(1, 0);
+        counters::add(Counter::VectorsScanned, 1);
+        self.len = stripe.rows_of(store, self.vector())?;
+        self.select(store, filter, &stripe)?;
+        self.index = if forward { -1 } else { self.len as i64 };
+        Ok(true)
+    }
+
+    /// Takes out the rows of the vector that are marked.
+    fn remove_dead(&mut self, store: &Store, stripe: &OpenStripe) -> Result<(), OrochiError> {
+        let tombstones = self.dead.clone();
+        let dead = tombstones.within(stripe.row_bounds(store, self.vector())?);
+        if dead.is_empty() {
+            return Ok(());
+        }
+        let numbers = self.numbers(store)?;
+        if stripe.footer().is_increasing() {
+            dead.iter().filter_map(|row| numbers.find(*row)).for_each(|index| self.selected.remove(index.into()));
+        } else {
+            let is_dead = |index: usize| numbers.get(index).is_some_and(|row| dead.binary_search(&row).is_ok());
+            (0..self.len).filter(|index| is_dead(*index)).for_each(|index| self.selected.remove(index));
+        }
+        Ok(())
+    }
+
+    /// Finds the rows of the vector that are there and matter.
+    fn select(&mut self, store: &Store, filter: &mut impl Filter, stripe: &OpenStripe) -> Result<(), OrochiError> {
+        let vector = self.vector();
+        self.selected = Selection::first(self.len).and_not(&stripe.deleted_of(store, vector)?);
+        if !self.dead.is_empty() {
+            self.remove_dead(store, stripe)?;
+        }
+        self.reader.open_vector(vector);
+        self.decided = filter.narrow(store, &mut self.reader, &mut self.selected)?;
+        self.reader.select(self.selected);
+        Ok(())
+    }
+}
+
+/// Reads a range of the row store. The row numbers and places are read in one go, when the first row is asked for, the rows one by one.
+struct RowsCursor {
+    range: KeyRange,
+    rows: Option<Vec<(RowNumber, pg_sys::ItemPointerData)>>,
+    index: i64,
+}
+
+impl RowsCursor {
+    fn new(first: RowNumber, last: RowNumber) -> Self {
+        Self { range: KeyRange::rows(first, last), rows: None, index: 0 }
+    }
+
+    /// Turns to the next row, and says where it is.
+    fn step(&mut self, store: &Store, snapshot: Snap, forward: bool) -> Option<(RowNumber, pg_sys::ItemPointerData)> {
+        let rows = match &self.rows {
+            Some(rows) => rows,
+            None => {
+                let rows = row::list(store, self.range, snapshot);
+                self.index = if forward { -1 } else { rows.len() as i64 };
+                self.rows.insert(rows)
+            }
+        };
+        self.index = (self.index + if forward { 1 } else { -1 }).clamp(-1, rows.len() as i64);
+        rows.get(usize::try_from(self.index).ok()?).copied()
+    }
+
+    /// # Safety
+    /// As for [`Cursor::next`].
+    unsafe fn next(
+        &mut self,
+        store: &Store,
+        snapshot: Snap,
+        forward: bool,
+        slot: *mut pg_sys::TupleTableSlot,
+    ) -> Result<bool, OrochiError> {
+        loop {
+            let Some((row, at)) = self.step(store, snapshot, forward) else { return Ok(false) };
+            let Some(stored) = store.fetch(at, snapshot) else { continue };
+            if !stored.visible() || stored.item != (Item::Row { row, part: 0 }) {
+                continue;
+            }
+            // SAFETY: the caller's promise.
+            unsafe { row::put(store, row, stored.pinned.view(), slot)? };
+            return Ok(true);
+        }
+    }
+}
+
+/// Raises an error if the table was rewritten by a transaction that the snapshot does not see.
+pub fn check_rewrite(store: &Store, snapshot: Snap) {
+    let Some(meta) = metapage::read(store.table()) else { return };
+    if snapshot.kind() == Kind::Mvcc && snapshot.misses(meta.rewrite_xid) {
+        Err::<(), _>(OrochiError::RewrittenSince { relation: store.table().name() }).or_raise();
+    }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    fn covered(units: &[Unit], end: u64) {
+        let mut next = 0;
+        for unit in units {
+            if let Unit::Rows(first, last) = unit {
+                assert_eq!(first.0, next);
+                assert!(first <= last);
+                next = last.0 + 1;
+            }
+        }
+        assert_eq!(next, end);
+    }
+
+    #[test]
+    fn units_cover_the_row_store_once_and_in_order() {
+        for (firsts, blocks) in [
+            (vec![], 0),
+            (vec![], 1),
+            (vec![0], 700),
+            (vec![0, 0, 5, 291, 60_000], 207),
+            (vec![4656], 30),
+            (vec![100, 1_000_000_000], 20_000_000),
+        ] {
+            let units = divide(&firsts, blocks);
+            covered(&units, u64::from(blocks) * ROWS_PER_BLOCK);
+            let starts: Vec<u64> = units
+                .iter()
+                .map(|unit| match unit {
+                    Unit::Stripe(index) => firsts[*index],
+                    Unit::Rows(first, _) => first.0,
+                })
+                .collect();
+            assert!(starts.is_sorted(), "{units:?}");
+            assert_eq!(units.iter().filter(|u| matches!(u, Unit::Stripe(_))).count(), firsts.len());
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! What a snapshot sees of a table: scans, and rows by their numbers (docs/storage.md, "Visibility").
+
+pub mod block;
+pub mod by_number;
+pub mod cursor;
+pub mod fetch;
+pub mod lookup;
+pub mod reader;
+pub mod scan;
+pub mod snapshot_stripes;

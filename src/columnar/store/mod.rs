@@ -1,0 +1,15 @@
+//! The relation in which PostgreSQL's storage keeps what a columnar table has (docs/storage.md).
+
+pub mod activity;
+pub mod key;
+pub mod metapage;
+pub mod numbers;
+mod relation;
+pub mod row;
+pub mod row_image;
+pub mod row_set;
+pub mod slot;
+pub mod tid;
+pub mod tombstones;
+
+pub use relation::{Store, Stored};

@@ -1,0 +1,440 @@
+//! A table's storage relation, opened: insertion and range reading of its tuples.
+
+use super::key::{Item, Key, KeyRange, RowNumber};
+use super::tid;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::keyscan::{KeyScan, contains};
+use crate::pg::leaves::Leaves;
+use crate::pg::page::{self, Page};
+use crate::pg::snapshot::Snap;
+use crate::pg::tuple::{Pinned, TupleBuffer, View, storage_indexes};
+use crate::pg::{OpenRel, Rel, externs, heap, values};
+use pgrx::pg_sys;
+use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
+
+thread_local! {
+    static TUPLE: RefCell<TupleBuffer> = RefCell::new(TupleBuffer::default());
+}
+
+/// The storage relation and its indexes, open. `indexes[0]` is the one that is read.
+pub struct Store {
+    indexes: Vec<OpenRel>,
+    storage: OpenRel,
+    table: Rel,
+    /// The row that was last found to be inserted or deleted by the current transaction.
+    in_progress: Cell<Option<RowNumber>>,
+    /// Blocks that the storage relation is known to have. The lock on it keeps VACUUM from cutting any off.
+    blocks: Cell<u32>,
+}
+
+impl Store {
+    /// Notes that the current transaction has inserted or deleted a row.
+    pub fn note_in_progress(&self, row: RowNumber) {
+        self.in_progress.set(Some(row));
+    }
+
+    /// True if the row is the one last noted. It is for questions that follow at once, within the same command.
+    pub fn is_in_progress(&self, row: RowNumber) -> bool {
+        self.in_progress.get() == Some(row)
+    }
+
+    /// Name of a column of the table, for error messages.
+    pub fn column_name(&self, column: usize) -> String {
+        // SAFETY: the descriptor is valid while the table is open; names end with a NUL byte.
+        unsafe {
+            values::attributes(self.table.desc()).get(column).map_or_else(
+                || format!("{}", column + 1),
+                |a| CStr::from_ptr(a.attname.data.as_ptr()).to_string_lossy().into_owned(),
+            )
+        }
+    }
+
+    /// Opens the storage relation for reading; `None` if the table has none, and so no rows.
+    pub fn open(table: Rel) -> Option<Self> {
+        Self::open_with(table, pg_sys::AccessShareLock)
+    }
+
+    /// Opens the storage relation for writing, making it if the table came without one (a heap table of fixed-width columns
+    /// has none, and neither has its rewritten successor).
+    pub fn open_for_write(table: Rel) -> Self {
+        if let Some(store) = Self::open_with(table, pg_sys::RowExclusiveLock) {
+            return store;
+        }
+        // SAFETY: only a rewrite meets a table without a storage relation, and it holds the exclusive lock that creation needs;
+        // otherwise the lock is taken here. The command counter makes the new pg_class row visible.
+        unsafe {
+            externs::NewHeapCreateToastTable(
+                table.oid(),
+                pg_sys::Datum::from(0usize),
+                pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE,
+                pg_sys::InvalidOid,
+            );
+            pg_sys::CommandCounterIncrement();
+        }
+        Self::open_with(table, pg_sys::RowExclusiveLock).unwrap_or_else(|| {
+            OrochiError::Internal(format!("columnar table \"{}\" has no storage relation", table.name())).raise()
+        })
+    }
+
+    fn open_with(table: Rel, lock: u32) -> Option<Self> {
+        let oid = table.storage_relation();
+        if oid == pg_sys::InvalidOid {
+            return None;
+        }
+        let storage = OpenRel::table(oid, lock);
+        let indexes = storage_indexes(storage.rel(), lock);
+        if indexes.is_empty() {
+            OrochiError::Internal(format!("storage relation of columnar table \"{}\" has no index", table.name()))
+                .raise();
+        }
+        Some(Self { indexes, storage, table, in_progress: Cell::new(None), blocks: Cell::new(0) })
+    }
+
+    /// Lets go of the relations without closing them: after an ERROR the resource owner has done so.
+    pub fn abandon(self) {
+        let Self { indexes, storage, .. } = self;
+        indexes.into_iter().for_each(OpenRel::abandon);
+        storage.abandon();
+    }
+
+    /// The table.
+    #[inline]
+    pub fn table(&self) -> Rel {
+        self.table
+    }
+
+    /// The storage relation.
+    #[inline]
+    pub fn relation(&self) -> Rel {
+        self.storage.rel()
+    }
+
+    /// Whether the storage relation has a block.
+    pub fn has_block(&self, block: u32) -> bool {
+        if block >= self.blocks.get() {
+            self.blocks.set(self.relation().physical_blocks());
+        }
+        block < self.blocks.get()
+    }
+
+    /// Inserts a tuple and its index entry.
+    pub fn insert(&self, key: Key, payload: &[u8], cid: pg_sys::CommandId, options: u32) -> pg_sys::ItemPointerData {
+        TUPLE.with_borrow_mut(|buffer| {
+            let tuple = buffer.form(key.id, key.seq, payload);
+            // SAFETY: `form` made a well-formed storage tuple.
+            let tid = unsafe { heap::insert(self.relation(), tuple, cid, options) };
+            self.insert_index_entry(key, tid);
+            tid
+        })
+    }
+
+    /// Inserts the lock tuple of a stripe row, which outlives a rollback of the current transaction.
+    ///
+    /// So has its index entry to. When an index is new in this transaction (REINDEX) its entries go with it, and so must the lock tuple; nobody
+    /// else can look for it meanwhile.
+    pub fn insert_lock_tuple(&self, row: RowNumber) -> pg_sys::ItemPointerData {
+        let passing = self.indexes.iter().any(|index| index.rel().is_new_in_transaction());
+        self.insert(Item::LockTuple(row).key(), &[], 0, if passing { 0 } else { pg_sys::HEAP_INSERT_FROZEN })
+    }
+
+    /// Inserts a row tuple on probation (ON CONFLICT): it counts only once it is confirmed.
+    pub fn insert_speculative(
+        &self,
+        key: Key,
+        payload: &[u8],
+        cid: pg_sys::CommandId,
+        token: u32,
+    ) -> pg_sys::ItemPointerData {
+        TUPLE.with_borrow_mut(|buffer| {
+            let tuple = buffer.form(key.id, key.seq, payload);
+            // SAFETY: as in `insert`; the token goes where HeapTupleHeaderSetSpeculativeToken puts it.
+            let tid = unsafe {
+                pgrx::itemptr::item_pointer_set_all(&mut (*(*tuple).t_data).t_ctid, token, 0xfffe);
+                heap::insert(self.relation(), tuple, cid, pg_sys::HEAP_INSERT_SPECULATIVE)
+            };
+            self.insert_index_entry(key, tid);
+            tid
+        })
+    }
+
+    /// Updates the tuple at `tid` into one with the given key; inserts the index entry on success. Returns the xmax of the new
+    /// version as well: it inherits locks of its own transaction.
+    pub fn update(
+        &self,
+        tid: pg_sys::ItemPointerData,
+        key: Key,
+        payload: &[u8],
+        cid: pg_sys::CommandId,
+        crosscheck: pg_sys::Snapshot,
+        wait: bool,
+        key_intact: bool,
+    ) -> (heap::TM_Result::Type, heap::TM_FailureData, heap::LockTupleMode::Type, pg_sys::TransactionId) {
+        TUPLE.with_borrow_mut(|buffer| {
+            let tuple = buffer.form(key.id, key.seq, payload);
+            // SAFETY: `form` made a well-formed storage tuple.
+            let outcome = unsafe { heap::update(self.relation(), tid, tuple, cid, crosscheck, wait, key_intact) };
+            if outcome.0 == heap::TM_Result::TM_Ok {
+                // SAFETY: heap_update stored the new TID.
+                self.insert_index_entry(key, unsafe { (*tuple).t_self });
+            }
+            // SAFETY: as above; a tuple that was not stored has an xmax of zero.
+            let xmax = unsafe { heap::raw_xmax(&*(*tuple).t_data) };
+            (outcome.0, outcome.1, outcome.2, xmax)
+        })
+    }
+
+    fn insert_index_entry(&self, key: Key, mut tid: pg_sys::ItemPointerData) {
+        let mut values = [pg_sys::Datum::from(key.id), pg_sys::Datum::from(key.seq)];
+        let mut nulls = [false; 2];
+        // Lock tuples and tombstones come where there were others, most of them dead by now. The index, told that a key has not changed, looks for such
+        // before it splits a page.
+        let among_dead = key.is_of_stripe_row();
+        for index in &self.indexes {
+            if !index.rel().is_ready_index() {
+                continue;
+            }
+            // SAFETY: the indexes are open for writing; keys are unique by construction, so nothing is checked.
+            unsafe {
+                pg_sys::index_insert(
+                    index.rel().raw(),
+                    values.as_mut_ptr(),
+                    nulls.as_mut_ptr(),
+                    &mut tid,
+                    self.relation().raw(),
+                    pg_sys::IndexUniqueCheck::UNIQUE_CHECK_NO,
+                    among_dead,
+                    std::ptr::null_mut(),
+                );
+            }
+        }
+    }
+
+    /// Starts reading a range of keys.
+    pub fn scan(&self, range: KeyRange, snapshot: Snap) -> Items<'_> {
+        Items { scan: self.key_scan(&range), store: self, range, rest: [None, None], snapshot }
+    }
+
+    /// Starts reading what says whether there is a row: its parts in the row store, then its tombstones. The order matters, for a row that is not
+    /// in the row store any more may have got its tombstone since.
+    pub fn scan_row(&self, row: RowNumber, snapshot: Snap) -> Items<'_> {
+        Items { rest: [None, Some(KeyRange::tombstones(row, row))], ..self.scan(KeyRange::row(row), snapshot) }
+    }
+
+    /// Starts reading what there is of one row number: its parts in the row store, then its lock tuples, then its tombstones. Who deletes a row deletes
+    /// its lock tuple before there is a tombstone.
+    pub fn scan_row_with_locks(&self, row: RowNumber, snapshot: Snap) -> Items<'_> {
+        let rest = [Some(KeyRange::lock_tuples(row, row)), Some(KeyRange::tombstones(row, row))];
+        Items { rest, ..self.scan(KeyRange::row(row), snapshot) }
+    }
+
+    /// Calls `each` with all tuples of a range of keys that the snapshot sees, in the order of their keys. What they have in common is done once for
+    /// each page, where that is possible. True if no later snapshot can see others of the tuples that were met.
+    pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(Seen<'_>)) -> bool {
+        self.while_wanted(range, snapshot, |seen| {
+            each(seen);
+            true
+        })
+    }
+
+    /// The same until `each` answers false.
+    pub fn while_wanted(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(Seen<'_>) -> bool) -> bool {
+        let Some(mut pages) = page::Reader::new(self.relation(), snapshot) else {
+            let mut items = self.scan(range, snapshot);
+            while let Some(stored) = items.next_visible()
+                && each(Seen { item: stored.item, tid: stored.pinned.tid(), tuple: stored.pinned.view() })
+            {}
+            return false;
+        };
+        let mut leaves = Leaves::new(self.indexes[0].rel(), range).or_raise();
+        let (mut places, mut more) = (Vec::new(), true);
+        let (mut all, mut gone) = (0, 0);
+        while more {
+            places.clear();
+            more = leaves.next(&mut places).or_raise();
+            all += places.len();
+            let mut rest = places.as_slice();
+            while let Some(run) = pages.open(rest) {
+                gone += run.gone();
+                let mut seen = run.seen().filter_map(|(_, place)| Seen::new(&range, place, pages.tuple(place)?));
+                if !seen.all(&mut each) {
+                    return pages.all_certain();
+                }
+                rest = rest.get(run.len()..).unwrap_or_default();
+            }
+        }
+        if gone * 4 > all {
+            // Later scans pass over entries that lead to nothing once such a look has met them.
+            let mut items = self.scan(range, snapshot);
+            while items.next_any().is_some() {}
+        }
+        pages.all_certain()
+    }
+
+    /// Where the index entries of a range of keys lead to, in the order of the keys.
+    pub fn places(&self, range: KeyRange) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
+        let (mut leaves, mut places) = (Leaves::new(self.indexes[0].rel(), range)?, Vec::new());
+        while leaves.next(&mut places)? {}
+        Ok(places)
+    }
+
+    fn key_scan(&self, range: &KeyRange) -> KeyScan {
+        KeyScan::begin(self.relation(), self.indexes[0].rel(), range)
+    }
+
+    /// Fetches one tuple by its TID in the storage relation.
+    pub fn fetch(&self, tid: pg_sys::ItemPointerData, snapshot: Snap) -> Option<Stored> {
+        Stored::new(Pinned::fetch(self.relation(), snapshot, tid)?)
+    }
+}
+
+/// A storage tuple with its meaning.
+pub struct Stored {
+    /// What it is.
+    pub item: Item,
+    /// Its key.
+    pub key: Key,
+    /// The tuple on its pinned page.
+    pub pinned: Pinned,
+}
+
+impl Stored {
+    fn new(pinned: Pinned) -> Option<Self> {
+        let (id, seq) = pinned.key()?;
+        let key = Key { id, seq };
+        Some(Self { item: Item::parse(key)?, key, pinned })
+    }
+
+    /// Whether the snapshot of the read sees it.
+    #[inline]
+    pub fn visible(&self) -> bool {
+        self.pinned.visible
+    }
+}
+
+/// A storage tuple that a snapshot sees, where it lies.
+pub struct Seen<'a> {
+    /// What it is.
+    pub item: Item,
+    /// Its place.
+    pub tid: pg_sys::ItemPointerData,
+    /// The tuple.
+    pub tuple: View<'a>,
+}
+
+impl<'a> Seen<'a> {
+    /// `None` if the tuple's key is not in the range.
+    fn new(range: &KeyRange, tid: pg_sys::ItemPointerData, tuple: View<'a>) -> Option<Self> {
+        let (id, seq) = tuple.key()?;
+        let key = Key { id, seq };
+        contains(range, key).then(|| Some(Self { item: Item::parse(key)?, tid, tuple }))?
+    }
+}
+
+/// Tuples of a key range in key order, visible or not.
+pub struct Items<'a> {
+    scan: KeyScan,
+    store: &'a Store,
+    range: KeyRange,
+    /// Further ranges, read when the first has ended.
+    rest: [Option<KeyRange>; 2],
+    snapshot: Snap,
+}
+
+impl Items<'_> {
+    /// Place that the next index entry leads to.
+    #[inline]
+    fn next_place(&mut self) -> Option<pg_sys::ItemPointerData> {
+        loop {
+            if let Some(tid) = self.scan.next() {
+                return Some(tid);
+            }
+            self.range = self.rest.iter_mut().find_map(Option::take)?;
+            self.scan = self.store.key_scan(&self.range);
+        }
+    }
+
+    /// The next tuple that is there at all; [`Stored::visible`] tells whether the snapshot sees it.
+    ///
+    /// Index entries that lead to nothing, or to a dead stripe, are passed over by later scans: every move leaves some behind, and who
+    /// looks for a row has to get past those of its neighbourhood. Not before the move is on disk, for a crash would bring the stripe back, but not its entry. Entries of dead rows and tombstones stay until VACUUM takes them, for
+    /// they tell who removed a row.
+    #[inline]
+    pub fn next_any(&mut self) -> Option<Stored> {
+        loop {
+            let tid = self.next_place()?;
+            let Some(pinned) = Pinned::fetch(self.store.relation(), self.snapshot, tid) else {
+                self.forget_last(tid);
+                continue;
+            };
+            let Some(mut stored) = Stored::new(pinned).filter(|stored| contains(&self.range, stored.key)) else {
+                continue;
+            };
+            if matches!(stored.item, Item::Stripe { .. }) && stored.pinned.is_surely_dead(self.store.relation()) {
+                self.forget_last(tid);
+                continue;
+            }
+            return Some(stored);
+        }
+    }
+
+    /// Has later scans pass over the entry that was met last, which leads to `tid`, unless a crash could still bring back what was there.
+    fn forget_last(&mut self, tid: pg_sys::ItemPointerData) {
+        if Page::read(self.store.relation(), tid::block(&tid)).is_durable() {
+            self.scan.forget_last();
+        }
+    }
+
+    /// The next tuple that the snapshot sees.
+    #[inline]
+    pub fn next_visible(&mut self) -> Option<Stored> {
+        loop {
+            let stored = self.next_any()?;
+            if stored.visible() {
+                return Some(stored);
+            }
+        }
+    }
+}
+
+#[cfg(any(test, feature = "pg_test"))]
+#[pgrx::pg_schema]
+#[allow(clippy::expect_used, reason = "a test may stop at the first surprise")]
+mod tests {
+    use super::*;
+    use crate::columnar::store::key::block_start;
+    use pgrx::prelude::*;
+
+    /// Leaves say what an index scan says, also of keys that are there several times, and of ranges that end within a leaf.
+    #[pg_test]
+    fn places_are_those_of_an_index_scan() {
+        Spi::run(
+            "CREATE TABLE places (i int, t text) USING columnar; INSERT INTO places SELECT i, 'a' FROM generate_series(1, 60000) i;
+             SET orochi.row_store_rows = 1000000;
+             INSERT INTO places SELECT i, 'b' FROM generate_series(1, 40000) i; DELETE FROM places WHERE i % 3 = 0;
+             DO 'BEGIN FOR n IN 1..300 LOOP PERFORM * FROM places WHERE i < 20 FOR UPDATE; UPDATE places SET t = n WHERE i < 20; END LOOP; END'",
+        )
+        .expect("a table");
+        let oid = Spi::get_one("SELECT 'places'::regclass::oid").expect("an oid").expect("a table");
+        let table = OpenRel::table(oid, pg_sys::AccessShareLock);
+        let store = Store::open(table.rel()).expect("a storage relation");
+        let ends =
+            [(0, 500), (0, 0), (7, 7), (3, 150), (199, 201), (400, 499)].map(|(a, b)| (block_start(a), block_start(b)));
+        let rows = ends.map(|(first, last)| KeyRange::rows(first, last));
+        let tombstones = ends.map(|(first, last)| KeyRange::tombstones(first, last));
+        let mut met = 0;
+        for range in
+            rows.into_iter().chain(tombstones).chain(KeyRange::all_stripes(500)).chain([KeyRange::pieces(1, 0, 9)])
+        {
+            let mut items = store.scan(range, Snap::any());
+            let expected: Vec<_> = std::iter::from_fn(|| items.next_any())
+                .map(|stored| pgrx::itemptr::item_pointer_get_both(stored.pinned.tid()))
+                .collect();
+            let found = store.places(range).expect("places");
+            let found: Vec<_> = found.into_iter().map(pgrx::itemptr::item_pointer_get_both).collect();
+            assert_eq!(found, expected, "{range:?}");
+            met += found.len();
+        }
+        assert!(met > 30_000, "{met}");
+    }
+}

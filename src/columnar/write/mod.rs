@@ -1,0 +1,11 @@
+//! Rows on their way into the row store and into stripes (docs/storage.md, "Writing").
+
+pub mod insert;
+pub mod options;
+pub mod ordering;
+pub mod pressure;
+pub mod reservation;
+pub mod route;
+mod row_values;
+pub mod stripe_builder;
+pub mod write_buffer;

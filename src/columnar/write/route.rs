@@ -1,0 +1,112 @@
+//! Where the rows of a statement go: the first to the row store, the others through a write buffer into stripes.
+
+use super::write_buffer::FIRST_STRIPES;
+use crate::columnar::store::activity;
+use crate::pg::relation::FileId;
+use crate::pg::{OpenRel, Rel};
+use crate::settings;
+use pgrx::pg_sys;
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+/// What one statement has inserted into one table.
+#[derive(Clone, Copy)]
+struct Progress {
+    cid: pg_sys::CommandId,
+    subtransaction: pg_sys::SubTransactionId,
+    rows: usize,
+    stripes: usize,
+    /// Unknown until a row is about to go through a buffer.
+    may_buffer: Option<bool>,
+    /// How often somebody had to read what the statement had just written.
+    interrupted: usize,
+}
+
+/// A statement whose rows are read while it runs goes on in the row store after this many interruptions, lest each read
+/// leave a tiny stripe.
+const MAX_INTERRUPTIONS: usize = 4;
+
+thread_local! {
+    static PROGRESS: RefCell<HashMap<FileId, Progress>> = RefCell::new(HashMap::new());
+}
+
+/// Forgets the statements of a finished transaction.
+pub fn forget_progress() {
+    PROGRESS.with_borrow_mut(HashMap::clear);
+}
+
+/// Where the next rows of a statement go.
+pub enum Route {
+    /// As many of them go to the row store.
+    RowStore(usize),
+    /// They go through a buffer; so many stripes were written so far.
+    Buffer(usize),
+}
+
+/// Decides about the next rows of a statement, of which there are `count`.
+pub fn route(table: Rel, cid: pg_sys::CommandId, count: usize) -> Route {
+    activity::note_change();
+    // SAFETY: an INSERT runs inside a transaction.
+    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    PROGRESS.with_borrow_mut(|map| {
+        // Of a table that is rewritten every row comes at once, and nobody reads them meanwhile.
+        let (rows, stripes) = if table.is_successor() { (settings::row_store_rows(), FIRST_STRIPES) } else { (0, 0) };
+        let fresh = || Progress { cid, subtransaction, rows, stripes, may_buffer: None, interrupted: 0 };
+        let progress = map.entry(table.file()).or_insert_with(fresh);
+        if progress.cid != cid || progress.subtransaction != subtransaction {
+            *progress = fresh();
+        }
+        let room = settings::row_store_rows().saturating_sub(progress.rows).min(count);
+        progress.rows += count;
+        if room > 0 {
+            progress.rows -= count - room;
+            return Route::RowStore(room);
+        }
+        match *progress.may_buffer.get_or_insert_with(|| may_buffer(table)) {
+            true => Route::Buffer(progress.stripes),
+            false => Route::RowStore(count),
+        }
+    })
+}
+
+/// Notes that a table was read while a statement was filling it.
+pub fn note_interruption(table: Rel) {
+    PROGRESS.with_borrow_mut(|map| {
+        if let Some(progress) = map.get_mut(&table.file()) {
+            progress.interrupted += 1;
+            if progress.interrupted >= MAX_INTERRUPTIONS {
+                progress.may_buffer = Some(false);
+            }
+        }
+    });
+}
+
+/// How many stripes a command of the current subtransaction has filled in a table, if it did nothing else since.
+pub fn stripes_filled(table: Rel, cid: pg_sys::CommandId) -> usize {
+    // SAFETY: an INSERT runs inside a transaction.
+    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    PROGRESS.with_borrow(|map| {
+        let progress = map.get(&table.file()).filter(|p| p.cid == cid && p.subtransaction == subtransaction);
+        progress.map_or(0, |progress| progress.stripes)
+    })
+}
+
+/// Counts a stripe that the statement has filled.
+pub fn count_stripe(table: Rel) {
+    PROGRESS.with_borrow_mut(|map| {
+        if let Some(progress) = map.get_mut(&table.file()) {
+            progress.stripes += 1;
+        }
+    });
+}
+
+/// A table whose triggers may read it before every row keeps to the row store, and so does one with an index that needs the
+/// values of rows that others are inserting: an exclusion constraint compares them, BRIN summarises them.
+fn may_buffer(table: Rel) -> bool {
+    !table.has_before_row_triggers() && !needs_values_at_once(table)
+}
+
+fn needs_values_at_once(table: Rel) -> bool {
+    let indexes = table.index_oids();
+    indexes.into_iter().any(|oid| OpenRel::index(oid, pg_sys::AccessShareLock).rel().is_index_that_reads_rows())
+}

@@ -1,0 +1,126 @@
+//! Rows of a table on their way into a stripe: straight into the writer, or through a sort if the table has an order.
+
+use super::ordering;
+use super::row_values::{Row, RowValues};
+use crate::columnar::stripe::columns;
+use crate::columnar::write::options::Options;
+use crate::encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
+use crate::pg::Rel;
+use crate::pg::memory_sort::MemorySorter;
+use crate::pg::ranks::OutOfMemory;
+use crate::pg::server::process::breathe;
+use pgrx::pg_sys;
+
+/// Collects rows of a table into a stripe.
+pub struct StripeBuilder {
+    writer: StripeWriter,
+    values: RowValues,
+    sorter: Option<MemorySorter>,
+    limits: Limits,
+}
+
+impl StripeBuilder {
+    /// A builder with the options that the table has now.
+    pub fn new(table: Rel, options: &Options, limits: Limits) -> Result<Self> {
+        let keys = ordering::sort_keys(table);
+        let sorter = (!keys.is_empty()).then(|| MemorySorter::new(table, keys));
+        Ok(Self { sorter, ..Self::in_order(table, options, limits)? })
+    }
+
+    /// The same for rows that come in the order in which they are to lie.
+    pub fn in_order(table: Rel, options: &Options, limits: Limits) -> Result<Self> {
+        // SAFETY: the descriptor is valid while the table is open.
+        let types = unsafe { columns::column_types(table.desc()) };
+        let writer = StripeWriter::new(&types, options.compression(), limits)?
+            .with_filters(&ordering::filtered(table))
+            .with_pauses(breathe);
+        // SAFETY: as above.
+        let values = unsafe { RowValues::new(table.desc(), &types) };
+        Ok(Self { writer, values, sorter: None, limits })
+    }
+
+    /// Appends a row.
+    ///
+    /// # Safety
+    /// `slot` must hold a row of the table.
+    pub unsafe fn push(&mut self, number: u64, slot: *mut pg_sys::TupleTableSlot) -> Result<()> {
+        // SAFETY: the caller's promise.
+        unsafe {
+            match &mut self.sorter {
+                Some(sorter) => sorter.put(number, slot).map_err(|OutOfMemory| out_of_memory(sorter)),
+                None => {
+                    let row = self.values.of_slot(slot);
+                    write(&mut self.writer, &mut self.values, number, row)
+                }
+            }
+        }
+    }
+
+    /// Whether rows are sorted, so that the order in which they come does not matter.
+    pub fn sorts(&self) -> bool {
+        self.sorter.is_some()
+    }
+
+    /// Rows so far.
+    pub fn rows(&self) -> u32 {
+        self.writer.rows() + self.sorter.as_ref().map_or(0, MemorySorter::rows)
+    }
+
+    /// Bytes of memory held.
+    pub fn memory(&self) -> usize {
+        self.writer.memory() + self.sorter.as_ref().map_or(0, MemorySorter::memory)
+    }
+
+    /// Whether it is time to finish the stripe.
+    pub fn should_flush(&self, row_limit: u32) -> bool {
+        self.rows() > 0 && (self.rows() >= row_limit || self.memory() >= self.limits.stripe_bytes)
+    }
+
+    /// Completes the stripe. Without rows it is an error.
+    pub fn finish(self) -> Result<Built> {
+        let Self { mut writer, mut values, sorter, .. } = self;
+        let Some(sorter) = sorter else { return Ok(Built { finished: writer.finish()?, order: Vec::new() }) };
+        let order = sorter.order().map_err(|OutOfMemory| out_of_memory(&sorter))?;
+        for (written, place) in order.iter().enumerate() {
+            if written.is_multiple_of(32) {
+                breathe();
+            }
+            let (number, row) = sorter.row(*place);
+            // SAFETY: the sorter keeps the values of whole rows of the table.
+            unsafe { write(&mut writer, &mut values, number, row)? };
+        }
+        drop(sorter);
+        Ok(Built { finished: writer.finish()?, order })
+    }
+}
+
+fn out_of_memory(sorter: &MemorySorter) -> EncodingError {
+    EncodingError::OutOfMemory { bytes: sorter.memory() as u64 }
+}
+
+/// A complete stripe.
+pub struct Built {
+    pub finished: Finished,
+    /// For each row of the stripe which of the rows it was that came; empty if that is the order in which they came.
+    order: Vec<u32>,
+}
+
+impl Built {
+    /// The place in the stripe of each of the `count` rows, as they came.
+    pub fn ordinals(&self, count: usize) -> Vec<u32> {
+        let mut ordinals: Vec<u32> = (0..count as u32).collect();
+        for (came, place) in self.order.iter().zip(0..) {
+            ordinals[*came as usize] = place;
+        }
+        ordinals
+    }
+}
+
+/// # Safety
+/// The values and NULL flags must be those of a row of the table.
+unsafe fn write(writer: &mut StripeWriter, values: &mut RowValues, number: u64, row: Row<'_>) -> Result<()> {
+    // SAFETY: the caller's promise; the writer is done with a row's values before they are released.
+    let pushed = writer.push_row(number, |column| unsafe { values.get(row, column) });
+    values.release();
+    pushed
+}

@@ -1,0 +1,102 @@
+//! Chunks that sessions wait for: one process makes all that are wanted of a hypertable, which takes less time than one after the other.
+
+use crate::pg::server::process;
+use crate::pg::server::shmem::Area;
+use pgrx::pg_sys;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+
+/// Sessions that can say what they want. The others get their chunks one by one.
+const SLOTS: usize = 64;
+
+/// A slot that is being written.
+const CLAIMED: u64 = u64::MAX;
+
+/// What a session waits for: a hypertable, 0 if there is none, and a time.
+#[derive(Default)]
+struct Slot {
+    table: AtomicU64,
+    tick: AtomicI64,
+}
+
+/// Chunks that sessions wait for.
+pub static AREA: Area<ChunkRequests> = Area::new(c"orochi wanted chunks");
+
+/// The shared table.
+pub struct ChunkRequests([Slot; SLOTS]);
+
+impl Default for ChunkRequests {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Slot::default()))
+    }
+}
+
+impl ChunkRequests {
+    fn add(&self, table: u64, tick: i64) -> Option<usize> {
+        let claim = |slot: &Slot| slot.table.compare_exchange(0, CLAIMED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
+        let found = self.0.iter().position(claim)?;
+        self.0[found].tick.store(tick, Ordering::Relaxed);
+        self.0[found].table.store(table, Ordering::Release);
+        Some(found)
+    }
+
+    fn of(&self, table: u64) -> Vec<i64> {
+        let wanted = self.0.iter().filter(|slot| slot.table.load(Ordering::Acquire) == table);
+        wanted.map(|slot| slot.tick.load(Ordering::Relaxed)).collect()
+    }
+}
+
+/// The slot of this process, counted from 1, and 0 if it has none: it is cleared at exit even if a [`ChunkRequest`] was never dropped, for a FATAL error does not unwind.
+static MINE: AtomicUsize = AtomicUsize::new(0);
+
+/// Lasts until it is dropped.
+#[must_use]
+pub struct ChunkRequest(());
+
+impl Drop for ChunkRequest {
+    fn drop(&mut self) {
+        clear();
+    }
+}
+
+/// Names a hypertable in all of the server.
+fn key(table: pg_sys::Oid) -> u64 {
+    // SAFETY: a variable of this process.
+    let database = unsafe { pg_sys::MyDatabaseId };
+    u64::from(database.to_u32()) << 32 | u64::from(table.to_u32())
+}
+
+fn clear() {
+    let mine = MINE.swap(0, Ordering::Relaxed).checked_sub(1);
+    if let Some((requests, slot)) = AREA.get().zip(mine) {
+        requests.0[slot].table.store(0, Ordering::Release);
+    }
+}
+
+/// Says that this session waits for the chunk of a time.
+pub fn request(table: pg_sys::Oid, tick: i64) -> ChunkRequest {
+    process::at_exit_once(clear);
+    let slot = AREA.get().and_then(|requests| requests.add(key(table), tick));
+    MINE.store(slot.map_or(0, |slot| slot + 1), Ordering::Relaxed);
+    ChunkRequest(())
+}
+
+/// The times of a hypertable whose chunks somebody waits for.
+pub fn of(table: pg_sys::Oid) -> Vec<i64> {
+    AREA.get().map_or_else(Vec::new, |requests| requests.of(key(table)))
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn requests_are_known_by_table() {
+        let requests = ChunkRequests::default();
+        assert_eq!((requests.add(7, 1), requests.add(8, 2), requests.add(7, -3)), (Some(0), Some(1), Some(2)));
+        assert_eq!((requests.of(7), requests.of(9)), (vec![1, -3], vec![]));
+        requests.0[0].table.store(0, Ordering::Relaxed);
+        assert_eq!((requests.of(7), requests.add(9, 4)), (vec![-3], Some(0)));
+        assert_eq!((3..SLOTS).filter_map(|_| requests.add(1, 1)).count(), SLOTS - 3);
+        assert_eq!(requests.add(1, 1), None);
+    }
+}
