@@ -5,6 +5,8 @@ import re
 import threading
 from collections import Counter
 
+import pytest
+
 from harness import randomtypes, settings, twins
 from harness.actors import Cast
 from harness.randomsql import Column, Generator
@@ -185,6 +187,7 @@ def _types(server, database):
         return randomtypes.TYPES
 
 
+@pytest.mark.once
 def test_random_statements(server, database):
     """Several streams at once, each on a pair of its own with up to 57 column types."""
     server.query(randomtypes.PREPARATION, database=database)

@@ -4,6 +4,8 @@ import pytest
 
 from harness.session import ok, perform
 
+pytestmark = pytest.mark.once
+
 
 @pytest.fixture(name="db")
 def connection(server, database):

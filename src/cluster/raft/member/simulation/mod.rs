@@ -327,7 +327,7 @@ struct Seed(u64);
 impl Drop for Seed {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the seed was {}: repeat it with OROCHI_SEED={}", self.0, self.0);
+            eprintln!("the seed was {}: repeat it with OROCHI_SIMULATION={}", self.0, self.0);
         }
     }
 }
@@ -335,7 +335,7 @@ impl Drop for Seed {
 #[test]
 fn members_agree_whatever_happens() {
     let is_full = std::env::var("OROCHI_SIZE").is_ok_and(|size| size == "full");
-    let one = std::env::var("OROCHI_SEED").ok().and_then(|seed| seed.parse().ok());
+    let one = std::env::var("OROCHI_SIMULATION").ok().and_then(|seed| seed.parse().ok());
     let seeds = one.map_or(1..=if is_full { 1000 } else { 20 }, |seed: u64| seed..=seed);
     for seed in seeds {
         let _seed = Seed(seed);
