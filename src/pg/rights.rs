@@ -77,6 +77,8 @@ pub fn copy(from: Oid, to: Oid) {
         if is_right(row(to)) {
             return;
         }
+        // Who stores the relation anew, as a policy that compresses it does, changes the same row: the second of both would fail.
+        pg_sys::LockRelationOid(to, pg_sys::AccessShareLock as LOCKMODE);
         let catalog = pg_sys::table_open(pg_sys::RelationRelationId, pg_sys::RowExclusiveLock as LOCKMODE);
         let target = lock(catalog, to);
         if !target.is_null() {

@@ -2,11 +2,12 @@
 
 import io
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
 import pytest
 
-from harness import settings
+from harness import process, settings
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="compressed chunks are columnar")
@@ -206,6 +207,22 @@ def test_rights_come_before_locks(db, other):
     finally:
         ok(other, "RESET ROLE")
         ok(db, "DROP OWNED BY chunk_stranger; DROP ROLE chunk_stranger")
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["compression first", "grant first"])
+def test_rights_beside_compression(db, other, server, order):
+    """Both change what the catalog says of a chunk: the second waits for the first, and both count."""
+    first, second = (f"SELECT orochi.compress_chunk('{CHUNK}')", "GRANT SELECT ON m TO PUBLIC")[::order]
+    ok(db, f"BEGIN; {first}")
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(ok, other, second)
+        try:
+            process.wait_until(lambda: server.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 30, "the second statement waits")
+        finally:
+            ok(db, "COMMIT")
+        waiting.result()
+    found = ok(db, f"SELECT access_method, has_table_privilege('public', chunk, 'SELECT') FROM orochi.chunks WHERE chunk = '{CHUNK}'::regclass")
+    assert found == [("columnar", "t")]
 
 
 def test_ages_that_make_no_sense(db):
