@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import process, settings, twins
+from harness import decoding, process, settings, twins
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
@@ -230,3 +230,18 @@ def test_apply_waits_for_nobody_else(server, database, session):
     finally:
         other.close()
         leave(server, subscriber, target, f"w_{database}")
+
+
+def test_the_watch_over_other_tests(server, database):
+    """It reads the slot, and names changes of a table that is columnar when they are made: here those of a heap, for which the catalog is forged."""
+    server.query("CREATE TABLE t (a int); CREATE TABLE later (a int)", database=database)
+    server.query("INSERT INTO t VALUES (1); INSERT INTO later VALUES (1)", database=database)
+    server.query("ALTER TABLE later SET ACCESS METHOD columnar", database=database)
+    forged = """INSERT INTO pg_depend SELECT 'pg_class'::regclass, 't'::regclass, 0, 'pg_am'::regclass, oid, 0, 'n' FROM pg_am WHERE amname = 'columnar'"""
+    server.query(forged, database=database)
+    server.query("INSERT INTO t VALUES (2); INSERT INTO later VALUES (2)", database=database)
+    server.query("UPDATE pg_class SET relam = (SELECT oid FROM pg_am WHERE amname = 'columnar') WHERE relname = 't'", database=database)
+    try:
+        assert decoding.problems(server, database) == [f"decoded in {database}: table public.t: INSERT: a[integer]:2"]
+    finally:
+        server.query("UPDATE pg_class SET relam = (SELECT oid FROM pg_am WHERE amname = 'heap') WHERE relname = 't'", database=database)

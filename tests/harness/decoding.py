@@ -2,12 +2,17 @@
 
 import psycopg2
 
-_OPTIONS = "'include-xids', '0', 'skip-empty-xacts', '1'"
-# Changes begin with "table", the table's name and a colon; a TRUNCATE names several. Those of tables that are gone are not looked at.
-_CHANGES = f"""WITH changes AS MATERIALIZED (SELECT data FROM pg_logical_slot_get_changes(%s, NULL, NULL, {_OPTIONS}) WHERE data LIKE 'table %%'),
-    tables AS (SELECT format('%%I.%%I', relnamespace::regnamespace::text, relname) AS name
-        FROM pg_class WHERE relam IN (SELECT oid FROM pg_am WHERE amname = 'columnar'))
-    SELECT left(data, 200) FROM changes WHERE string_to_array(substring(data, 'table (.*?): '), ', ') && (SELECT array_agg(name) FROM tables) LIMIT 5"""
+# Changes begin with "table", the table's name and a colon; a TRUNCATE names several. Those of tables that are gone are not looked at, nor those
+# from before the end of the transaction that has made a table columnar.
+_CHANGES = """WITH changes AS MATERIALIZED (SELECT lsn, xid::text::bigint, substring(left(data, 1000), '^table (.*?): ') AS names, left(data, 200) AS data
+        FROM pg_logical_slot_get_changes(%s, NULL, NULL)),
+    tables AS MATERIALIZED (SELECT format('%%s.%%I', c.relnamespace::regnamespace, c.relname) AS name, coalesce(d.xmin, c.xmin)::text::bigint AS since
+        FROM pg_class c LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_am'::regclass
+        WHERE c.relam IN (SELECT oid FROM pg_am WHERE amname = 'columnar'))
+    SELECT min(c.data) FROM (SELECT names, xid, max(lsn) AS lsn, min(data) AS data FROM changes WHERE names IS NOT NULL GROUP BY 1, 2) c
+        CROSS JOIN string_to_table(c.names, ', ') n (name) JOIN tables t USING (name)
+        LEFT JOIN changes made ON made.xid = t.since AND made.data LIKE 'COMMIT%%'
+    WHERE c.xid > t.since AND c.lsn >= coalesce(made.lsn, '0/0') GROUP BY t.name"""
 
 
 def _slot(database):
@@ -22,7 +27,7 @@ def watch(server, database):
 
 def problems(server, database):
     """Decodes what has been written since the last call; returns what is wrong with it."""
-    if not server.query("SELECT FROM pg_replication_slots WHERE slot_name = %s AND database = %s", (_slot(database), database)):
+    if not server.query("SELECT 1 FROM pg_replication_slots WHERE slot_name = %s AND database = %s", (_slot(database), database)):
         return []
     try:
         return [f"decoded in {database}: {change}" for (change,) in server.query(_CHANGES, (_slot(database),), database)]
