@@ -179,13 +179,15 @@ def test_clusters(db, kind):
     index(db, kind, options=f"WITH (lists = {lists})" if kind == "ivfflat" else "")
     ok(db, f"SET ivfflat.probes = {round(lists ** 0.5)}")
     hits = 0
-    for row in range(1, 41):
-        nearest = f"SELECT id FROM items ORDER BY v <-> (SELECT v FROM items WHERE id = {row * ROWS // 40}) LIMIT 10"
+    # Enough of them that a single small cluster which is missed counts as little as it is.
+    for row in range(1, 301):
+        nearest = f"SELECT id FROM items ORDER BY v <-> (SELECT v FROM items WHERE id = {row * ROWS // 300}) LIMIT 10"
         ok(db, "SET enable_indexscan = off; SET enable_seqscan = on")
         exact = set(ok(db, nearest))
         ok(db, "SET enable_indexscan = on; SET enable_seqscan = off")
         hits += len(exact & set(ok(db, nearest)))
-    assert hits >= 380
+    print(f"recall@10 of {kind}: {hits / 3000:.3f}")
+    assert hits / 3000 >= 0.95
 
 
 @METHOD
