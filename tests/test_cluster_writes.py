@@ -141,6 +141,20 @@ def test_prepared_statements_for_one_key(cluster):
     assert len(cluster.same("singles")) > 36
 
 
+def test_tables_that_change_beneath_planned_statements(cluster):
+    """Nodes keep the plans of statements, whose table may be another one by the next time, or have other types."""
+    for _ in range(2):
+        cluster.everywhere("CREATE TABLE changing (id int PRIMARY KEY, v int) PARTITION BY HASH (id)")
+        cluster.distribute("changing")
+        for kind in ("int", "numeric(9, 2)", "text"):
+            cluster.everywhere(f"ALTER TABLE changing ALTER v TYPE {kind}")
+            for key in range(12):
+                for statement in (f"INSERT INTO changing VALUES ({key}) RETURNING v", f"UPDATE changing SET v = id WHERE id = {key} RETURNING v",
+                                  f"SELECT v FROM changing WHERE id = {key}", f"DELETE FROM changing WHERE id = {key} RETURNING v"):
+                    assert not cluster.both(statement).error
+        cluster.both("DROP TABLE changing")
+
+
 def test_large_insert_is_sent_in_batches(cluster):
     """More than one batch for each node."""
     cluster.everywhere("CREATE TABLE large (id int, filler text) PARTITION BY HASH (id)")

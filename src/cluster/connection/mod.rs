@@ -15,6 +15,7 @@ mod sql;
 pub mod wait;
 
 pub use link::Link;
+pub use planned::Shape;
 pub use reply::Reply;
 
 use super::map::{self, NodeId};

@@ -4,9 +4,11 @@ use super::link::Link;
 use super::reply::{Reply, Statement};
 use super::wait::Stopped;
 use crate::pg::error::OrochiError;
+use pgrx::pg_sys::FormData_pg_attribute;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::CString;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 /// A session has so many statements planned on a node.
@@ -17,20 +19,33 @@ thread_local! {
     static NUMBER: Cell<u64> = const { Cell::new(1) };
 }
 
+/// The types of the columns that a statement gives. With others, after ALTER TABLE, it is another statement: a prepared one would fail.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Shape(u64);
+
+impl Shape {
+    pub fn of<'a>(columns: impl IntoIterator<Item = &'a FormData_pg_attribute>) -> Self {
+        let mut hash = DefaultHasher::new();
+        columns.into_iter().for_each(|column| (column.atttypid, column.atttypmod, column.attcollation).hash(&mut hash));
+        Self(hash.finish())
+    }
+}
+
 /// The statements that the other end has planned.
 #[derive(Default)]
 pub struct Plans {
     /// By their texts.
-    numbers: RefCell<HashMap<String, u64>>,
+    numbers: RefCell<HashMap<(String, Shape), u64>>,
     /// There are others that are not needed any more.
     are_stale: Cell<bool>,
 }
 
 impl Plans {
     /// The number of a statement, and whether it is still to be prepared.
-    fn number(&self, statement: &str) -> (u64, bool) {
+    fn number(&self, statement: &str, shape: Shape) -> (u64, bool) {
         let mut numbers = self.numbers.borrow_mut();
-        if let Some(number) = numbers.get(statement) {
+        let key = (statement.to_owned(), shape);
+        if let Some(number) = numbers.get(&key) {
             return (*number, false);
         }
         if numbers.len() >= MOST {
@@ -39,7 +54,7 @@ impl Plans {
         }
         let number = NUMBER.get();
         NUMBER.set(number + 1);
-        numbers.insert(statement.to_owned(), number);
+        numbers.insert(key, number);
         (number, true)
     }
 
@@ -63,12 +78,13 @@ impl Link {
     pub fn query_planned(
         self: &Rc<Self>,
         statement: &str,
+        shape: Shape,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
         self.make_free()?;
         let zero = |_| OrochiError::Internal("a statement has a zero byte".into());
         let before = self.unsent.take().into_iter().map(CString::new).collect::<Result<Vec<_>, _>>().map_err(zero)?;
-        let (number, is_new) = self.plans.number(statement);
+        let (number, is_new) = self.plans.number(statement, shape);
         let name = CString::new(format!("orochi_{number}")).map_err(zero)?;
         let connection = &self.connection;
         let sent = if before.is_empty() && !is_new {

@@ -6,6 +6,7 @@ use super::request::Request;
 use super::states::{self, Form};
 use super::{analyzed, late_locks};
 use crate::cluster::connection;
+use crate::cluster::connection::Shape;
 use crate::cluster::map::NodeId;
 use crate::cluster::snapshot::Point;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -16,7 +17,6 @@ use crate::pg::{compat, values};
 use pgrx::IntoDatum;
 use pgrx::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, Tuplestorestate};
 use std::ffi::{CStr, CString};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::result::Result;
 
 const MONEY: u32 = 790;
@@ -195,7 +195,7 @@ impl Answers {
                 link.may_have_written.set(true);
             }
             match question.is_small {
-                true => link.query_planned(&self.with_types(statement), parameters),
+                true => link.query_planned(statement, self.shape(), parameters),
                 false => link.query_reading(statement, parameters),
             }
         });
@@ -226,15 +226,11 @@ impl Answers {
         Ok(())
     }
 
-    /// A statement that is another one when ALTER TABLE has changed its columns: a prepared one would fail then.
-    fn with_types(&self, statement: &str) -> String {
+    /// The columns that nodes send.
+    fn shape(&self) -> Shape {
         // SAFETY: the descriptor lives as long as this.
         let attributes = unsafe { compat::attributes(self.desc) };
-        let mut hash = DefaultHasher::new();
-        for column in self.inputs.iter().map(|input| &attributes[input.place]) {
-            (column.atttypid, column.atttypmod, column.attcollation).hash(&mut hash);
-        }
-        format!("{statement} /* {:x} */", hash.finish())
+        Shape::of(self.inputs.iter().map(|input| &attributes[input.place]))
     }
 
     /// Keeps a row of this node.

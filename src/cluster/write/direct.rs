@@ -116,7 +116,7 @@ impl Direct {
             }
             let link = connection::to(holder)?;
             link.may_have_written.set(true);
-            run::written(&link.query_planned(&text, &parameters)?, rows, returned)
+            run::written(&link.query_planned(&text, Returned::shape(returned), &parameters)?, rows, returned)
         }
     }
 }

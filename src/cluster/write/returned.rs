@@ -1,9 +1,11 @@
 //! Rows that a statement returns, from all nodes. They are stored until the last node has done its part, in memory or in a file.
 
+use crate::cluster::connection::Shape;
 use crate::cluster::map::NodeId;
 use crate::pg::exact::ExactArrays;
 use crate::pg::libpq::Answer;
 use crate::pg::memory::ScratchContext;
+use crate::pg::values::attributes;
 use pgrx::pg_sys::{self, AttInMetadata, TupleDesc, TupleTableSlot, Tuplestorestate};
 use std::ffi::{CStr, c_char};
 
@@ -33,6 +35,12 @@ impl Returned {
                 input: pg_sys::TupleDescGetAttInMetadata(columns),
             }
         }
+    }
+
+    /// The columns of a statement that may return rows.
+    pub fn shape(returned: Option<&Self>) -> Shape {
+        // SAFETY: the descriptor lives as long as the rows.
+        returned.map_or_else(Shape::default, |rows| Shape::of(unsafe { attributes((*rows.input).tupdesc) }))
     }
 
     /// Where rows go that need no order.

@@ -76,7 +76,7 @@ pub unsafe fn on_nodes(
         let link = connection::to(order.node)?;
         link.may_have_written.set(true);
         match order.is_planned {
-            true => link.query_planned(order.statement, order.parameters),
+            true => link.query_planned(order.statement, Returned::shape(returned), order.parameters),
             false => link.query_reading(order.statement, order.parameters),
         }
     };

@@ -124,8 +124,9 @@ pub unsafe fn insert(table: Rel, query: *mut Query, version: u64) -> Result<Stri
     let rest = whole.trim_start().strip_prefix(&format!("INSERT INTO {name} AS {alias} DEFAULT VALUES"));
     let rest = rest.ok_or_else(|| OrochiError::Internal(format!("unexpected form of a statement: {whole}")))?;
     let columns = columns(table).join(", ");
+    // A prepared statement keeps the types of its parameters, and that of the rows goes with the table.
     Ok(format!(
-        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::{name}[]){rest}"
+        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::pg_catalog.text::{name}[]){rest}"
     ))
 }
 
