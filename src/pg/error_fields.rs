@@ -116,12 +116,10 @@ fn current() -> Option<Fields> {
         let old = pg_sys::MemoryContextSwitchTo(pg_sys::TopMemoryContext);
         let data = pg_sys::CopyErrorData();
         pg_sys::MemoryContextSwitchTo(old);
-        let text = |field: *mut c_char| (!field.is_null()).then(|| CStr::from_ptr(field).to_owned());
         let error = &*data;
         let fields = (error.elevel >= PgLogLevel::ERROR as c_int).then(|| Fields {
             context: text(error.context),
-            names: [error.schema_name, error.table_name, error.column_name, error.datatype_name, error.constraint_name]
-                .map(text),
+            names: names(error),
             internal_query: text(error.internalquery),
             position: error.cursorpos,
             internal_position: error.internalpos,
@@ -129,6 +127,39 @@ fn current() -> Option<Fields> {
         pg_sys::FreeErrorData(data);
         fields
     }
+}
+
+/// Has the ERROR that is on its way keep the names that it has been given since it was raised.
+///
+/// # Safety
+/// `report` must be valid.
+pub unsafe fn rename(report: &pg_sys::ErrorData) {
+    FRAMES.with_borrow(|frames| {
+        for frame in frames.iter().take(DEPTH.get()) {
+            // SAFETY: frames are never freed; the caller's promise.
+            unsafe {
+                if let Some(fields) = (**frame).fields.borrow_mut().as_mut() {
+                    fields.names = names(report);
+                }
+            }
+        }
+    });
+}
+
+/// # Safety
+/// `report` must be valid.
+unsafe fn names(report: &pg_sys::ErrorData) -> [Option<CString>; 5] {
+    let names =
+        [report.schema_name, report.table_name, report.column_name, report.datatype_name, report.constraint_name];
+    // SAFETY: the caller's promise.
+    names.map(|name| unsafe { text(name) })
+}
+
+/// # Safety
+/// `field` must be null or a terminated string.
+unsafe fn text(field: *mut c_char) -> Option<CString> {
+    // SAFETY: the caller's promise.
+    (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) }.to_owned())
 }
 
 /// Adds fields to the report being built.

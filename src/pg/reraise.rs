@@ -1,6 +1,6 @@
 //! Changing what an ERROR says on its way up.
 
-use super::unguarded;
+use super::{error_fields, unguarded};
 use cee_scape::{SigJmpBufFields, call_with_sigsetjmp};
 use pgrx::pg_sys;
 use std::mem::MaybeUninit;
@@ -36,6 +36,7 @@ pub unsafe fn changing<T>(code: i32, change: Change, body: impl FnOnce() -> T) -
         let report = unguarded::CopyErrorData();
         unguarded::FlushErrorState();
         change(report);
+        error_fields::rename(&*report);
         unguarded::ReThrowError(report)
     }
 }
