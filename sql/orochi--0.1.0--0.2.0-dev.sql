@@ -427,6 +427,9 @@ BEGIN
     known := orochi_internal.policy_job(policy, hypertable);
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi_internal.old_chunks(hypertable, age);
+    -- Each node sees to its own chunks.
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.add_policy(%L, %L, %L, %L, %L, %L, %L, %L)', policy, hypertable, option, age,
+        if_not_exists, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_' || policy, schedule_interval, jsonb_build_object(option, age, 'hypertable', hypertable::oid::bigint),
             initial_start, timezone => timezone);
@@ -442,6 +445,7 @@ DECLARE
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.remove_policy(%L, %L, true)', policy, hypertable));
     known := orochi_internal.policy_job(policy, hypertable);
     IF known IS NOT NULL THEN
         PERFORM orochi.delete_job(known);
@@ -1632,7 +1636,7 @@ CREATE FUNCTION orochi_internal.local_shards(table_name regclass) RETURNS TABLE 
     LANGUAGE sql STABLE PARALLEL SAFE
 BEGIN ATOMIC
     SELECT (regexp_match(pg_get_expr(c.relpartbound, c.oid), 'remainder (\d+)'))[1]::int, c.oid::regclass, orochi.approximate_row_count(c.oid::regclass),
-        pg_total_relation_size(c.oid::regclass)
+        orochi.hypertable_size(c.oid::regclass)
     FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = table_name;
 END;
 COMMENT ON FUNCTION orochi.shard_status(regclass) IS 'the shards of a distributed table: their nodes, sizes, and whether they are there';
@@ -1805,6 +1809,8 @@ BEGIN
     END IF;
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
+        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     known := orochi_internal.policy_job('tiering', hypertable);
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_tiering', schedule_interval, jsonb_build_object('thresholds', thresholds, 'hypertable', hypertable::oid::bigint),
@@ -1820,3 +1826,54 @@ CREATE FUNCTION orochi.remove_tiering_policy(hypertable regclass, if_exists bool
     LANGUAGE sql
     RETURN orochi_internal.remove_policy('tiering', hypertable, if_exists);
 COMMENT ON FUNCTION orochi.remove_tiering_policy(regclass, boolean) IS 'removes the tiering policy of a hypertable; chunks stay where they are';
+
+-- Hypertables that are distributed
+
+CREATE FUNCTION orochi_internal.run_on_others(table_name regclass, statement text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'run_on_others_wrapper';
+
+CREATE FUNCTION orochi_internal.partition_shards(hypertable regclass, migrate_data boolean) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'partition_shards_wrapper';
+
+CREATE FUNCTION orochi_internal.drop_own_chunks(hypertable regclass, older_than bigint, newer_than bigint, created_before bigint, created_after bigint) RETURNS SETOF text
+    LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'drop_own_chunks_wrapper';
+
+-- The partitions of a hypertable, or those of its shards.
+CREATE FUNCTION orochi_internal.chunks_of(hypertable oid) RETURNS SETOF oid
+    LANGUAGE sql STABLE PARALLEL SAFE
+BEGIN ATOMIC
+    SELECT i.inhrelid FROM pg_catalog.pg_partitioned_table p JOIN pg_catalog.pg_inherits i ON i.inhparent = p.partrelid
+        WHERE p.partrelid = hypertable AND p.partstrat = 'r'
+    UNION ALL
+    SELECT i.inhrelid FROM pg_catalog.pg_partitioned_table p JOIN pg_catalog.pg_inherits s ON s.inhparent = p.partrelid JOIN pg_catalog.pg_inherits i ON i.inhparent = s.inhrelid
+        WHERE p.partrelid = hypertable AND p.partstrat = 'h';
+END;
+
+CREATE OR REPLACE VIEW orochi.hypertables AS
+    SELECT c.oid::regclass AS hypertable, a.attname AS time_column, a.atttypid::regtype AS time_type,
+        CASE WHEN l.value ~ 'months' THEN l.value::interval::text
+            WHEN a.atttypid IN ('timestamptz'::regtype, 'timestamp'::regtype)
+                THEN justify_hours(make_interval(secs => l.value::numeric::float8 / 1000000))::text
+            WHEN a.atttypid = 'uuid'::regtype THEN justify_hours(make_interval(secs => l.value::numeric::float8 / 1000))::text
+            WHEN a.atttypid = 'date'::regtype THEN make_interval(days => l.value::int)::text
+            ELSE l.value END AS chunk_time_interval,
+        l.method AS chunk_access_method, l.now AS integer_now_func,
+        (SELECT count(*) FROM orochi_internal.chunks_of(c.oid)) AS chunks
+    FROM pg_catalog.pg_class c
+    JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid
+    JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'r' THEN p.partattrs[0] ELSE (SELECT min(s.objsubid) FROM pg_catalog.pg_seclabel s
+        WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.objsubid > 0 AND s.provider = 'orochi_hypertable') END
+    JOIN LATERAL (SELECT substring(s.label FROM 'chunk_time_interval=([^,]*)') AS value, substring(s.label FROM 'chunk_access_method=([^,]*)') AS method, substring(s.label FROM 'integer_now_func=([^,]*)') AS now
+        FROM pg_catalog.pg_seclabel s
+        WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.objsubid = 0 AND s.provider = 'orochi_hypertable') l ON true;
+
+CREATE OR REPLACE VIEW orochi.chunks AS
+    SELECT h.hypertable, c.oid::regclass AS chunk, trim(both '''' from b.range[1]) AS range_start, trim(both '''' from b.range[2]) AS range_end,
+        m.amname AS access_method, timestamptz '2000-01-01 00:00+00' + substr(l.label, 12)::bigint * interval '1 microsecond' AS created_at
+    FROM orochi.hypertables h
+    CROSS JOIN LATERAL orochi_internal.chunks_of(h.hypertable) i
+    JOIN pg_catalog.pg_class c ON c.oid = i
+    LEFT JOIN pg_catalog.pg_am m ON m.oid = c.relam
+    LEFT JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
+        AND l.provider = 'orochi_hypertable' AND l.label LIKE 'created_at=%'
+    CROSS JOIN LATERAL (SELECT regexp_match(pg_get_expr(c.relpartbound, c.oid), 'FROM \((.*)\) TO \((.*)\)') AS range) b;

@@ -464,7 +464,9 @@ unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
 #[pg_guard]
 unsafe extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
     error_fields::keep(|| {
-        write::copy::fill(&statement).or_raise().map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
+        write::copy::fill(&statement, hypertable::copy::router)
+            .or_raise()
+            .map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
     })
 }
 

@@ -23,7 +23,7 @@ mod transaction;
 mod vacuum;
 pub mod write;
 
-pub use options::inherit as inherit_options;
+pub use options::{Sharing, inherit as inherit_options, share as share_options};
 pub use store::slot::took_ops;
 
 use crate::pg::server::shmem;

@@ -11,6 +11,23 @@ use crate::pg::regclass::RegClass;
 use crate::pg::{OpenRel, label, server};
 use pgrx::pg_sys;
 use pgrx::prelude::*;
+use std::ffi::CStr;
+use std::sync::OnceLock;
+
+/// What is done around a change of a table's options, which other servers may have to follow.
+pub struct Sharing {
+    /// Before the table is locked.
+    pub before: fn(pg_sys::Oid),
+    /// When it has its new labels of the provider.
+    pub after: fn(pg_sys::Oid, &CStr),
+}
+
+static SHARING: OnceLock<Sharing> = OnceLock::new();
+
+/// Says what that is. Once, in `_PG_init`.
+pub fn share(sharing: Sharing) {
+    SHARING.get_or_init(|| sharing);
+}
 
 /// Registers the label provider. Once, in `_PG_init`.
 pub fn register() {
@@ -83,6 +100,7 @@ fn columnar_set_options(
 ) {
     server::forbid_if_read_only(c"orochi.columnar_set_options()");
     server::require_owner_of(table_name.0);
+    SHARING.get().inspect(|sharing| (sharing.before)(table_name.0));
     let table = columnar(table_name.0);
     let NotNull(reset) = reset;
     let mut options = if reset { Options::default() } else { Options::of(table.rel()) };
@@ -109,6 +127,7 @@ fn columnar_set_options(
             step();
         }
     }
+    SHARING.get().inspect(|sharing| (sharing.after)(table_name.0, PROVIDER));
 }
 
 /// Options of a columnar table as text, empty if it has none of its own.

@@ -5,8 +5,10 @@ use super::definition::{Definition, TimeColumn};
 use super::key::Kind;
 use super::moment;
 use super::span::Span;
+use crate::cluster::tables::{here, others};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::{Frame, Given};
+use crate::pg::regclass::RegClass;
 use crate::pg::{OpenRel, Rel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -35,11 +37,51 @@ impl Choice {
 
     /// The chunks of a table in the order of time.
     fn of(&self, table: Rel, column: TimeColumn) -> Vec<Oid> {
-        let ranges = partition::ranges(table).into_iter();
-        let chosen =
-            ranges.filter(|range| self.has(column.span(range.first, range.next), || created::of(range.partition)));
-        chosen.map(|range| range.partition).collect()
+        let mut chosen = Vec::new();
+        column.for_each_parent(table, pg_sys::AccessShareLock, |parent| {
+            let chunks = partition::ranges(parent)
+                .into_iter()
+                .map(|range| (column.span(range.first, range.next), range.partition));
+            chosen.extend(chunks.filter(|(span, chunk)| self.has(*span, || created::of(*chunk))));
+        });
+        chosen.sort_by_key(|(span, _)| span.first);
+        chosen.into_iter().map(|(_, chunk)| chunk).collect()
     }
+
+    /// The same without a lock on the hypertable that stays.
+    fn find(&self, hypertable: Oid) -> Vec<Oid> {
+        look_at(hypertable, |table, column| self.of(table, column))
+    }
+
+    /// Drops those that this node has, and returns their names. The caller has checked permissions.
+    fn drop(&self, hypertable: Oid) -> Vec<String> {
+        // The lock keeps everybody out, so it is taken only if there is something to drop, and at once: whoever waited for it with a weaker one would be in the way.
+        if !self.find(hypertable).into_iter().any(is_local) {
+            return Vec::new();
+        }
+        let table = OpenRel::owned(hypertable, pg_sys::AccessExclusiveLock);
+        let chunks = self.of(table.rel(), Definition::required(table.rel()).column);
+        drop(table);
+        let name = |table| OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().sql_name();
+        let dropped = chunks.into_iter().filter(|chunk| is_local(*chunk)).map(|chunk| {
+            let (parent, name) = (name(partition::parent(chunk)), name(chunk));
+            // DROP alone refuses a chunk that a foreign key could refer to, whether a row does or not.
+            let statement = format!("ALTER TABLE {parent} DETACH PARTITION {name}; DROP TABLE {name}");
+            here(|| Spi::run(&statement)).unwrap_or_else(|error| {
+                OrochiError::Internal(format!("could not drop chunk {name}: {error}")).raise();
+            });
+            name
+        });
+        dropped.collect()
+    }
+}
+
+/// Looks at a hypertable without a lock on it that stays.
+fn look_at<R>(hypertable: Oid, look: impl FnOnce(Rel, TimeColumn) -> R) -> R {
+    let table = OpenRel::table(hypertable, pg_sys::AccessShareLock);
+    let found = look(table.rel(), Definition::required(table.rel()).column);
+    table.unlock(pg_sys::AccessShareLock);
+    found
 }
 
 /// What the functions are given.
@@ -57,7 +99,8 @@ impl Wanted {
         Some(Self { hypertable: call.relation(0).or_else(|| call.relation(HYPERTABLE))?, limits })
     }
 
-    fn choice(&self, kind: Kind) -> Result<Choice, OrochiError> {
+    fn choice(&self) -> Result<Choice, OrochiError> {
+        let kind = look_at(self.hypertable, |_, column| column.kind);
         let tick = |place: usize, kind| moment::tick(self.limits[place].0, self.limits[place].1, kind);
         Ok(Choice {
             older_than: tick(0, kind)?,
@@ -80,15 +123,6 @@ impl Wanted {
         }
         Ok(())
     }
-
-    /// The chunks that are meant, without a lock on the hypertable that stays.
-    fn find(&self) -> Vec<Oid> {
-        let table = OpenRel::table(self.hypertable, pg_sys::AccessShareLock);
-        let column = Definition::required(table.rel()).column;
-        let found = self.choice(column.kind).or_raise().of(table.rel(), column);
-        table.unlock(pg_sys::AccessShareLock);
-        found
-    }
 }
 
 /// Where the argument `hypertable` is, which version 0.1.0 had in the first place: both names can be used.
@@ -106,7 +140,7 @@ COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", reg
 fn show_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, Oid> {
     // SAFETY: the frame of this call.
     let wanted = Wanted::of(unsafe { Frame::new(info) });
-    SetOfIterator::new(wanted.map_or_else(Vec::new, |wanted| wanted.find()))
+    SetOfIterator::new(wanted.map_or_else(Vec::new, |wanted| wanted.choice().or_raise().find(wanted.hypertable)))
 }
 
 /// Drops chunks that meet each of the conditions given, at least one, and returns their names. Chunks with rows that a foreign key refers to stay, as an error says.
@@ -121,30 +155,34 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let Some(wanted) = Wanted::of(call) else { return SetOfIterator::new(Vec::new()) };
-    server::require_owner_of(wanted.hypertable);
+    others::take_turn(wanted.hypertable);
     wanted.require_limits().or_raise();
-    // The lock keeps everybody out, so it is taken only if there is something to drop, and at once: whoever waited for it with a weaker one would be in the way.
-    if !wanted.find().into_iter().any(is_local) {
-        return SetOfIterator::new(Vec::new());
+    let choice = wanted.choice().or_raise();
+    let mut names = choice.drop(wanted.hypertable);
+    let Choice { older_than, newer_than, created_before, created_after } = choice;
+    let ticks = [older_than, newer_than, created_before, created_after].map(|tick| tick.map(|tick| tick.to_string()));
+    names.extend(others::ask(wanted.hypertable, "SELECT orochi_internal.drop_own_chunks($1, $2, $3, $4, $5)", &ticks));
+    if call.flag(VERBOSE, false) {
+        names.iter().for_each(|name| pgrx::info!("dropping chunk {name}"));
     }
-    let table = OpenRel::owned(wanted.hypertable, pg_sys::AccessExclusiveLock);
-    let column = Definition::required(table.rel()).column;
-    let chunks = wanted.choice(column.kind).or_raise().of(table.rel(), column);
-    let parent = table.rel().sql_name();
-    drop(table);
-    let names = chunks.into_iter().filter(|chunk| is_local(*chunk)).map(|chunk| {
-        let name = OpenRel::table(chunk, pg_sys::AccessExclusiveLock).rel().sql_name();
-        if call.flag(VERBOSE, false) {
-            pgrx::info!("dropping chunk {name}");
-        }
-        // DROP alone refuses a chunk that a foreign key could refer to, whether a row does or not.
-        let statement = format!("ALTER TABLE {parent} DETACH PARTITION {name}; DROP TABLE {name}");
-        Spi::run(&statement).unwrap_or_else(|error| {
-            OrochiError::Internal(format!("could not drop chunk {name}: {error}")).raise();
-        });
-        name
-    });
-    SetOfIterator::new(names.collect::<Vec<_>>())
+    SetOfIterator::new(names)
+}
+
+/// Drops the chunks that this node has, for the node on which `drop_chunks` was called. Times are ticks, so that all go by the same.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.drop_own_chunks(hypertable regclass, older_than bigint, newer_than bigint, created_before bigint, created_after bigint) RETURNS SETOF text
+    LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn drop_own_chunks(
+    hypertable: RegClass,
+    older_than: Option<i64>,
+    newer_than: Option<i64>,
+    created_before: Option<i64>,
+    created_after: Option<i64>,
+) -> SetOfIterator<'static, String> {
+    server::forbid_if_read_only(c"orochi_internal.drop_own_chunks()");
+    server::require_owner_of(hypertable.0);
+    SetOfIterator::new(Choice { older_than, newer_than, created_before, created_after }.drop(hypertable.0))
 }
 
 /// Whether a chunk has its rows here. Foreign tables are partitions that users have attached, such as an archive, and stay.

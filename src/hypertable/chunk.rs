@@ -65,20 +65,27 @@ pub fn order(table: Rel, column: TimeColumn, tick: i64) -> bool {
     is_there.unwrap_or_else(|failure| failure.raise_as(not_made(table)))
 }
 
-/// Makes the chunk of a tick in this transaction, unless it is there already. Statements may be using the hypertable.
-pub fn make(table: Oid, tick: i64) {
+/// Makes the chunk of a tick in this transaction, one in each shard, unless it is there already. Statements may be using the hypertable.
+fn make(table: Oid, tick: i64) {
     // As ATTACH PARTITION does it, so that nobody else makes a chunk meanwhile.
-    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    let lock = pg_sys::ShareUpdateExclusiveLock;
+    let open = OpenRel::table(table, lock);
     let definition = Definition::required(open.rel());
-    let Place::Gap(gap) = definition.column.place_in(open.rel(), tick) else { return };
-    let (kind, limits) = (definition.column.kind, definition.column.kind.limits());
+    definition.column.for_each_parent(open.rel(), lock, |parent| make_in(open.rel(), &definition, parent, tick));
+}
+
+/// Makes it in the hypertable itself or in one of its shards, which are locked that way.
+pub fn make_in(table: Rel, definition: &Definition, parent: Rel, tick: i64) {
+    let column = TimeColumn { in_shards: false, ..definition.column };
+    let Place::Gap(gap) = column.place_in(parent, tick) else { return };
+    let (kind, limits) = (column.kind, column.kind.limits());
     let span = definition.chunk(tick, gap);
     let first = if span.first > limits.first { kind.literal(span.first) } else { "MINVALUE".into() };
     let next = if span.last < limits.last { kind.literal(span.last + 1) } else { "MAXVALUE".into() };
-    let chunk = part::create(open.rel(), &kind.suffix(span.first), definition.options.method.as_deref());
+    let chunk = part::create(table, &parent.c_name(), &kind.suffix(span.first), definition.options.method.as_deref());
     created::note(chunk);
-    part::attach(open.rel(), chunk, &format!("FROM ({first}) TO ({next})")).unwrap_or_else(|error| {
-        OrochiError::Internal(format!("{}: {error}", not_made(open.rel()))).raise();
+    part::attach(parent, chunk, &format!("FROM ({first}) TO ({next})")).unwrap_or_else(|error| {
+        OrochiError::Internal(format!("{}: {error}", not_made(table))).raise();
     });
     counters::add(Counter::ChunksMade, 1);
 }

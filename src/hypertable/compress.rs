@@ -1,6 +1,7 @@
 //! Compressing chunks: those on the heap become columnar, and columnar ones get full and sorted stripes.
 
 use super::definition::Definition;
+use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::Frame;
@@ -58,7 +59,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
     }
     let name = chunk.rel().sql_name();
     drop(chunk);
-    Spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}"))
+    here(|| Spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}")))
         .map_err(|error| OrochiError::Internal(format!("could not rewrite chunk {name}: {error}")))
         .or_raise();
 }

@@ -4,7 +4,9 @@ use super::chunk;
 use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
-use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
+use crate::cluster::definition::Distribution;
+use crate::cluster::tables::{here, others};
+use crate::partitioning::convert::{Before, drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Aim};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -14,7 +16,9 @@ use crate::pg::{OpenRel, partition};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{PgSqlErrorCode, Spi, spi};
 use std::cell::RefCell;
+use std::ffi::CStr;
 
+const FUNCTION: &CStr = c"orochi.create_hypertable";
 const AIM: Aim = Aim { table: "a hypertable", column: "the time column" };
 
 /// What [`convert`] is asked for.
@@ -29,30 +33,31 @@ pub struct Conversion {
 
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
-    drop_default_parameter(table)?;
-    obstacles::check(table, wanted.column, &AIM)?;
     let (name, column) = names(table, wanted.column);
-    if !wanted.migrate && moving::has_rows(table) {
-        OrochiError::Unsupported {
-            what: format!("cannot make table {name} a hypertable, because it has rows"),
-            hint: Some("With migrate_data => true they are moved into chunks, while the table is locked."),
-        }
-        .raise();
+    let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
+    let time = TimeColumn { number: wanted.column, kind: wanted.kind, in_shards };
+    if !in_shards {
+        drop_default_parameter(table)?;
+        check_not_reference(table, &name);
+        obstacles::check(table, wanted.column, &AIM)?;
+        check_rows(table, &name, wanted.migrate);
     }
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
-    let before = partition_table(table, Strategy::Range, wanted.column, c"orochi.create_hypertable")?;
-    let method = before.is_columnar.then(|| "columnar".to_owned());
-    let open = OpenRel::table(table, pg_sys::NoLock);
-    Options { interval: wanted.interval, method, now: None }.set(open.rel());
-    let owner = open.rel().owner();
-    drop(open);
-    // SAFETY: within a function that is not read-only.
-    unsafe { pg_sys::CommandCounterIncrement() };
-    if let Some(rows) = before.rows {
-        let column = TimeColumn { number: wanted.column, kind: wanted.kind };
-        let chunks = Chunks { hypertable: table, column, apart: RefCell::default() };
-        moving::move_rows(rows.open(), owner, &chunks);
-        rows.discard();
+    let define = |is_columnar: bool| {
+        let options = Options { interval: wanted.interval, method: is_columnar.then(|| "columnar".into()), now: None };
+        options.set(OpenRel::table(table, pg_sys::NoLock).rel());
+        // SAFETY: within a function that is not read-only.
+        unsafe { pg_sys::CommandCounterIncrement() };
+    };
+    if in_shards {
+        time.set(OpenRel::table(table, pg_sys::NoLock).rel());
+        define(others::has_columnar_shards(table));
+        convert_shards(table, wanted.migrate)?;
+        others::ask(table, "SELECT orochi_internal.partition_shards($1, $2)", &[Some(wanted.migrate.to_string())]);
+    } else {
+        let before = partition_table(table, Strategy::Range, wanted.column, FUNCTION)?;
+        define(before.is_columnar);
+        move_rows(before, table, table, time);
     }
     let is_indexed = "SELECT indexrelid::text FROM pg_catalog.pg_index WHERE indrelid = $1 AND indkey[0] = $2 LIMIT 1";
     if wanted.default_index && one(is_indexed, &[table.into(), i32::from(wanted.column).into()])?.is_none() {
@@ -61,9 +66,59 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     Ok(())
 }
 
+fn check_not_reference(table: Oid, name: &str) {
+    if Distribution::of(table).is_some() {
+        let what = format!("cannot make table {name} a hypertable, because it is a reference table");
+        let hint = "Call orochi.undistribute_table() first, and orochi.create_distributed_table() if it is to lie on all nodes.";
+        OrochiError::Unsupported { what, hint: Some(hint) }.raise();
+    }
+}
+
+/// Refuses the rows of a table, or of one of its shards, unless they may be moved.
+fn check_rows(table: Oid, name: &str, migrate: bool) {
+    if !migrate && moving::has_rows(table) {
+        OrochiError::Unsupported {
+            what: format!("cannot make table {name} a hypertable, because it has rows"),
+            hint: Some("With migrate_data => true they are moved into chunks, while the table is locked."),
+        }
+        .raise();
+    }
+}
+
+/// Partitions the shards that this node has of a distributed hypertable by its time. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
+pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    let (name, time) = (open.rel().sql_name(), Definition::required(open.rel()).column);
+    if !time.in_shards {
+        OrochiError::WrongObject { what: format!("hypertable {name} is not distributed") }.raise();
+    }
+    let (shards, column) = (partition::own(open.rel()), open.rel().column_name(time.number));
+    drop(open);
+    // Columns that were dropped before a shard was made have no numbers there.
+    let number = |shard: &Oid| OpenRel::owned(*shard, pg_sys::AccessExclusiveLock).rel().column_number(&column);
+    let numbers: Vec<_> = shards.iter().map(number).collect();
+    obstacles::check_below(table, &shards, &column, &AIM)?;
+    for (shard, number) in shards.into_iter().zip(numbers) {
+        check_rows(shard, &name, migrate);
+        let before = partition_table(shard, Strategy::Range, number, FUNCTION)?;
+        here(|| move_rows(before, table, shard, TimeColumn { number, in_shards: false, ..time }));
+    }
+    Ok(())
+}
+
+/// Puts the rows that a hypertable or one of its shards had into chunks.
+fn move_rows(before: Before, hypertable: Oid, parent: Oid, column: TimeColumn) {
+    let Some(rows) = before.rows else { return };
+    let owner = OpenRel::table(hypertable, pg_sys::NoLock).rel().owner();
+    moving::move_rows(rows.open(), owner, &Chunks { hypertable, parent, column, apart: RefCell::default() });
+    rows.discard();
+}
+
 /// The chunks of a table that becomes a hypertable, by their ticks.
 struct Chunks {
     hypertable: Oid,
+    /// The same, or one of its shards, and the time column there.
+    parent: Oid,
     column: TimeColumn,
     /// Chunks that are made. PostgreSQL looks at all partitions of a table whenever it gets another one, so they are put apart until all are there: their times are known not to overlap.
     apart: RefCell<Vec<Oid>>,
@@ -84,20 +139,21 @@ impl Parts for Chunks {
     fn find(&self, tick: i64) -> (Oid, i64, i64) {
         // What PostgreSQL leaves behind for each chunk grows with their number.
         let _scratch = ScratchContext::enter();
-        chunk::make(self.hypertable, tick);
-        let open = OpenRel::table(self.hypertable, pg_sys::NoLock);
+        let [table, open] = [self.hypertable, self.parent].map(|table| OpenRel::table(table, pg_sys::NoLock));
+        chunk::make_in(table.rel(), &Definition::required(table.rel()), open.rel(), tick);
+        drop(table);
         let ranges = partition::ranges(open.rel()).into_iter();
         let mut spans = ranges.map(|range| (self.column.span(range.first, range.next), range.partition));
         let missing = || OrochiError::Internal("a chunk that was made is not there".into());
         let (span, table) = spans.find(|(span, _)| span.has(tick)).ok_or_else(missing).or_raise();
         drop(open);
-        partition::put_apart(self.hypertable, table);
+        partition::put_apart(self.parent, table);
         self.apart.borrow_mut().push(table);
         (table, span.first, span.last)
     }
 
     fn settle(&self) {
-        partition::put_back(self.hypertable, &self.apart.take());
+        partition::put_back(self.parent, &self.apart.take());
     }
 
     fn refuse(&self, is_alive: bool) -> ! {
@@ -125,6 +181,7 @@ fn names(table: Oid, column: pg_sys::AttrNumber) -> (String, String) {
 
 /// The definition of a hypertable that its owner is about to change. The lock is kept.
 pub fn open_hypertable(table: Oid, lock: u32) -> (OpenRel, Definition) {
+    others::take_turn(table);
     let open = OpenRel::owned(table, lock);
     let definition = Definition::required(open.rel());
     (open, definition)

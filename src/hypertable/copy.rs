@@ -5,7 +5,8 @@
 
 use super::definition::Definition;
 use super::guard::gate::Gate;
-use crate::pg::copy::{CopyInput, Load, Statement};
+use crate::pg::copy::{CopyInput, Load, Router, Statement};
+use crate::pg::partition::Routing;
 use crate::pg::server;
 
 /// Executes a COPY that fills a hypertable, and returns the number of rows. `None` if it is left to PostgreSQL: so are all errors about rights and
@@ -16,7 +17,7 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     }
     let open = statement.open()?;
     let table = open.rel();
-    Definition::of(table)?;
+    let column = Definition::of(table)?.column;
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);
     if columns.is_empty() || !statement.reads_rows() || table.has_policies() || !parse.is_permitted() {
@@ -27,30 +28,46 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
     // SAFETY: both live until the end.
     let mut load = unsafe { Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults()) };
-    let mut gate = Gate::new(load.routing())?;
-    input.in_context(|input| fill(&mut load, &mut gate, input));
+    let mut gate = Gate::by(load.routing(), column);
+    input.in_context(|input| {
+        while load.read(input) {
+            pgrx::check_for_interrupts!();
+            gate.store(&mut load, input);
+        }
+        load.forget_batches(input);
+    });
     let rows = load.end(gate.routing);
     input.end();
     Some(rows)
 }
 
-/// Stores all rows of the input.
-fn fill(load: &mut Load, gate: &mut Gate, input: &mut CopyInput) {
-    let column = gate.column();
-    while load.read(input) {
-        pgrx::check_for_interrupts!();
-        match load.value(column) {
+/// What finds the partitions for the rows of a load into any partitioned table.
+pub fn router(load: &Load) -> Box<dyn Router> {
+    let routing = load.routing();
+    match Definition::of(routing.table()) {
+        Some(definition) => Box::new(Gate::by(routing, definition.column)),
+        None => Box::new(routing),
+    }
+}
+
+impl Router for Gate {
+    #[inline]
+    fn store(&mut self, load: &mut Load, input: &mut CopyInput) {
+        match load.value(self.column()) {
             // There will be no chunk for it; that a value is missing says more.
             None => load.check(),
             // SAFETY: a value of the time column.
             Some(time) => unsafe {
-                if !gate.knows(time) && gate.misses(time) {
+                if !self.knows(time) && self.misses(time) {
                     load.forget_batches(input);
-                    gate.provide(time);
+                    self.provide(time);
                 }
             },
         }
-        load.store(&gate.routing, input);
+        load.store(&self.routing, input);
     }
-    load.forget_batches(input);
+
+    fn end(self: Box<Self>) -> Routing {
+        self.routing
+    }
 }

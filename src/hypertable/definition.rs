@@ -2,13 +2,17 @@
 //!
 //! The label is a security label of the provider `orochi_hypertable`, because pg_dump keeps those: `chunk_time_interval=86400000000` or
 //! `chunk_time_interval=1 months, chunk_access_method=columnar`. A number is one of ticks of the column's type (`interval.rs`).
+//!
+//! A distributed hypertable is partitioned by hash, and its shards by time. It has the same label, and its time column has the label `time`: a node may have no shard that would tell.
 
 use super::created;
 use super::interval::Interval;
 use super::key::Kind;
 use super::span::{Place, Span};
+use crate::cluster::tables::others;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::{self, Found};
+use crate::pg::partition::{self, Found, HashKey};
+use crate::pg::values::attributes;
 use crate::pg::{OpenRel, Rel, label};
 use pgrx::pg_sys;
 use std::fmt;
@@ -18,19 +22,49 @@ pub use crate::pg::label::HYPERTABLE as PROVIDER;
 const INTERVAL: &str = "chunk_time_interval";
 const METHOD: &str = "chunk_access_method";
 const NOW: &str = "integer_now_func";
+const TIME: &str = "time";
 
-/// The column by whose ranges a table is partitioned.
+/// The column by whose ranges a table is partitioned, or its shards are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimeColumn {
     pub number: pg_sys::AttrNumber,
     pub kind: Kind,
+    /// Whether chunks are partitions of the table's shards.
+    pub in_shards: bool,
 }
 
 impl TimeColumn {
     /// That of a table which is partitioned by time.
     pub fn of(table: Rel) -> Option<Self> {
-        let number = partition::range_column(table)?;
-        Some(Self { number, kind: Kind::of(table.column_type(number))? })
+        let column = |number, in_shards| Some(Self { number, kind: Kind::of(table.column_type(number))?, in_shards });
+        if let Some(number) = partition::range_column(table) {
+            return column(number, false);
+        }
+        HashKey::of(table)?;
+        label::get(table.oid(), 0, PROVIDER)?;
+        // SAFETY: the table is open.
+        let present = unsafe { attributes(table.desc()) }.iter().filter(|column| !column.attisdropped);
+        let mut times = present.filter_map(|found| column(found.attnum, true));
+        times.find(|column| label::get(table.oid(), column.number.into(), PROVIDER).is_some())
+    }
+
+    /// Says of a distributed table that this is its time column. The caller has checked permissions, and holds an exclusive lock.
+    pub fn set(self, table: Rel) {
+        label::set(table.oid(), self.number.into(), PROVIDER, Some(TIME));
+    }
+
+    /// Calls `each` with the tables whose partitions are chunks: the hypertable, or its shards on this node, which are locked that way.
+    pub fn for_each_parent(self, table: Rel, lock: u32, mut each: impl FnMut(Rel)) {
+        if !self.in_shards {
+            return each(table);
+        }
+        for shard in partition::own(table) {
+            let shard = OpenRel::table(shard, lock);
+            // Users may have attached a shard of another kind.
+            if Self::of(shard.rel()).is_some_and(|own| !own.in_shards && own.kind == self.kind) {
+                each(shard.rel());
+            }
+        }
     }
 
     /// The tick of a limit between partitions, which has the type of the column.
@@ -45,16 +79,20 @@ impl TimeColumn {
         Span { first, last: next.map_or(i64::MAX, |next| self.limit(next).saturating_sub(1)) }
     }
 
-    /// What is around a tick, given how to look among partitions.
-    pub fn place(self, tick: i64, find: impl FnOnce(&dyn Fn(pg_sys::Datum) -> bool) -> Found) -> Place {
-        let found = find(&|value| self.limit(value) > tick);
-        let span = self.span(found.first, found.next);
-        if found.has_partition { Place::Chunk(span) } else { Place::Gap(span) }
+    /// What is around a tick, given how to look among partitions. Shards get their chunks together, so a gap in one is a gap in the table.
+    pub fn place(self, table: Rel, tick: i64, find: impl Fn(Rel, &dyn Fn(pg_sys::Datum) -> bool) -> Found) -> Place {
+        let (mut span, mut has_chunks) = (Span::ALL, true);
+        self.for_each_parent(table, pg_sys::AccessShareLock, |parent| {
+            let found = find(parent, &|value| self.limit(value) > tick);
+            span = span.and(self.span(found.first, found.next));
+            has_chunks &= found.has_partition;
+        });
+        if has_chunks { Place::Chunk(span) } else { Place::Gap(span) }
     }
 
     /// What is around a tick in a table.
     pub fn place_in(self, table: Rel, tick: i64) -> Place {
-        self.place(tick, |is_after| partition::find(table, is_after))
+        self.place(table, tick, |table, is_after| partition::find(table, is_after))
     }
 }
 
@@ -96,10 +134,11 @@ impl Options {
         Some(Self::parse(&label::get(table.oid(), 0, PROVIDER)?).or_raise())
     }
 
-    /// Makes them those of a table. The caller has checked permissions, and holds a lock that keeps chunks from being made.
+    /// Makes them those of a table, on all nodes that have it. The caller has checked permissions, and holds a lock that keeps chunks from being made.
     pub fn set(&self, table: Rel) {
         label::set(table.oid(), 0, PROVIDER, Some(&self.to_string()));
         table.invalidate();
+        others::share_labels(table.oid(), PROVIDER);
     }
 }
 
@@ -142,17 +181,30 @@ pub fn register() {
     label::register(PROVIDER, check);
 }
 
-/// Accepts a label only on a table that is partitioned by time.
+/// Accepts a label only on a table that is partitioned by time, or whose shards may be.
 fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let Some(text) = text else { return };
-    if object.classId != pg_sys::RelationRelationId || object.objectSubId != 0 {
-        OrochiError::WrongObject { what: "hypertable options belong to a table".into() }.raise();
+    let misplaced =
+        || -> ! { OrochiError::WrongObject { what: "hypertable options belong to a table".into() }.raise() };
+    if object.classId != pg_sys::RelationRelationId {
+        misplaced();
+    }
+    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
+    let has_shards = HashKey::of(table.rel()).is_some();
+    if let Ok(column @ 1..) = pg_sys::AttrNumber::try_from(object.objectSubId)
+        && has_shards
+        && text == TIME
+        && Kind::of(table.rel().column_type(column)).is_some()
+    {
+        return table.rel().invalidate();
+    }
+    if object.objectSubId != 0 {
+        misplaced();
     }
     if created::check(object, text) {
         return;
     }
-    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
-    if TimeColumn::of(table.rel()).is_none() {
+    if !has_shards && TimeColumn::of(table.rel()).is_none() {
         let what =
             format!("\"{}\" is not partitioned by ranges of one column with times or numbers", table.rel().name());
         OrochiError::WrongObject { what }.raise();

@@ -5,6 +5,7 @@ use super::definition::{Definition, Options};
 use super::interval::Unit;
 use super::key::Kind;
 use super::length::{self, HOUR, Length};
+use crate::cluster::tables::others;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -73,9 +74,10 @@ fn create(call: Frame) -> bool {
     let table = required("relation", call.relation(0).or_else(|| call.relation(place::OLD[0])));
     let (column, range) = column(call);
     if place::SPACE.iter().any(|place| call.value(*place).is_some()) {
-        let hint = "Leave partitioning_column and number_partitions out; the option segment_by keeps rows with the same value together.";
+        let hint = "Leave partitioning_column and number_partitions out; the option segment_by keeps rows with the same value together, and orochi.create_distributed_table() before this function spreads them over nodes.";
         OrochiError::Unsupported { what: "chunks are made by time alone".into(), hint: Some(hint) }.raise();
     }
+    others::take_turn(table);
     let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
     if Definition::of(open.rel()).is_some() {
         if !call.flag(place::IF_NOT_EXISTS, false) {
@@ -119,6 +121,17 @@ fn create_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
 fn create_hypertable_number(info: pg_sys::FunctionCallInfo) -> bool {
     // SAFETY: the frame of this call.
     create(unsafe { Frame::new(info) })
+}
+
+/// Partitions the shards that this node has of a table by time, for the node that makes it a hypertable.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.partition_shards(hypertable regclass, migrate_data boolean) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn partition_shards(hypertable: RegClass, migrate_data: bool) {
+    server::forbid_if_read_only(c"orochi_internal.partition_shards()");
+    drop(OpenRel::owned(hypertable.0, pg_sys::AccessExclusiveLock));
+    done(server::with_system_names(|| convert::convert_shards(hypertable.0, migrate_data)));
 }
 
 fn set_interval(call: Frame) {
@@ -212,6 +225,17 @@ RETURNS boolean VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', 'creat
 COMMENT ON FUNCTION orochi.create_hypertable(regclass, orochi.time_range, "any", boolean, boolean, boolean) IS
     'makes a table one that is partitioned by time into chunks, given what by_range returns';
 
+-- The partitions of a hypertable, or those of its shards.
+CREATE FUNCTION orochi_internal.chunks_of(hypertable oid) RETURNS SETOF oid
+    LANGUAGE sql STABLE PARALLEL SAFE
+BEGIN ATOMIC
+    SELECT i.inhrelid FROM pg_catalog.pg_partitioned_table p JOIN pg_catalog.pg_inherits i ON i.inhparent = p.partrelid
+        WHERE p.partrelid = hypertable AND p.partstrat = 'r'
+    UNION ALL
+    SELECT i.inhrelid FROM pg_catalog.pg_partitioned_table p JOIN pg_catalog.pg_inherits s ON s.inhparent = p.partrelid JOIN pg_catalog.pg_inherits i ON i.inhparent = s.inhrelid
+        WHERE p.partrelid = hypertable AND p.partstrat = 'h';
+END;
+
 CREATE VIEW orochi.hypertables AS
     SELECT c.oid::regclass AS hypertable, a.attname AS time_column, a.atttypid::regtype AS time_type,
         CASE WHEN l.value ~ 'months' THEN l.value::interval::text
@@ -221,21 +245,22 @@ CREATE VIEW orochi.hypertables AS
             WHEN a.atttypid = 'date'::regtype THEN make_interval(days => l.value::int)::text
             ELSE l.value END AS chunk_time_interval,
         l.method AS chunk_access_method, l.now AS integer_now_func,
-        (SELECT count(*) FROM pg_catalog.pg_inherits i WHERE i.inhparent = c.oid) AS chunks
+        (SELECT count(*) FROM orochi_internal.chunks_of(c.oid)) AS chunks
     FROM pg_catalog.pg_class c
     JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid
-    JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = p.partattrs[0]
+    JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'r' THEN p.partattrs[0] ELSE (SELECT min(s.objsubid) FROM pg_catalog.pg_seclabel s
+        WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.objsubid > 0 AND s.provider = 'orochi_hypertable') END
     JOIN LATERAL (SELECT substring(s.label FROM 'chunk_time_interval=([^,]*)') AS value, substring(s.label FROM 'chunk_access_method=([^,]*)') AS method, substring(s.label FROM 'integer_now_func=([^,]*)') AS now
         FROM pg_catalog.pg_seclabel s
-        WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.provider = 'orochi_hypertable') l ON true;
+        WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.objsubid = 0 AND s.provider = 'orochi_hypertable') l ON true;
 COMMENT ON VIEW orochi.hypertables IS 'hypertables of the database';
 
 CREATE VIEW orochi.chunks AS
     SELECT h.hypertable, c.oid::regclass AS chunk, trim(both '''' from b.range[1]) AS range_start, trim(both '''' from b.range[2]) AS range_end,
         m.amname AS access_method, timestamptz '2000-01-01 00:00+00' + substr(l.label, 12)::bigint * interval '1 microsecond' AS created_at
     FROM orochi.hypertables h
-    JOIN pg_catalog.pg_inherits i ON i.inhparent = h.hypertable
-    JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+    CROSS JOIN LATERAL orochi_internal.chunks_of(h.hypertable) i
+    JOIN pg_catalog.pg_class c ON c.oid = i
     LEFT JOIN pg_catalog.pg_am m ON m.oid = c.relam
     LEFT JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
         AND l.provider = 'orochi_hypertable' AND l.label LIKE 'created_at=%'

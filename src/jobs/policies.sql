@@ -109,6 +109,9 @@ BEGIN
     known := orochi_internal.policy_job(policy, hypertable);
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi_internal.old_chunks(hypertable, age);
+    -- Each node sees to its own chunks.
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.add_policy(%L, %L, %L, %L, %L, %L, %L, %L)', policy, hypertable, option, age,
+        if_not_exists, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_' || policy, schedule_interval, jsonb_build_object(option, age, 'hypertable', hypertable::oid::bigint),
             initial_start, timezone => timezone);
@@ -124,6 +127,7 @@ DECLARE
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.remove_policy(%L, %L, true)', policy, hypertable));
     known := orochi_internal.policy_job(policy, hypertable);
     IF known IS NOT NULL THEN
         PERFORM orochi.delete_job(known);

@@ -1,6 +1,7 @@
 //! What a table can have and a partitioned one cannot, because PostgreSQL refuses it for partitioned tables. It would stay unnoticed until a dump is restored.
 
 use super::convert::one;
+use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
@@ -107,7 +108,12 @@ const WIDE_PUBLICATION: &str = "SELECT pubname::text FROM pg_catalog.pg_publicat
     SELECT FROM pg_catalog.pg_publication_namespace n JOIN pg_catalog.pg_class c ON c.relnamespace = n.pnnspid WHERE n.pnpubid = p.oid AND c.oid = $1)) ORDER BY 1";
 
 /// Raises an error if a table has one of the obstacles.
-pub fn check_all(obstacles: &[Obstacle], table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+pub fn check_all<'a>(
+    obstacles: impl IntoIterator<Item = &'a Obstacle>,
+    table: Oid,
+    column: pg_sys::AttrNumber,
+    aim: &Aim,
+) -> Result<(), spi::Error> {
     for obstacle in obstacles {
         if let Some(name) = one(obstacle.query, &[table.into(), i32::from(column).into()])? {
             let problem = obstacle.problem.replace("COLUMN", aim.column);
@@ -128,6 +134,16 @@ pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), sp
         );
     }
     Ok(())
+}
+
+/// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
+pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &Aim) -> Result<(), spi::Error> {
+    let number = |table| OpenRel::table(table, pg_sys::NoLock).rel().column_number(column);
+    check_all(&OBSTACLES, table, number(table), aim)?;
+    let [ordinary, _, method] = &KINDS;
+    partitions
+        .iter()
+        .try_for_each(|part| check_all([ordinary, method].into_iter().chain(&OBSTACLES), *part, number(*part), aim))
 }
 
 /// Says that subscribers will miss what happens to chunks, if a hypertable is published by name.

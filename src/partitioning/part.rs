@@ -7,10 +7,10 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 use std::ffi::{CStr, CString};
 
-/// Makes an empty table that can become a partition of another one, which is locked as ATTACH PARTITION locks it. Its name is that of the other one with a suffix; it has the
+/// Makes an empty table that can become a partition of another one, which is locked as ATTACH PARTITION locks it. Its name is a stem with a suffix; it has the
 /// same access method if no other is given.
-pub fn create(table: Rel, suffix: &str, method: Option<&str>) -> Oid {
-    let (own, parent) = (free_name(table, suffix), table.sql_name());
+pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oid {
+    let (own, parent) = (free_name(table, stem, suffix), table.sql_name());
     let (name, storage) = (qualified_name(table.schema(), &own), table.storage_clauses(method));
     server::as_superuser(|| {
         // Defaults and constraints are copied, and nothing of them is evaluated.
@@ -39,11 +39,11 @@ pub fn attach(table: Rel, part: Oid, values: &str) -> Result<(), spi::Error> {
 }
 
 /// A name for a partition that nothing else in the table's schema has.
-fn free_name(table: Rel, suffix: &str) -> CString {
-    let (name, suffix) = (table.c_name(), CString::new(suffix).unwrap_or_default());
+fn free_name(table: Rel, stem: &CStr, suffix: &str) -> CString {
+    let suffix = CString::new(suffix).unwrap_or_default();
     // SAFETY: within a transaction; the strings are terminated, and so is the result.
     unsafe {
-        let free = pg_sys::ChooseRelationName(name.as_ptr(), std::ptr::null(), suffix.as_ptr(), table.schema(), false);
+        let free = pg_sys::ChooseRelationName(stem.as_ptr(), std::ptr::null(), suffix.as_ptr(), table.schema(), false);
         CStr::from_ptr(free).to_owned()
     }
 }

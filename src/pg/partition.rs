@@ -81,6 +81,21 @@ pub fn below(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
     family(table, pg_sys::NoLock).into_iter().filter(|found| *found != table).collect()
 }
 
+/// The partitions of a partitioned table, without theirs. None is locked.
+pub fn own(table: Rel) -> Vec<pg_sys::Oid> {
+    // SAFETY: the table is open and partitioned; its description has an OID for each partition.
+    unsafe {
+        let partitions = &*described(table);
+        (0..usize::try_from(partitions.nparts).unwrap_or(0)).map(|number| *partitions.oids.add(number)).collect()
+    }
+}
+
+/// The table whose partition a partition is.
+pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
+    // SAFETY: within a transaction; what is no partition is an error.
+    unsafe { get_partition_parent(partition, false) }
+}
+
 /// Has PostgreSQL not see a partition among those of its table, which this transaction has made. [`put_back`] has to follow in the same transaction.
 pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
     // SAFETY: nobody else knows the tables.
@@ -346,8 +361,8 @@ impl Routing {
         unsafe { (*self.statement).ps.state }
     }
 
-    /// As [`find`], for this statement, which does not see partitions that came after its start.
-    pub fn find(&self, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+    /// As [`find`], for this statement, which does not see partitions that came after its start. `table` is its own, or a partition of that.
+    pub fn find(&self, table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
         // SAFETY: as above. A statement looks up its partitions in its directory, which it makes when it first needs one.
         unsafe {
             let estate = self.estate();
@@ -355,7 +370,7 @@ impl Routing {
                 let whole = pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32;
                 (*estate).es_partition_directory = pg_sys::CreatePartitionDirectory((*estate).es_query_cxt, !whole);
             }
-            let partitions = pg_sys::PartitionDirectoryLookup((*estate).es_partition_directory, self.table().raw());
+            let partitions = pg_sys::PartitionDirectoryLookup((*estate).es_partition_directory, table.raw());
             find_among(partitions, is_after)
         }
     }

@@ -119,6 +119,12 @@ impl Rel {
         qualified_name(self.schema(), &self.c_name())
     }
 
+    /// Name of a column.
+    pub fn column_name(self, column: pg_sys::AttrNumber) -> String {
+        // SAFETY: within a transaction; raises an ERROR if there is no such column.
+        unsafe { CStr::from_ptr(pg_sys::get_attname(self.oid(), column, false)) }.to_string_lossy().into_owned()
+    }
+
     /// Name of a column, quoted where SQL needs it.
     pub fn sql_column(self, column: pg_sys::AttrNumber) -> String {
         // SAFETY: within a transaction; raises an ERROR if there is no such column.

@@ -84,6 +84,8 @@ BEGIN
     END IF;
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
+        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     known := orochi_internal.policy_job('tiering', hypertable);
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_tiering', schedule_interval, jsonb_build_object('thresholds', thresholds, 'hypertable', hypertable::oid::bigint),

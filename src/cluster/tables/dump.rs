@@ -43,7 +43,7 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
                 let tables = pointers((*node.cast::<pg_sys::LockStmt>()).relations)
                     .into_iter()
                     .map(|name| named::relation(name));
-                tables.filter(|table| is_spread(*table) && partition::below(*table).is_empty()).try_for_each(refuse)
+                tables.filter(|table| is_spread(*table) && partition::leaves(*table).is_empty()).try_for_each(refuse)
             }
             _ => Ok(()),
         }

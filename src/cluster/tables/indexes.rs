@@ -35,15 +35,12 @@ pub unsafe extern "C-unwind" fn create(
         let asked = &*(*statement).utilityStmt.cast::<IndexStmt>();
         let table = named::relation(asked.relation);
         let distribution = Distribution::of(table);
+        let is_hypertable = label::get(table, 0, label::HYPERTABLE).is_some();
         let is_ours = match distribution {
             Some(Distribution::Reference) => !maintenance::is_for_one(text) && map::current().or_raise().is_some(),
-            Some(Distribution::Hash { .. }) => (*asked.relation).inh,
-            // Chunks that have partitions of their own would need indexes in between.
-            None => {
-                (*asked.relation).inh
-                    && label::get(table, 0, label::HYPERTABLE).is_some()
-                    && partition::below(table) == partition::leaves(table)
-            }
+            // Shards and chunks that have partitions of their own would need indexes in between.
+            Some(Distribution::Hash { .. }) => (*asked.relation).inh && !is_hypertable,
+            None => (*asked.relation).inh && is_hypertable && partition::below(table) == partition::leaves(table),
         };
         if !is_ours || everywhere::is_here() {
             return false;

@@ -5,6 +5,7 @@
 //! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`anew`] writes. [`reference`]: tables that are whole on each.
 //! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes.
+//! - [`others`]: what functions of other parts have all nodes do.
 //! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
 //! - [`teach`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
@@ -24,6 +25,7 @@ mod maintenance;
 mod named;
 mod objects;
 mod obstacles;
+pub mod others;
 mod reference;
 mod rows;
 mod sequences;
@@ -41,9 +43,12 @@ use crate::cluster::raft;
 use crate::partitioning::obstacles::Aim;
 use everywhere::Everywhere;
 
+pub use everywhere::here;
+
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {
     raft::set_tables(raft::Tables { teach: teach::teach, hold: || Everywhere::begin().map(drop) });
+    crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
 }
 

@@ -15,11 +15,8 @@ use pgrx::spi;
 pub fn create(table: Oid, method: &str, number: u32) -> Oid {
     // What PostgreSQL leaves behind for each partition grows with their number.
     let _scratch = ScratchContext::enter();
-    part::create(
-        OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel(),
-        &format!("shard_{number}"),
-        Some(method),
-    )
+    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    part::create(open.rel(), &open.rel().c_name(), &format!("shard_{number}"), Some(method))
 }
 
 /// Makes such a table a shard, and looks whether its rows belong there.

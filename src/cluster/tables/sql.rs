@@ -47,7 +47,8 @@ fn to_distribute(table: pg_sys::Oid, lock: u32) -> OpenRel {
     }
     if open.rel().is_partitioned() {
         let what = format!("table \"{}\" is partitioned already", open.rel().name());
-        OrochiError::Unsupported { what, hint: Some("Distribute a table that is not partitioned.") }.raise();
+        let hint = "Distribute a table that is not partitioned. It can be made a hypertable afterwards.";
+        OrochiError::Unsupported { what, hint: Some(hint) }.raise();
     }
     open
 }

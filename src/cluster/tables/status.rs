@@ -99,7 +99,7 @@ CREATE FUNCTION orochi_internal.local_shards(table_name regclass) RETURNS TABLE 
     LANGUAGE sql STABLE PARALLEL SAFE
 BEGIN ATOMIC
     SELECT (regexp_match(pg_get_expr(c.relpartbound, c.oid), 'remainder (\d+)'))[1]::int, c.oid::regclass, orochi.approximate_row_count(c.oid::regclass),
-        pg_total_relation_size(c.oid::regclass)
+        orochi.hypertable_size(c.oid::regclass)
     FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = table_name;
 END;
 COMMENT ON FUNCTION orochi.shard_status(regclass) IS 'the shards of a distributed table: their nodes, sizes, and whether they are there';

@@ -1,7 +1,7 @@
 //! Making a distributed table, or one that is whole on every node, an ordinary table of this node.
 
-use super::anew;
 use super::everywhere::{Everywhere, ask_rows, here};
+use super::{anew, others};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
@@ -14,7 +14,13 @@ use std::ffi::CString;
 const AIM: Aim = Aim { table: "one of this node alone", column: "the distribution column" };
 
 /// What the table could not keep.
-const OBSTACLES: [Obstacle; 3] = [
+const OBSTACLES: [Obstacle; 4] = [
+    Obstacle {
+        query: "SELECT a.attname::text FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_attribute a ON a.attrelid = l.objoid AND a.attnum = l.objsubid
+            WHERE l.objoid = $1 AND $2 >= 0 AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.provider = 'orochi_hypertable'",
+        problem: "is the time column of a hypertable, whose chunks would be lost",
+        hint: "Make another hypertable, and copy the rows with INSERT ... SELECT.",
+    },
     Obstacle {
         query: "SELECT k.conname::text FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_catalog.pg_class'::regclass
                 AND l.objsubid = 0 AND l.provider = 'orochi_cluster' AND l.label <> 'reference'
@@ -33,10 +39,6 @@ const OBSTACLES: [Obstacle; 3] = [
         hint: "Take the table out of the publication first.",
     },
 ];
-
-/// Finds how shards are stored, on a node that has some.
-const METHOD: &str = "SELECT a.amname::pg_catalog.text FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid JOIN pg_catalog.pg_am a ON a.oid = c.relam
-    WHERE i.inhparent = pg_catalog.to_regclass($1) LIMIT 1";
 
 /// Finds the sequences of a table, and the last number of each.
 const NUMBERS: &str = "SELECT s.seqrelid::regclass::text, coalesce(pg_catalog.pg_sequence_last_value(s.seqrelid::regclass)::text, '')
@@ -60,7 +62,7 @@ pub fn undistribute(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::E
             nodes.map_or(Ok(()), |nodes| nodes.run(&drop, super::SYSTEM)).or_raise();
             label::set(table, 0, PROVIDER, None);
         }
-        _ => gather(table, &name, nodes)?,
+        _ => gather(table, &name)?,
     }
     here(|| Spi::run(&numbers))
 }
@@ -90,18 +92,12 @@ fn sequences(table: Oid, name: &str, nodes: Option<&Everywhere>) -> Result<Strin
 }
 
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.
-fn gather(table: Oid, name: &str, nodes: Option<&Everywhere>) -> Result<(), spi::Error> {
+fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     let columns = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_catalog.pg_attribute
         WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = ''";
     let columns = one(columns, &[table.into()])?.unwrap_or_default();
-    let mut method = one(METHOD, &[name.into()])?;
-    for link in nodes.into_iter().flat_map(Everywhere::others) {
-        if method.is_none() {
-            method = ask_rows(link, METHOD, &[CString::new(name).ok()]).or_raise().pop().and_then(|mut row| row.pop());
-        }
-    }
     // After the rows come constraints and indexes, and last who may see the rows.
-    let is_columnar = method.as_deref() == Some("columnar");
+    let is_columnar = others::has_columnar_shards(table);
     let (made, later) = anew::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
     // Policies must not hide rows: then it is an error.
     server::with_setting(c"row_security", Some(c"off"), || {

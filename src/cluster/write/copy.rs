@@ -8,14 +8,14 @@ use super::text;
 use super::triggers::Triggers;
 use crate::cluster::definition::Distribution;
 use crate::cluster::{map, part};
-use crate::pg::copy::{CopyInput, Load, Statement};
+use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::values::attributes;
 use crate::pg::{Rel, server};
 use pgrx::pg_sys::{self, CmdType, CopyStmt, List, PlannedStmt, Query};
 
-/// Executes a COPY that fills a table which lies on several nodes, and returns the number of rows. `None` if it is PostgreSQL's.
-pub fn fill(statement: &Statement) -> Result<Option<u64>, OrochiError> {
+/// Executes a COPY that fills a table which lies on several nodes, and returns the number of rows. `None` if it is PostgreSQL's. `router` says where the rows of this node go.
+pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Result<Option<u64>, OrochiError> {
     if !statement.reads_into_table() {
         return Ok(None);
     }
@@ -59,7 +59,7 @@ pub fn fill(statement: &Statement) -> Result<Option<u64>, OrochiError> {
         match is_dealt {
             true => {
                 let load = Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults());
-                Ok(deal(input, load, table, &target, is_part))
+                Ok(deal(input, router(&load), load, table, &target, is_part))
             }
             false => send(input, insert, condition, table, &target),
         }
@@ -72,8 +72,14 @@ pub fn fill(statement: &Statement) -> Result<Option<u64>, OrochiError> {
 ///
 /// # Safety
 /// `load` must be one of the table, into which rows are copied.
-unsafe fn deal(input: &mut CopyInput, mut load: Load, table: Rel, target: &Target, is_part: bool) -> u64 {
-    let routing = load.routing();
+unsafe fn deal(
+    input: &mut CopyInput,
+    mut router: Box<dyn Router>,
+    mut load: Load,
+    table: Rel,
+    target: &Target,
+    is_part: bool,
+) -> u64 {
     let mut parcels = Parcels::new(table, target);
     let key = target.key().map_or(0, |key| usize::from(key.column().unsigned_abs()));
     while load.read(input) {
@@ -84,11 +90,11 @@ unsafe fn deal(input: &mut CopyInput, mut load: Load, table: Rel, target: &Targe
                 let sent = parcels.add(node, input.place().0, |column| load.value(column));
                 sent.unwrap_or_else(|fault| raise(input, fault));
             },
-            None => load.store(&routing, input),
+            None => router.store(&mut load, input),
         }
     }
     load.forget_batches(input);
-    let rows = load.end(routing);
+    let rows = load.end(router.end());
     rows + parcels.finish().unwrap_or_else(|fault| raise(input, fault))
 }
 

@@ -20,8 +20,12 @@ pub struct Gate {
 impl Gate {
     /// Of a statement; `None` if its table is not partitioned by time.
     pub fn new(routing: Routing) -> Option<Self> {
-        let column = TimeColumn::of(routing.table())?;
-        Some(Self { routing, column, known: Span::NONE, missing: 0 })
+        TimeColumn::of(routing.table()).map(|column| Self::by(routing, column))
+    }
+
+    /// Of a statement whose table has this time column.
+    pub fn by(routing: Routing, column: TimeColumn) -> Self {
+        Self { routing, column, known: Span::NONE, missing: 0 }
     }
 
     /// Whether the chunk of a time is that of the last row. Raises nothing.
@@ -41,7 +45,7 @@ impl Gate {
 
     /// What is around a tick, for the statement.
     fn place(&self, tick: i64) -> Place {
-        self.column.place(tick, |is_after| self.routing.find(is_after))
+        self.column.place(self.routing.table(), tick, |table, is_after| self.routing.find(table, is_after))
     }
 
     /// Whether a time has no chunk that the statement knows of. False for an infinite one: PostgreSQL then says that there is no partition.

@@ -357,3 +357,23 @@ impl Drop for Load {
         debug_assert!(unwinding() || self.batches.is_empty(), "rows are still waiting");
     }
 }
+
+/// Finds the partitions for the rows of a load.
+pub trait Router {
+    /// Stores the row that was read last.
+    fn store(&mut self, load: &mut Load, input: &mut CopyInput);
+
+    /// What [`Load::end`] has to close.
+    fn end(self: Box<Self>) -> Routing;
+}
+
+/// Where all partitions are there.
+impl Router for Routing {
+    fn store(&mut self, load: &mut Load, input: &mut CopyInput) {
+        load.store(self, input);
+    }
+
+    fn end(self: Box<Self>) -> Routing {
+        *self
+    }
+}

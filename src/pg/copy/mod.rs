@@ -13,7 +13,7 @@ mod target;
 pub use convert::Converter;
 pub use deferred::{Deferred, catch};
 pub use input::CopyInput;
-pub use load::{ExecComputeStoredGenerated, Load};
+pub use load::{ExecComputeStoredGenerated, Load, Router};
 pub use place::Place;
 pub use safety::{checks_are_safe, is_plain, orders_are_safe, types_are_safe};
 pub use shared::{Link, Numbers, Task, join, prepare};

@@ -1,0 +1,73 @@
+//! What functions that change a table have the other nodes do, if it is a table of a cluster. For all other tables nothing here does anything.
+
+use super::SYSTEM;
+use super::everywhere::{self, Everywhere};
+use crate::cluster::definition::Distribution;
+use crate::partitioning::convert::{done, one};
+use crate::pg::error::OrRaise;
+use crate::pg::regclass::RegClass;
+use crate::pg::{OpenRel, server};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::prelude::*;
+use std::ffi::{CStr, CString};
+
+/// Writes the statements that give a table and its columns the labels of a provider that they have here.
+const LABELS: &str = "SELECT string_agg(format('SECURITY LABEL FOR %I ON %s IS %L;', $2, o.name, l.label), '' ORDER BY l.label IS NOT NULL, o.number)
+    FROM (SELECT 0, 'TABLE ' || $1::regclass UNION ALL
+        SELECT attnum, format('COLUMN %s.%I', $1::regclass, attname) FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped) o (number, name)
+    LEFT JOIN pg_seclabel l ON l.objoid = $1 AND l.classoid = 'pg_class'::regclass AND l.objsubid = o.number AND l.provider = $2";
+
+/// Finds how shards are stored, on a node that has some.
+const METHOD: &str = "SELECT a.amname::pg_catalog.text FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid JOIN pg_catalog.pg_am a ON a.oid = c.relam
+    WHERE i.inhparent = pg_catalog.to_regclass($1) LIMIT 1";
+
+/// The nodes that have the table, too; `None` as well if another node has asked for what this session does.
+fn nodes(table: Oid) -> Option<Everywhere> {
+    let is_shared = !everywhere::is_here() && Distribution::of(table).is_some();
+    is_shared.then(|| Everywhere::begin().or_raise()).flatten()
+}
+
+fn name(table: Oid) -> String {
+    OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+}
+
+/// Waits until its owner may change a table. To be called before that is locked: whoever waits for the turn must hold no table.
+pub fn take_turn(table: Oid) {
+    server::require_owner_of(table);
+    drop(nodes(table));
+}
+
+/// Gives the table the labels of a provider that it has here.
+pub fn share_labels(table: Oid, provider: &CStr) {
+    let Some(nodes) = nodes(table) else { return };
+    // SAFETY: within a function that has written labels, which are to be seen.
+    unsafe { pg_sys::CommandCounterIncrement() };
+    let provider = provider.to_string_lossy();
+    let statements =
+        server::with_system_names(|| Spi::get_one_with_args::<String>(LABELS, &[table.into(), (&*provider).into()]));
+    nodes.run(&done(statements).unwrap_or_default(), SYSTEM).or_raise();
+}
+
+/// The first values of the rows that they answer to a query, whose parameters are the table's name and these.
+pub fn ask(table: Oid, query: &str, parameters: &[Option<String>]) -> Vec<String> {
+    let Some(nodes) = nodes(table) else { return Vec::new() };
+    let texts = std::iter::once(Some(name(table))).chain(parameters.iter().cloned());
+    let texts: Vec<_> = texts.map(|text| CString::new(text?).ok()).collect();
+    nodes.others().flat_map(|link| everywhere::ask(link, query, &texts).or_raise()).collect()
+}
+
+/// Whether the shards of a distributed table are columnar. This node may have none.
+pub fn has_columnar_shards(table: Oid) -> bool {
+    let method = done(one(METHOD, &[name(table).into()])).or_else(|| ask(table, METHOD, &[]).pop());
+    method.as_deref() == Some("columnar")
+}
+
+/// Has the other nodes that have a table of the caller's execute a statement, with the caller's rights.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.run_on_others(table_name regclass, statement text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn run_on_others(table_name: RegClass, statement: &str) {
+    server::require_owner_of(table_name.0);
+    nodes(table_name.0).map_or(Ok(()), |nodes| nodes.execute(statement, SYSTEM)).or_raise();
+}
