@@ -1617,7 +1617,7 @@ CREATE FUNCTION orochi_internal.create_shard(table_name regclass, access_method 
 CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'run_here_wrapper';
 
-CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text) RETURNS void
+CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text, added_values jsonb) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'run_statement_wrapper';
 
 CREATE FUNCTION orochi_internal.explain_next(instruments int) RETURNS void

@@ -305,9 +305,30 @@ CHANGES = [
     "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
 ]
 NOT_YET = [
-    "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ADD COLUMN at timestamptz DEFAULT now()", "ALTER TABLE t ALTER w TYPE int USING random()",
+    "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ALTER w TYPE int USING random()",
     "CREATE TRIGGER g BEFORE TRUNCATE ON t FOR EACH STATEMENT EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 ]
+
+
+@pytest.mark.parametrize("making", ["create_distributed_table('t', 'k', 4)", "create_distributed_table('t', 'k', 1)", "create_reference_table('t')"])
+def test_added_columns(cluster, node, making):
+    """The rows that are there get one value of a default such as now(), as the session's settings have it; later rows get their own."""
+    ok(node, f"CREATE TABLE t (k int); INSERT INTO t SELECT generate_series(1, 100); SELECT orochi.{making}")
+    for number in (1, 2, 3):
+        session = cluster.connect(number, options={"datestyle": "German", "timezone": "Asia/Kathmandu"})
+        ok(session, f"""BEGIN; ALTER TABLE t ADD at{number} timestamptz NOT NULL DEFAULT now(), ADD said{number} text DEFAULT now()::text || $$ '\\$$,
+            ADD none{number} text DEFAULT current_setting('no.such', true), ADD IF NOT EXISTS k int DEFAULT pg_backend_pid()""")
+        assert ok(session, f"SELECT count(*) FROM t WHERE at{number} = now() AND said{number} = now()::text || $$ '\\$$ AND none{number} IS NULL") == [("100",)]
+        ok(session, "COMMIT")
+        session.close()
+    ok(node, "INSERT INTO t SELECT generate_series(101, 200)")
+    assert same(cluster, "SELECT count(DISTINCT at1), count(DISTINCT said2), count(DISTINCT at3) FROM t") == [("2", "2", "2")]
+    outcome = perform(node, "ALTER TABLE t ADD id uuid DEFAULT gen_random_uuid()")
+    if "reference" in making:
+        assert outcome.error[0] == "0A000"
+    else:
+        assert same(cluster, "SELECT count(DISTINCT id) FROM t") == [("200",)]
+    ok(node, "DROP TABLE t")
 
 
 def test_statements_on_tables(cluster, node):

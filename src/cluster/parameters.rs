@@ -64,8 +64,12 @@ const PLAIN: [Oid; 17] = [
 /// # Safety
 /// The expressions must belong to the node of this context.
 pub unsafe fn written(expressions: &[(*mut ExprState, Oid)], context: *mut ExprContext) -> Vec<Option<CString>> {
+    // They are computed as the session's settings say, and only written in another way.
     // SAFETY: the caller's promise.
-    let write = || expressions.iter().map(|(value, kind)| unsafe { text(*value, *kind, context) }).collect();
+    let values: Vec<_> =
+        expressions.iter().map(|(value, kind)| (unsafe { evaluate(*value, context) }, *kind)).collect();
+    // SAFETY: each value is of its expression's type.
+    let write = || values.iter().map(|(value, kind)| value.map(|value| unsafe { text(value, *kind) })).collect();
     let _exact = ExactText::begin();
     match expressions.iter().all(|(_, kind)| PLAIN.contains(kind)) {
         true => write(),
@@ -75,16 +79,20 @@ pub unsafe fn written(expressions: &[(*mut ExprState, Oid)], context: *mut ExprC
 
 /// # Safety
 /// As for [`written`].
-unsafe fn text(value: *mut ExprState, kind: Oid, context: *mut ExprContext) -> Option<CString> {
+unsafe fn evaluate(expression: *mut ExprState, context: *mut ExprContext) -> Option<Datum> {
+    let mut null = false;
+    // SAFETY: the caller's promise.
+    let value = unsafe { ExecEvalExprSwitchContext(expression, context, &mut null) };
+    (!null).then_some(value)
+}
+
+/// # Safety
+/// The value must be one of the type.
+unsafe fn text(value: Datum, kind: Oid) -> CString {
     // SAFETY: the caller's promise; an output function gives a terminated string.
     unsafe {
-        let mut null = false;
-        let value = ExecEvalExprSwitchContext(value, context, &mut null);
-        if null {
-            return None;
-        }
         let (mut function, mut varying) = (InvalidOid, false);
         getTypeOutputInfo(kind, &mut function, &mut varying);
-        Some(CStr::from_ptr(OidOutputFunctionCall(function, value)).to_owned())
+        CStr::from_ptr(OidOutputFunctionCall(function, value)).to_owned()
     }
 }

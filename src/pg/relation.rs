@@ -193,15 +193,6 @@ impl Rel {
         column
     }
 
-    /// Whether the default of a column, if it has one, may be another value each time or on another server.
-    pub fn default_may_vary(self, number: pg_sys::AttrNumber) -> bool {
-        // SAFETY: the relation is open and has the column; the expression is ours.
-        unsafe {
-            let default = pg_sys::build_column_default(self.0, number.into());
-            !default.is_null() && pg_sys::contain_mutable_functions(default)
-        }
-    }
-
     /// Collation of a column, `InvalidOid` if it has none.
     pub fn column_collation(self, number: pg_sys::AttrNumber) -> pg_sys::Oid {
         self.column(number).map_or(pg_sys::InvalidOid, |column| column.attcollation)

@@ -1,5 +1,6 @@
 //! A statement of a user on another node, as this one is to execute it: what only the other one has is not for this one.
 
+use super::added;
 use super::named::Kind;
 use crate::partitioning::convert::done;
 use crate::pg::compat::{list, pointers};
@@ -58,6 +59,7 @@ pub unsafe fn adapt(node: *mut Node) {
                     drop.objects = shared(drop.objects, |name: *mut List| pg_sys::makeRangeVarFromNameList(name));
                 }
             }
+            NodeTag::T_AlterTableStmt => added::adapt(&mut *node.cast()),
             NodeTag::T_TruncateStmt => {
                 let truncate = &mut *node.cast::<pg_sys::TruncateStmt>();
                 truncate.relations = shared(truncate.relations, |name| name);

@@ -1,9 +1,9 @@
 //! Statements that all nodes execute, in one transaction.
 
-use super::adapt;
+use super::{adapt, added};
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, ClusterMap};
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
 use crate::pg::session_settings;
 use crate::workers::EXTENSION;
@@ -95,12 +95,19 @@ impl Everywhere {
 
     /// Has all other nodes execute a statement of a user, as far as it is about what they have, too.
     pub fn execute(&self, statement: &str, search_path: &str) -> Result<(), OrochiError> {
+        self.execute_with(statement, search_path, &added::Values::new())
+    }
+
+    /// The same for one that adds columns with these values.
+    pub fn execute_with(&self, statement: &str, search_path: &str, added: &added::Values) -> Result<(), OrochiError> {
+        let [statement, search_path] = texts(statement, search_path);
+        let parameters = [statement, search_path, CString::new(serde_json::json!(added).to_string()).ok()];
         let set =
             |name: &CStr, value: &str| format!("pg_catalog.set_config('{}', {value}, true)", name.to_string_lossy());
         let as_here = LITERALS.map(|name| set(name, &quote_literal(session_settings::get(name)))).join(", ");
         let as_before = LITERALS.map(|name| set(name, "NULL")).join(", ");
-        let run = format!("SELECT {as_here}, orochi_internal.run_statement($1, $2), {as_before}");
-        self.others().try_for_each(|link| link.execute(&run, &texts(statement, search_path)).map(drop))
+        let run = format!("SELECT {as_here}, orochi_internal.run_statement($1, $2, $3), {as_before}");
+        self.others().try_for_each(|link| link.execute(&run, &parameters).map(drop))
     }
 }
 
@@ -137,6 +144,7 @@ CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETU
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn run_here(statements: &str, search_path: &str) {
+    server::forbid_in_recovery(c"orochi_internal.run_here()");
     let path = CString::new(search_path).unwrap_or_default();
     let result = server::with_setting(c"search_path", Some(&path), || here(|| Spi::run(statements)));
     crate::partitioning::convert::done(result);
@@ -144,10 +152,16 @@ fn run_here(statements: &str, search_path: &str) {
 
 /// Executes a statement that a user has given to another node, with his rights. What functions name may not be here.
 #[pg_extern(sql = r#"
-CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text) RETURNS void
+CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text, added_values jsonb) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn run_statement(statement: &str, search_path: &str) {
+fn run_statement(statement: &str, search_path: &str, added_values: pgrx::JsonB) {
+    server::forbid_in_recovery(c"orochi_internal.run_statement()");
+    let invalid = |_| OrochiError::InvalidOption {
+        what: "invalid values of added columns".into(),
+        hint: "They are an object of texts.".into(),
+    };
+    added::give(serde_json::from_value(added_values.0).map_err(invalid).or_raise());
     server::with_setting(c"check_function_bodies", Some(c"off"), || {
         while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_here(statement, search_path)));
     });

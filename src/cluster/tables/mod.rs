@@ -4,13 +4,14 @@
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
 //! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`anew`] writes. [`reference`]: tables that are whole on each.
 //! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
-//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes.
+//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
 //! - [`others`]: what functions of other parts have all nodes do.
 //! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
 //! - [`teach`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
 
 mod adapt;
+mod added;
 mod anew;
 mod convert;
 mod definitions;

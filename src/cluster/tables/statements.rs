@@ -7,7 +7,7 @@ use super::everywhere::{self, Everywhere};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
 use super::objects::{self, Definition};
-use super::{adapt, anew, dump, obstacles, sequences, teach, waiting};
+use super::{adapt, added, anew, dump, obstacles, sequences, teach, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
@@ -174,15 +174,17 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
         Pending::Maintain(others) => return others.execute().or_raise(),
         Pending::Guard => return done(waiting::guard()),
     };
+    let mut values = added::Values::new();
     if pending.compares {
         // SAFETY: within a statement that writes.
         unsafe { pg_sys::CommandCounterIncrement() };
-        for (table, name) in &pending.tables {
-            server::with_system_names(|| check_result(*table, name, &pending.added));
+        for (table, _) in &pending.tables {
+            server::with_system_names(|| check_result(*table));
+            values.extend(added::values(*table, &pending.added).or_raise());
         }
     }
     let Some(nodes) = Everywhere::go_on().or_raise() else { return };
-    nodes.execute(&pending.text, &pending.search_path).or_raise();
+    nodes.execute_with(&pending.text, &pending.search_path, &values).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
             anew::compare(&nodes, *table).or_raise();
@@ -198,8 +200,8 @@ fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
     }
 }
 
-/// Refuses what has come out if other nodes could not have it, or would have other values.
-fn check_result(table: Oid, name: &str, added: &[String]) {
+/// Refuses what has come out if other nodes could not have it.
+fn check_result(table: Oid) {
     // A statement about an index has not locked the table.
     let open = OpenRel::table(table, pg_sys::AccessShareLock);
     let column = HashKey::of(open.rel()).map_or(0, |key| key.column());
@@ -208,16 +210,6 @@ fn check_result(table: Oid, name: &str, added: &[String]) {
             .and_then(|()| obstacles::check_foreign_keys(table, column, &AIM))
             .and_then(|()| sequences::check_after(table, &AIM)),
     );
-    for column in added {
-        let number = open.rel().column_number(column);
-        if open.rel().default_may_vary(number) {
-            OrochiError::Unsupported {
-                what: format!("cannot add column \"{column}\" to table {name}, because nodes would fill it with other values"),
-                hint: Some("Add the column without the default, set it with ALTER COLUMN ... SET DEFAULT, and UPDATE the rows that are there."),
-            }
-            .raise();
-        }
-    }
 }
 
 /// The part of the text that the statement is.

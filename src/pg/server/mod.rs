@@ -86,13 +86,19 @@ pub fn is_superuser() -> bool {
 
 /// Raises an error in a read-only transaction and on a standby. `command` is what the message names.
 pub fn forbid_if_read_only(command: &'static CStr) {
+    forbid_in_recovery(command);
     // SAFETY: called in a transaction; the name is terminated.
     unsafe {
-        pg_sys::PreventCommandDuringRecovery(command.as_ptr());
         if pg_sys::XactReadOnly {
             pg_sys::PreventCommandIfReadOnly(command.as_ptr());
         }
     }
+}
+
+/// The same on a standby alone.
+pub fn forbid_in_recovery(command: &'static CStr) {
+    // SAFETY: called in a transaction; the name is terminated.
+    unsafe { pg_sys::PreventCommandDuringRecovery(command.as_ptr()) }
 }
 
 /// True on a standby, and during crash recovery.
