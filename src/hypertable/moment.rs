@@ -4,9 +4,9 @@ use super::interval::Unit;
 use super::key::Kind;
 use crate::pg::error::OrochiError;
 use crate::pg::frame::Given;
+use crate::pg::select;
 use pgrx::datum::DatumWithOid;
 use pgrx::pg_sys;
-use pgrx::prelude::*;
 use std::ffi::CString;
 
 /// The tick of a moment; `None` if nothing was given.
@@ -51,7 +51,7 @@ pub fn tick(name: &str, given: Given, kind: Kind) -> Result<Option<i64>, OrochiE
         ),
         false => format!("SELECT pg_catalog.{send}($1::pg_catalog.{type})"),
     };
-    let sent = Spi::get_one_with_args::<Vec<u8>>(&query, &[argument])
+    let sent = select::one::<Vec<u8>>(&query, &[argument])
         .map_err(|error| OrochiError::Internal(format!("could not read {name}: {error}")))?;
     let sent = sent.ok_or_else(|| OrochiError::InvalidOption {
         what: format!("{name} is an age that is negative or infinite"),

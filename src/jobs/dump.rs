@@ -29,6 +29,7 @@ CREATE FUNCTION orochi_internal.restore_job(dumped text) RETURNS void
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn restore_job(dumped: &str) {
+    server::forbid_if_read_only(c"orochi_internal.restore_job()");
     let reader = server::current_user();
     let statement = "SELECT orochi_internal.restore_job_for($1::jsonb, $2)";
     let restored = as_keeper(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));

@@ -3,6 +3,7 @@
 use super::sql::done;
 use crate::pg::error::OrochiError;
 use crate::pg::regclass::RegClass;
+use crate::pg::select;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys;
 use pgrx::prelude::*;
@@ -22,7 +23,7 @@ CREATE FUNCTION orochi_internal.integer_now(hypertable regclass) RETURNS bigint
 fn integer_now(hypertable: RegClass) -> Option<i64> {
     let table = OpenRel::table(hypertable.0, pg_sys::AccessShareLock);
     server::require_owner(table.rel());
-    let call = done(server::with_system_names(|| Spi::get_one_with_args::<String>(CALL, &[hypertable.0.into()])));
+    let call = done(server::with_system_names(|| select::one::<String>(CALL, &[hypertable.0.into()])));
     let Some(call) = call else {
         OrochiError::NoSuchObject {
             what: format!("the function for the present of hypertable \"{}\" does not exist", table.rel().name()),
@@ -30,5 +31,5 @@ fn integer_now(hypertable: RegClass) -> Option<i64> {
         }
         .raise()
     };
-    done(server::as_owner(table.rel().owner(), || Spi::get_one::<i64>(&call)))
+    done(server::as_owner(table.rel().owner(), || select::one::<i64>(&call, &[])))
 }

@@ -160,6 +160,7 @@ COMMENT ON PROCEDURE orochi.run_job(int) IS 'runs a job now, in this session';
 "#)]
 fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
     let NotNull(job_id) = job_id;
+    server::forbid_in_recovery(c"orochi.run_job()");
     let owner = require_owner(job_id);
     let query = "SELECT orochi_internal.job_statement(j) FROM orochi_internal.job j WHERE job_id = $1";
     let statement = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job_id.into()]))).unwrap_or_default();

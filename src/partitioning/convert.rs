@@ -5,7 +5,7 @@ use crate::columnar::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::repartition::{self, Strategy};
 use crate::pg::stand_in::StandIn;
-use crate::pg::{OpenRel, repartition::inherit_foreign_key};
+use crate::pg::{OpenRel, repartition::inherit_foreign_key, select};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
@@ -57,10 +57,7 @@ fn foreign_keys(table: Oid) -> Result<Vec<Oid>, spi::Error> {
 
 /// The text that a query finds, if it finds a row.
 pub fn one(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Option<String>, spi::Error> {
-    Spi::connect(|client| {
-        let found = client.select(query, Some(1), arguments)?;
-        if found.is_empty() { Ok(None) } else { found.first().get_one() }
-    })
+    select::one(query, arguments)
 }
 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.

@@ -65,6 +65,7 @@ pub mod rights;
 pub mod room;
 pub mod row_feed;
 pub mod sample;
+pub mod select;
 pub mod server;
 pub mod session_settings;
 pub mod shared_files;

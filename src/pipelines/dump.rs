@@ -27,6 +27,7 @@ CREATE FUNCTION orochi_internal.restore_pipeline(dumped text) RETURNS void
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn restore_pipeline(dumped: &str) {
+    server::forbid_if_read_only(c"orochi_internal.restore_pipeline()");
     let reader = server::current_user();
     let statement = "SELECT orochi_internal.restore_pipeline_for($1::jsonb, $2)";
     done(as_keeper(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));

@@ -6,6 +6,7 @@ use crate::columnar::{am, stripe};
 use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
 use crate::pg::regclass::RegClass;
+use crate::pg::select;
 use crate::pg::snapshot::LatestMvcc;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -60,7 +61,7 @@ fn tier_status(
 > {
     let row = |table: Oid| {
         let placement = Placement::of(table);
-        let size = Spi::get_one_with_args("SELECT pg_catalog.pg_total_relation_size($1)", &[table.into()]);
+        let size = select::one("SELECT pg_catalog.pg_total_relation_size($1)", &[table.into()]);
         let moved = "SELECT max(moved_at) FROM orochi_internal.tier_transition WHERE chunk = $1";
         (
             RegClass(table),
@@ -69,7 +70,7 @@ fn tier_status(
             placement.far_stripes as i32,
             placement.far_bytes as i64,
             done(size),
-            done(as_keeper(|| Spi::get_one_with_args(moved, &[table.into()]))),
+            done(as_keeper(|| select::one(moved, &[table.into()]))),
         )
     };
     TableIterator::new(tables_of(table_name.0).into_iter().map(row).collect::<Vec<_>>())

@@ -125,6 +125,24 @@ def test_whatever_is_passed(db, stranger):
     assert ok(db, EVERYTHING) == before
 
 
+@pytest.mark.once
+def test_on_a_standby(make_server, copies):
+    """There every function answers the owner of tables, or says that it cannot write."""
+    server = make_server(name="primary")
+    server.psql("CREATE EXTENSION orochi;" + SCHEMA + """; CREATE TABLE n (at int NOT NULL); SELECT create_hypertable('n', 'at', 10);
+        CREATE FUNCTION present() RETURNS int STABLE RETURN 100; SELECT set_integer_now_func('n', 'present'); CREATE ROLE keeper LOGIN;
+        """ + "".join(f"ALTER TABLE {table} OWNER TO keeper;" for table in "hcpn"))
+    copies.append(server.replica())
+    session = copies[0].connect(user="keeper", options={"search_path": "public,orochi", "statement_timeout": "60s"})
+    for query in ("tier_status('h')", "show_chunks('h', older_than => interval '1 day')", "orochi_internal.integer_now('n')"):
+        assert ok(session, f"SELECT * FROM {query}")
+    ok(session, "SET client_min_messages = error")
+    VALUES["regclass"] = values("regclass", *RELATIONS)
+    outcomes = {call[:200]: perform(session, call) for call in calls(ok(session, FUNCTIONS), 5, settings.SEED)}
+    faults = [f"{call}: {outcome}" for call, outcome in outcomes.items() if outcome.error and "TransactionIds" in outcome.error[2]]
+    assert not faults, "\n".join({fault.split("(")[0]: fault for fault in faults}.values())
+
+
 #: States with which an aggregate of others begins, and its results for a value in each range and for the sum of three arrays; None is an error.
 STARTS = {
     "{0,0,0,0}": ("{0,1,1,1}", "{0,3,3,3}"), "[7:10]={0,0,0,0}": ("[7:10]={0,1,1,1}", "[7:10]={0,3,3,3}"),

@@ -2,7 +2,7 @@
 
 use crate::cluster::map;
 use crate::monitor::health::{HealthRow, Status, findings};
-use pgrx::Spi;
+use crate::pg::select;
 
 /// Recovery takes some seconds where the node that has decided can be reached.
 const STUCK: &str = "SELECT gid, format('This node has prepared it %s seconds ago, and has not learnt from node %s whether it was committed. Its locks are held.',
@@ -17,7 +17,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     if !matches!(map::current(), Ok(Some(_))) {
         return;
     }
-    if Spi::get_one::<bool>("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'")
+    if select::one("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'", &[])
         == Ok(Some(true))
     {
         let detail = "max_prepared_transactions is 0: transactions that write on this node and on others fail.";
