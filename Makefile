@@ -4,7 +4,7 @@
 #   PG_CONFIG       the server to use; default Debian's PostgreSQL 15
 #   SIZE            ci or full: how much the tests, the gauges (memory, overhead, write-speed, size, scans, hypertable-copy, many-chunks, compression, encodings) and the benches do; default ci
 #   ARGS            further arguments of a bench, such as --queries 1,6 (--help lists them)
-#   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and most of them on PG_CONFIG's server as well
+#   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and those of tests/every_major.txt on PG_CONFIG's server as well
 export PG_CONFIG ?= /usr/lib/postgresql/15/bin/pg_config
 SIZE ?= ci
 export OROCHI_SIZE := $(SIZE)
