@@ -206,8 +206,9 @@ def test_kills_tiers_and_a_new_node(installation):
             assert set(found.values()) == {"30"} and committed <= set(map(int, found))
         before = cluster.query(ROWS.format("m"))
         cluster.query("SELECT orochi.set_tiering_policy('m', warm_threshold_days => 1, cold_threshold_days => 2)", node=2)
-        warm = "SELECT 1 FROM orochi.tier_status('m') WHERE tier <> 'cold'"
-        process.wait_until(lambda: not any(server.query(warm) for server in cluster.servers), 300, "all chunks are cold", 0.5)
+        # Statements that were cut off have left chunks without rows, which stay warm.
+        warm = "SELECT 1 FROM orochi.tier_status('m') WHERE tier = 'hot' OR stripes > cold_stripes OR moved_at IS NULL"
+        process.wait_until(lambda: not any(server.query(warm) for server in cluster.servers), settings.size(120, 600), "all chunks are cold", 0.5)
         late = Cluster(installation, size=1, config=store.settings())
         cluster.servers += late.servers
         cluster.query("SELECT orochi.add_node('127.0.0.1', %s)", (late.start().servers[0].port,))

@@ -181,6 +181,14 @@ def test_hot_and_frozen(tiers):
     assert fails(tiers, f"SELECT orochi.move_chunk_to_tier('{chunks(tiers)[0]}', 'lukewarm')") == "22023"
 
 
+def test_a_chunk_without_rows(tiers):
+    """It becomes warm, and the log does not say more, however often it is moved."""
+    ok(tiers, "CREATE TABLE few (at timestamptz NOT NULL); SELECT orochi.create_hypertable('few', 'at'); INSERT INTO few VALUES ('2020-01-01'); TRUNCATE few")
+    for _ in range(2):
+        ok(tiers, "SELECT orochi.move_chunk_to_tier(chunk, 'cold') FROM orochi.show_chunks('few') chunk")
+    assert ok(tiers, "SELECT from_tier, to_tier FROM orochi.tier_transitions WHERE chunk::text LIKE '%few%'") == [("hot", "warm")]
+
+
 def test_rewrites(tiers, shared, store):
     """What writes a chunk anew, empties or drops it leaves no objects; what is rolled back leaves all rows."""
     ok(tiers, "BEGIN")

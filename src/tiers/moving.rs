@@ -74,8 +74,10 @@ fn move_table(table: Oid, tier: Tier) {
             haul::away(open.rel(), group, tier == Tier::Frozen).or_raise()
         }
     };
-    if before.tier != tier || moved.stripes > 0 {
-        record(table, before.tier, tier, moved);
+    // A chunk without rows has nothing that could lie elsewhere.
+    let reached = if is_far && moved.stripes == 0 && before.far_stripes == 0 { Tier::Warm } else { tier };
+    if before.tier != reached || moved.stripes > 0 {
+        record(table, before.tier, reached, moved);
     }
 }
 
