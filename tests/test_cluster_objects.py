@@ -144,3 +144,27 @@ def connection_to_one(server, database):
     opened = server.connect(database)
     yield opened
     opened.close()
+
+
+def test_other_databases(cluster):
+    """They are their server's own, with the extension or without, whatever the distributed database has under the same names."""
+    first = cluster.servers[0]
+    cluster.query("CREATE SCHEMA both_have; CREATE TABLE both_have.t (k int); INSERT INTO both_have.t SELECT generate_series(1, 30)")
+    cluster.query("SELECT orochi.create_distributed_table('both_have.t', 'k', 3)")
+    first.create_database("own", extension=False)
+    session = first.connect("own")
+    try:
+        ok(session, "CREATE SCHEMA both_have; CREATE FUNCTION only_here() RETURNS int RETURN 1; CREATE EXTENSION orochi")
+        ok(session, "CREATE TABLE both_have.t (k int); SELECT orochi.create_distributed_table('both_have.t', 'k', 3)")
+        ok(session, "INSERT INTO both_have.t SELECT generate_series(1, 50)")
+        assert ok(session, "SELECT count(*) FROM both_have.t") == [("50",)]
+        assert ok(session, "SELECT state FROM orochi.shard_status('both_have.t')") == [("active",)] * 3
+        ok(session, "DROP SCHEMA both_have CASCADE")
+        assert perform(session, "SELECT orochi.remove_node(3)").error[0] == "55000"
+        for statement in (f"ALTER DATABASE {cluster.database} RENAME TO other", f"CREATE DATABASE other TEMPLATE {cluster.database}"):
+            assert perform(session, statement).error[0] == "0A000"
+        assert cluster.query("SELECT count(*), to_regproc('only_here') FROM both_have.t", node=2) == [("30", None)]
+    finally:
+        session.close()
+        first.query("DROP DATABASE own WITH (FORCE)")
+        cluster.query("DROP TABLE both_have.t; DROP SCHEMA both_have")

@@ -3,7 +3,7 @@
 //! Every node has it in a file, which is replaced as a whole whenever the cluster agrees on a new one.
 
 use crate::pg::error::OrochiError;
-use crate::pg::server;
+use crate::pg::server::{self, database};
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -109,8 +109,13 @@ thread_local! {
     static KNOWN: RefCell<Option<(Identity, Rc<ClusterMap>)>> = const { RefCell::new(None) };
 }
 
-/// The map of the cluster that this server belongs to; `None` if it is alone.
+/// The map of the cluster that this database belongs to; `None` if the server is alone, and in all of its databases but the distributed one.
 pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
+    Ok(of_server()?.filter(|map| !database::is_other_than(&map.database)))
+}
+
+/// The same in whichever database.
+pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     read(Path::new(FILE))
 }
 

@@ -21,6 +21,8 @@ unsafe extern "C-unwind" {
     pub fn slot_getsomeattrs_int(slot: *mut pg_sys::TupleTableSlot, column: c_int);
     /// Finds a relation by its OID, null if it is not there, and counts a reference (utils/relcache.h).
     pub fn RelationIdGetRelation(relation: pg_sys::Oid) -> pg_sys::Relation;
+    /// The name of a database, null if there is none.
+    pub fn get_database_name(database: pgrx::pg_sys::Oid) -> *mut std::ffi::c_char;
     /// Gives a reference back (utils/relcache.h).
     pub fn RelationClose(relation: pg_sys::Relation);
     /// SQLSTATE of the report that is being made (utils/elog.h).

@@ -76,6 +76,16 @@ fn interrupt() {
 fn require_rights(command: &'static CStr) -> Result<(), OrochiError> {
     require_superuser()?;
     server::forbid_if_read_only(command);
+    if let Some(map) = map::of_server().ok().flatten().filter(|map| database::is_other_than(&map.database)) {
+        let detail = format!("The server is a node of a cluster with its database \"{}\".", map.database);
+        let what = "this database is not the distributed one".into();
+        return Err(refuse(
+            what,
+            PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail,
+            Some("Connect to that database."),
+        ));
+    }
     if crate::pg::server::shmem::is_preloaded() { Ok(()) } else { Err(OrochiError::NotPreloaded) }
 }
 

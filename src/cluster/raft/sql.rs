@@ -60,7 +60,7 @@ fn remove_node(node: i32) {
 }
 
 fn map() -> Rc<ClusterMap> {
-    map::current().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
+    map::of_server().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
 }
 
 /// Lists the nodes. A server alone is the only one.

@@ -6,7 +6,7 @@
 //! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
 //! - [`others`]: what functions of other parts have all nodes do.
-//! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told.
+//! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told. [`database`]: its name.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
 //! - [`teach`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
 
@@ -14,6 +14,7 @@ mod adapt;
 mod added;
 mod anew;
 mod convert;
+mod database;
 mod definitions;
 mod dump;
 mod elsewhere;

@@ -7,7 +7,7 @@ use super::everywhere::{self, Everywhere};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
 use super::objects::{self, Definition};
-use super::{adapt, added, anew, dump, obstacles, sequences, teach, waiting};
+use super::{adapt, added, anew, database, dump, obstacles, sequences, teach, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
@@ -65,6 +65,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_LockStmt
             | T_SecLabelStmt
             | T_CreateStmt
+            | T_CreatedbStmt
             | T_DropOwnedStmt
             | T_VacuumStmt
             | T_ReindexStmt
@@ -98,7 +99,7 @@ pub unsafe extern "C-unwind" fn before(
     unsafe {
         let node = (*statement).utilityStmt;
         let own = |pending| PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(pending);
-        dump::check(node).or_raise();
+        dump::check(node).and_then(|()| database::check(node)).or_raise();
         if Maintenance::is(node) {
             let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
             let others = (!maintenance::is_for_one(text)).then(|| Maintenance::of(node, is_top_level));

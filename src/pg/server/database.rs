@@ -69,3 +69,26 @@ pub fn name(oid: pg_sys::Oid) -> Option<String> {
         (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
     }
 }
+
+/// Whether this process is connected to a database with another name. False where that cannot be found out: in a worker between its transactions, before it has asked once.
+pub fn is_other_than(wanted: &str) -> bool {
+    thread_local! {
+        /// A database keeps its name while somebody is connected to it.
+        static OWN: std::cell::OnceCell<String> = const { std::cell::OnceCell::new() };
+    }
+    // Hooks that have no guard ask, too. The row is in the cache since the process has connected.
+    // SAFETY: within a transaction; the name is null or terminated.
+    let look_up = || unsafe {
+        let name = crate::pg::unguarded::get_database_name(current());
+        (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
+    };
+    OWN.with(|own| {
+        if own.get().is_none()
+            && super::in_transaction()
+            && let Some(found) = look_up()
+        {
+            own.get_or_init(|| found);
+        }
+        own.get().is_some_and(|own| own != wanted)
+    })
+}
