@@ -30,6 +30,8 @@ def test_an_hour_of_mixed_load(make_server, copies):
     """Writers, lockers, readers, VACUUM and the mover; a replica whose reader has old snapshots."""
     server = make_server(config={"log_lock_waits": "on", "deadlock_timeout": f"{LOCK_WAIT_MS}ms", "max_connections": "60",
                                  "wal_keep_size": "8GB", "autovacuum_naptime": "10s", "orochi.mover_naptime_ms": "200"}, name="reuse")
+    # A slot would keep the WAL of the whole hour.
+    server.decodes = False
     create_pair(server, KEPT, TEXT)
     replica = server.replica(config=REPLICA)
     copies.append(replica)
