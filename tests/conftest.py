@@ -21,7 +21,7 @@ def pytest_configure(config):
     """Turns a termination into an orderly exit, so that fixtures stop their servers."""
     del config
     atexit.register(servers.destroy_all)
-    signal.signal(signal.SIGTERM, lambda *_: pytest.exit("terminated", 143))
+    signal.signal(signal.SIGTERM, lambda *_: pytest.exit("terminated"))
     # A thread that waits inside libpq does not run Python's signal handlers: shut its server down under it.
     reader, writer = socket.socketpair()
     writer.setblocking(False)
