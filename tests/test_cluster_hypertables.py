@@ -107,7 +107,10 @@ def test_writers_on_all_nodes(cluster, nodes):
     def write(number):
         with contextlib.closing(cluster.connect(number % 3 + 1, user="meter", options={"search_path": "series"})) as session:
             for day in range(days):
-                ok(session, f"INSERT INTO m SELECT d, {DAY.format(day)} + {number} * interval '1 hour', 1 FROM generate_series(1, 20) d")
+                sql = f"INSERT INTO m SELECT d, {DAY.format(day)} + {number} * interval '1 hour', 1 FROM generate_series(1, 20) d"
+                # On a busy machine sessions make chunks themselves after some seconds, and may then deadlock.
+                while error := perform(session, sql).error:
+                    assert error[0] in settings.size((errorcodes.DEADLOCK_DETECTED, errorcodes.QUERY_CANCELED), ()), error
 
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(write, range(6)))

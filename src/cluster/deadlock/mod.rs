@@ -26,11 +26,13 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// Whether anybody waits for a lock here.
 const WAITS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = pg_catalog.current_database())";
 
-/// What a node tells.
+/// What a node tells. The turn to have a chunk made is given back before its transaction ends, so who waits for it is stuck only if the maker is.
 const REPORT: &str = "SELECT 'link ' || link FROM orochi_internal.links() link
     UNION ALL SELECT pg_catalog.format('wait %s %s %s', a.pid, blocker, (extract(epoch FROM a.xact_start) * 1000000)::bigint)
     FROM pg_catalog.pg_stat_activity a, pg_catalog.unnest(pg_catalog.pg_blocking_pids(a.pid)) blocker
-    WHERE a.wait_event_type = 'Lock' AND a.datname = pg_catalog.current_database()";
+    WHERE a.wait_event_type = 'Lock' AND a.datname = pg_catalog.current_database()
+        AND (NOT EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = a.pid AND NOT l.granted AND l.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND l.locktype = 'object')
+            OR EXISTS (SELECT FROM pg_catalog.pg_stat_activity m WHERE m.backend_type = 'orochi chunk maker' AND m.wait_event_type = 'Lock'))";
 
 thread_local! {
     /// Who had to give up at the last look. Nodes are asked one after the other, so what they tell together may never have been: it has to be so twice.
