@@ -55,7 +55,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let is_paused = PAUSED_UNTIL.with_borrow(|until| until.is_some_and(|until| until > Instant::now()));
     // Who has to give up waits for another node, or for a lock of this one.
     let is_wanted = || {
-        database::name(database::current()).as_deref() == Some(&map.database)
+        !database::is_other_than(&map.database)
             && (waits::has_stalled() || Spi::get_one::<bool>(WAITS) == Ok(Some(true)))
     };
     if is_paused || !server::transaction(is_wanted) {

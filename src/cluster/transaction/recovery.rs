@@ -48,7 +48,7 @@ pub fn register() {
 /// The worker of a distributed database stays: other nodes may crash at any time.
 fn next_need() -> Option<Duration> {
     let map = map::current().ok().flatten()?;
-    (database::name(database::current()).as_deref() == Some(&map.database)).then_some(PERIOD)
+    (!database::is_other_than(&map.database)).then_some(PERIOD)
 }
 
 /// A copy of a node has no map: what is prepared there is not its to end.
@@ -56,7 +56,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let Some(map) = map::current().ok().flatten().filter(|_| !server::in_recovery()) else {
         return Ok(JobReport::default());
     };
-    let is_here = server::transaction(|| database::name(database::current())).as_deref() == Some(map.database.as_str());
+    let is_here = !server::transaction(|| database::is_other_than(&map.database));
     if !is_here {
         return Ok(JobReport::default());
     }
