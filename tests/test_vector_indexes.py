@@ -219,6 +219,22 @@ def test_writers_and_vacuum(server, database, db, kind):
     assert rows == ok(db, "SELECT count(*), count(*) FROM items")
 
 
+def test_every_row_can_be_reached(db):
+    """With few links most of the far vectors would be nobody's choice, and deletions take away what led to others."""
+    ok(db, "SELECT setseed(0.1); CREATE TABLE items (id int, v vector(24))")
+    add = """INSERT INTO items SELECT i, ARRAY(SELECT (random() - 0.5) * (1 + i % 7 * (i % 5)) FROM generate_series(1, 24))::vector
+             FROM generate_series({}, {}) i"""
+    ok(db, add.format(1, 600))
+    index(db, "hnsw", options="WITH (m = 3, ef_construction = 16)")
+    for change in ("SELECT", add.format(601, 1200), "DELETE FROM items WHERE id % 5 = 0", "DELETE FROM items WHERE id % 11 > 1", add.format(1201, 1300)):
+        ok(db, change)
+        ok(db, "VACUUM items")
+        ok(db, BY_INDEX)
+        for near in ok(db, "SELECT v FROM items WHERE id % 110 = 1"):
+            found = ok(db, f"SELECT count(*), count(DISTINCT id) FROM (SELECT id FROM items ORDER BY v <-> '{near[0]}') s")
+            assert found == ok(db, "SELECT count(*), count(*) FROM items"), change
+
+
 @METHOD
 def test_crash_and_replica(make_server, copies, kind):
     """After signal 9 in the middle of writes the index has what the table has, and a replica finds the same rows."""

@@ -174,6 +174,41 @@ pub fn relinked(graph: &impl Graph, id: Id, links: &[Id], new: &[Id], most: usiz
     choose(graph, &candidates, most)
 }
 
+/// What becomes of a node's links when another one asks to be among them.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Admission {
+    pub links: Vec<Id>,
+    /// A link that has made room, and that the newcomer has to take over.
+    pub handed_over: Option<Id>,
+}
+
+/// Lets `new` be among the links of a node; unless it `must`, only if it is better than one of them.
+///
+/// A link goes only if one that stays leads on to the same node, so that all that could be reached still can.
+pub fn admit(graph: &impl Graph, id: Id, links: &[Id], new: Id, most: usize, must: bool) -> Admission {
+    let mut ranked = relinked(graph, id, links, &[new], most);
+    let Some(worst) = links.iter().copied().chain([new]).find(|link| *link != id && !ranked.contains(link)) else {
+        return Admission { links: ranked, handed_over: None };
+    };
+    if worst == new && !must {
+        return Admission { links: ranked, handed_over: None };
+    }
+    ranked.push(worst);
+    let spare: Vec<Id> = ranked.iter().rev().copied().filter(|link| *link != new).take(most.div_ceil(4)).collect();
+    let mut with_detour = None;
+    for link in &ranked {
+        let behind = graph.links(*link);
+        let found = spare.iter().take(with_detour.unwrap_or(usize::MAX)).position(|spare| behind.contains(spare));
+        with_detour = found.filter(|_| graph.is_live(*link)).or(with_detour);
+        if with_detour == Some(0) {
+            break;
+        }
+    }
+    let going = spare.get(with_detour.unwrap_or(0)).copied();
+    ranked.retain(|link| Some(*link) != going);
+    Admission { links: ranked, handed_over: going.filter(|going| with_detour.is_none() && graph.is_live(*going)) }
+}
+
 /// The level of a new vector, for a random number between 0 and 1: each layer has one in `m` of the vectors of the one below.
 pub fn level(random: f64, m: usize) -> u8 {
     let level = -random.max(f64::MIN_POSITIVE).ln() / (m as f64).ln();

@@ -46,7 +46,7 @@ fn add_layers(pages: &Pages, vector: &[u8], tid: Tid, layers: Vec<Vec<Id>>) -> V
     for (layer, links) in layers.into_iter().enumerate() {
         let below = ids.last().copied().unwrap_or(NONE);
         let id = pages.add(vector, &Node { tid, level: layer as u8, below, same: NONE, links: links.clone() });
-        links.into_iter().for_each(|link| pages.link(link, &[id]));
+        pages.link_back(id, &links);
         ids.push(id);
     }
     ids
@@ -59,7 +59,7 @@ fn link_late(pages: &Pages, vector: &[u8], id: Id) {
     let others: Vec<Found> = found.into_iter().filter(|found| found.id != id).collect();
     let links = choose(pages, &others, pages.m);
     pages.link(id, &links);
-    links.into_iter().for_each(|link| pages.link(link, &[id]));
+    pages.link_back(id, &links);
 }
 
 /// Puts a node behind the first one with the same vector. What others have put there since `expected` was, comes after it.

@@ -1,6 +1,6 @@
 //! A graph in memory: what an index is built as, as long as it fits.
 
-use super::graph::{Graph, Id, NONE, level, links_of, relinked, room};
+use super::graph::{Graph, Id, NONE, admit, level, links_of, room};
 use crate::ann::space::Space;
 
 /// A row's place, as its table's access method knows it.
@@ -82,15 +82,24 @@ impl Memory {
         let mut below = NONE;
         for (layer, links) in layers.into_iter().enumerate() {
             let id = self.push(vector, Node { level: layer as u8, below, links: links.clone(), ..empty.clone() });
-            for link in links {
-                let node = &self.nodes[link as usize];
-                let new = relinked(self, link, &node.links, &[id], room(node.level, self.m));
-                self.nodes[link as usize].links = new;
-            }
+            self.link_back(id, &links, room(layer as u8, self.m));
             below = id;
         }
         if self.entry.is_none_or(|(_, level)| top > level) {
             self.entry = Some((below, top));
+        }
+    }
+
+    /// Has the neighbours of a new node lead to it: the nearest, which is the first, if no other does.
+    fn link_back(&mut self, id: Id, neighbours: &[Id], most: usize) {
+        let mut is_linked = false;
+        for (rank, neighbour) in neighbours.iter().enumerate().rev() {
+            let links = &self.nodes[*neighbour as usize].links;
+            let admission = admit(self, *neighbour, links, id, most, rank == 0 && !is_linked);
+            is_linked |= admission.links.contains(&id);
+            let own = &mut self.nodes[id as usize].links;
+            own.extend(admission.handed_over.filter(|_| own.len() < most));
+            self.nodes[*neighbour as usize].links = admission.links;
         }
     }
 }
@@ -168,6 +177,22 @@ mod unit {
                 rows.iter().take(10).filter(|tid| space.part(&query, &stored[tid.block as usize]) <= exact[9]).count();
         }
         hits as f64 / 500.0
+    }
+
+    /// With few links and vectors of very different lengths, most nodes would be nobody's choice.
+    #[test]
+    fn every_node_leads_to_all() {
+        let space = Space { metric: Metric::L2, half: false, dimensions: 24 };
+        let (mut random, mut memory) = (Random(3), Memory::new(space, 3, 16));
+        for number in 0..2000u32 {
+            let length = (1 + number % 7 * (number % 5)) as f32;
+            let one: Vec<u8> = (0..24).flat_map(|_| ((random.next() as f32 - 0.5) * length).to_ne_bytes()).collect();
+            memory.add(&one, Tid { block: number, offset: 1 }, random.next());
+        }
+        for id in (0..memory.nodes.len() as Id).filter(|id| memory.nodes[*id as usize].level == 0).step_by(97) {
+            let found = search(&memory, memory.bytes_of(id), &[Found { distance: 0.0, id }], 4000);
+            assert_eq!(found.len(), 2000, "from {id}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A graph on the pages of an index.
 
-use super::graph::{Graph, Id, NONE, relinked, room};
+use super::graph::{Graph, Id, NONE, admit, relinked, room};
 use super::layout::{Layout, Meta, State};
 use super::memory::Node;
 use super::options::Options;
@@ -87,11 +87,36 @@ impl Pages {
         self.set_links(id, &before, links);
     }
 
-    /// Gives a node other links than it had `before`. What others have linked it to since then stays, if there is room.
+    /// Has the neighbours of a node lead to it: the nearest, which is the first, if no other does.
+    pub fn link_back(&self, id: Id, neighbours: &[Id]) {
+        let mut is_linked = false;
+        for (rank, neighbour) in neighbours.iter().enumerate().rev() {
+            let before = self.node(*neighbour);
+            let most = room(before.level, self.m);
+            let admission = admit(self, *neighbour, &before.links, id, most, rank == 0 && !is_linked);
+            is_linked |= admission.links.contains(&id);
+            // First, for a crash may come between the two.
+            if let Some(link) = admission.handed_over {
+                self.edit(id, |node| node.links.extend((node.links.len() < most).then_some(link)));
+            }
+            if admission.links.iter().any(|link| !before.links.contains(link)) {
+                self.set_links(*neighbour, &before, admission.links);
+            }
+        }
+    }
+
+    /// The node of the lowest layer that has the vector of the entry. VACUUM sees to it that it leads to all.
+    pub fn root(&self) -> Option<Id> {
+        let (entry, level) = self.meta().entry()?;
+        (0..level).try_fold(entry, |id, _| Some(self.below(id)).filter(|below| *below != NONE))
+    }
+
+    /// Gives a node other links than it had `before`. What others have linked it to since then stays, if there is room, and what they have taken away stays away.
     pub fn set_links(&self, id: Id, before: &Node, mut links: Vec<Id>) {
         self.edit(id, |node| {
             let is_new = |link: &Id| !before.links.contains(link) && !links.contains(link);
             let since: Vec<Id> = node.links.iter().copied().filter(is_new).collect();
+            links.retain(|link| node.links.contains(link) || !before.links.contains(link));
             links.extend(since);
             links.truncate(room(before.level, self.m));
             node.links = links;

@@ -1,6 +1,6 @@
 //! The nearest rows, one after the other.
 
-use super::graph::{Graph, Id, NONE, descend, search};
+use super::graph::{Found, Graph, Id, NONE, descend, search};
 use super::layout::State;
 use super::memory::Tid;
 use super::pages::Pages;
@@ -88,7 +88,14 @@ impl Scan {
         }
         while self.rows.is_empty() && !self.is_finished {
             self.width = if self.width == 0 { setting(c"hnsw.ef_search", 40, 1000) } else { 4 * self.width };
-            let found = search(pages, &self.vector, &descend(pages, &self.vector, entry, 0), self.width);
+            let mut found = search(pages, &self.vector, &descend(pages, &self.vector, entry, 0), self.width);
+            // Deletions may have left a part of the graph without a way out.
+            if found.len() < self.width
+                && let Some(id) = pages.root().filter(|root| found.iter().all(|found| found.id != *root))
+            {
+                found.push(Found { distance: pages.distance(&self.vector, id), id });
+                found = search(pages, &self.vector, &found, self.width);
+            }
             self.is_finished = found.len() < self.width || self.width >= most;
             for found in found {
                 if self.given.insert(found.id) && (more != More::Strict || found.distance >= self.last) {

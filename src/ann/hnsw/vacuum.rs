@@ -1,12 +1,13 @@
 //! Taking rows out that are gone.
 //!
-//! Their nodes are marked first, so that nothing is linked to them any more, but still lead on. Who was linked to them is linked to their neighbours instead. Then
-//! nobody leads there, and their numbers are free.
+//! Their nodes are marked first, so that nothing is linked to them any more, but still lead on. What only they lead to gets other links, and who was linked
+//! to them is linked to their neighbours instead. Then nobody leads there, and their numbers are free.
 
 use super::graph::{Graph, Id, MAX_LEVEL, NONE, relinked, room};
 use super::layout::State;
 use super::memory::{Node, Tid};
 use super::pages::Pages;
+use super::reach::{self, Nodes};
 use crate::pg::Rel;
 use crate::pg::index_pages::{change, read, settle};
 use crate::pg::vacuum::{self, Removed};
@@ -38,7 +39,15 @@ pub unsafe extern "C-unwind" fn bulk_delete(
     unsafe {
         let pages = Pages::open(Rel::new((*info).index));
         let is_gone = |node: &Node| is_gone(node.tid, callback, state);
-        let removed = Vacuum { pages: &pages, gone: HashSet::new(), above: Vec::new(), live: 0 }.run(is_gone);
+        let vacuum = Vacuum {
+            pages: &pages,
+            gone: HashSet::new(),
+            above: Vec::new(),
+            lowest: Nodes::default(),
+            chained: Nodes::default(),
+            live: 0,
+        };
+        let removed = vacuum.run(is_gone);
         vacuum::report(result, pages.index, removed)
     }
 }
@@ -58,6 +67,10 @@ struct Vacuum<'a> {
     gone: HashSet<Id>,
     /// Nodes above the lowest layer: their layer, number, and the node below.
     above: Vec<(u8, Id, Id)>,
+    /// The nodes of the lowest layer that there were at first.
+    lowest: Nodes,
+    /// Those of them that stood behind another one with the same vector.
+    chained: Nodes,
     live: u64,
 }
 
@@ -68,7 +81,10 @@ impl Vacuum<'_> {
         if !self.gone.is_empty() {
             // Who has begun to link a node before it was marked may still link to it.
             settle(self.pages.index);
+            let nodes = self.pages.meta().nodes;
             self.move_entry(nodes);
+            let is_own = |id: &Id| self.lowest.contains(*id) && !self.chained.contains(*id);
+            reach::mend(self.pages, (0..nodes).filter(is_own), &self.gone);
             self.relink(nodes);
             self.free();
         }
@@ -96,6 +112,9 @@ impl Vacuum<'_> {
         let mut rows = 0;
         for ids in self.each(nodes) {
             for (id, state, node) in self.on_page(ids) {
+                if node.same != NONE {
+                    self.chained.insert(node.same);
+                }
                 if node.level > 0 && state == State::Dead {
                     // Left behind by a VACUUM that did not come to its end.
                     self.gone.insert(id);
@@ -103,10 +122,12 @@ impl Vacuum<'_> {
                     self.above.push((node.level, id, node.below));
                 } else if state == State::Dead || is_gone(&node) {
                     rows += 1;
+                    self.lowest.insert(id);
                     if !self.inherit(id, &node, &is_gone) {
                         self.gone.insert(id);
                     }
                 } else {
+                    self.lowest.insert(id);
                     self.live += 1;
                 }
             }
@@ -185,14 +206,11 @@ impl Vacuum<'_> {
                     .flat_map(|link| self.pages.links(*link))
                     .filter(|link| !self.gone.contains(link))
                     .collect();
-                let links = relinked(
-                    self.pages,
-                    id,
-                    &kept,
-                    &behind.into_iter().collect::<Vec<_>>(),
-                    room(node.level, self.pages.m),
-                );
-                self.pages.set_links(id, &node, links);
+                let most = room(node.level, self.pages.m);
+                let best = relinked(self.pages, id, &kept, &behind.into_iter().collect::<Vec<_>>(), most);
+                // A link that stays may be the only one that leads to its node.
+                let links = kept.iter().chain(best.iter().filter(|link| !kept.contains(link)));
+                self.pages.set_links(id, &node, links.copied().take(most).collect());
             }
         }
     }
