@@ -114,6 +114,17 @@ def test_own_rows_have_the_plan_of_the_others(sessions):
     assert "Index Scan" in plan(sessions[1], "SELECT * FROM orders ORDER BY id LIMIT 3")
 
 
+def test_small_tables_are_fetched_once(sessions):
+    """Not for each row of an outer query, although nobody has analyzed them."""
+    ok(sessions[1], "CREATE TABLE few (id int, n int); SELECT orochi.create_distributed_table('few', 'id', 12)")
+    ok(sessions[1], "INSERT INTO few SELECT i, i % 7 FROM generate_series(1, 60) i")
+    query = "SELECT sum((SELECT count(*) FROM few WHERE n::numeric < x)) FROM generate_series(1.0, 2000.0) x"
+    for session in sessions[1:]:
+        assert "$1" not in asked(session, query)
+        assert ok(session, query) == [(str(sum(i % 7 < x for i in range(1, 61) for x in range(1, 2001))),)]
+    ok(sessions[1], "DROP TABLE few")
+
+
 def test_generic_plans(sessions):
     """Parameters in what is grouped by; a key that is NULL."""
     found = []

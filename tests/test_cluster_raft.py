@@ -193,7 +193,7 @@ def test_silent_nodes(cluster):
         process.wait_until(lambda: len(health(first)) == 3, PATIENCE, "both nodes are named, and that they are most", 0.2)
         print(f"noticed after {time.monotonic() - began:.1f} s")
         found = first.query("SELECT object, status, detail, hint FROM orochi.health() WHERE status <> 'ok' AND \"check\" = 'cluster' ORDER BY 1 NULLS FIRST")
-        assert [row[0] for row in found] == [None, "node 2", "node 4"]
+        assert [row[0] for row in found] == [None, *(f"node {node}" for node, *_ in nodes(first)[1:])]
         assert found[0][1] == "fail" and "cannot agree on anything" in found[0][2]
         assert all(row[3] for row in found)
     finally:

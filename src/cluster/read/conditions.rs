@@ -5,7 +5,7 @@
 //! as a parameter. Everything else is checked here.
 
 use super::functions::{self, has_same_text};
-use super::{groups, planning, whole_groups};
+use super::{estimate, groups, planning, whole_groups};
 use crate::cluster::parameters::parameter;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::{plan_tree, server};
@@ -260,7 +260,7 @@ unsafe fn is_of_outer_row(root: *mut PlannerInfo, node: *mut Node, outer: Relids
             NodeTag::T_Param => {
                 (*node.cast::<Param>()).paramkind == ParamKind::PARAM_EXEC
                     && planning::only_reads(root)
-                    && (!(1.0..FEW_PAGES).contains(&(*root).total_table_pages) || are_results(root, node))
+                    && (!(1.0..FEW_PAGES).contains(&estimate::pages_here(root)) || are_results(root, node))
             }
             _ => false,
         };

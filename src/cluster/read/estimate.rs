@@ -1,11 +1,34 @@
 //! How many rows a distributed table has.
 
-use crate::pg::Rel;
 use crate::pg::compat::pointers;
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::*;
 
 /// Rows of a table that has none here and was not analyzed.
 const UNKNOWN_ROWS: f64 = 1000.0;
+
+/// What PostgreSQL takes a smaller heap to have that was never vacuumed or analyzed. Autovacuum leaves shards of a few rows so for ever.
+const ASSUMED_PAGES: BlockNumber = 10;
+
+/// Pages of the tables that a query reads here, as they are.
+///
+/// # Safety
+/// `root` must be a query whose relations have their sizes.
+pub unsafe fn pages_here(root: *mut PlannerInfo) -> f64 {
+    // SAFETY: the caller's promise; the arrays have as many relations, or null, and the planner has locked the tables.
+    unsafe {
+        let relations = std::slice::from_raw_parts((*root).simple_rel_array, (*root).simple_rel_array_size as usize);
+        let assumed = relations.iter().filter(|rel| {
+            !rel.is_null() && (***rel).rtekind == RTEKind::RTE_RELATION && (***rel).pages == ASSUMED_PAGES
+        });
+        let missing = assumed.filter(|rel| !is_dummy_rel(**rel)).map(|rel| {
+            let table = OpenRel::table((**(*root).simple_rte_array.add((**rel).relid as usize)).relid, NoLock);
+            let is_heap = (*table.rel().raw()).rd_tableam == GetHeapamTableAmRoutine();
+            if is_heap { ASSUMED_PAGES.saturating_sub(table.rel().physical_blocks()) } else { 0 }
+        });
+        (*root).total_table_pages - missing.map(f64::from).sum::<f64>()
+    }
+}
 
 /// Estimates the whole table by the part that is here, which is one of so many.
 ///
