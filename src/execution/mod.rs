@@ -21,6 +21,7 @@ pub mod fetches;
 mod join;
 mod order;
 pub mod ranks;
+mod record_block;
 mod records;
 mod shared_state;
 mod spread;

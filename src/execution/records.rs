@@ -3,6 +3,7 @@
 use super::aggregate::{Reader, put};
 use super::batch::{Column, Kind, MAX_ROWS, Values};
 use super::expression::Gatherer;
+use super::record_block;
 use crate::encoding::Decimal;
 use crate::pg::error::OrochiError;
 use crate::pg::temp_file::TempFile;
@@ -48,19 +49,10 @@ impl Records {
     /// Reads the next ones in the place of those that were here; false at the end of the file.
     pub fn read(&mut self, file: &mut TempFile) -> Result<bool, OrochiError> {
         self.clear();
-        let mut len = [0; 8];
-        while !self.is_full() {
-            if !file.read(&mut len)? {
+        while self.lengths.len() + record_block::MAX_RECORDS <= MAX_ROWS {
+            if !record_block::read(file, &mut self.bytes, &mut self.lengths)? {
                 return Ok(false);
             }
-            let start = self.bytes.len();
-            let len = u64::from_le_bytes(len) as usize;
-            self.bytes.try_reserve(len).map_err(|_| OrochiError::OutOfMemory {
-                detail: format!("Failed on a row of {len} bytes in a temporary file."),
-            })?;
-            self.bytes.resize(start + len, 0);
-            file.read(self.bytes.get_mut(start..).unwrap_or_default())?;
-            self.lengths.push(len);
         }
         Ok(true)
     }
@@ -76,13 +68,6 @@ impl Records {
         }
         Ok(readers)
     }
-}
-
-/// Appends a record to a file; how many bytes that takes there.
-pub fn write(file: &mut TempFile, record: &[u8]) -> u64 {
-    file.write(&(record.len() as u64).to_le_bytes());
-    file.write(record);
-    record.len() as u64 + 8
 }
 
 /// Appends the value that a column has in a row.

@@ -1,6 +1,6 @@
 //! Rows that take more memory than they may are spread over temporary files by a hash of their keys, and then looked at file by file.
 
-use super::records;
+use super::record_block::Block;
 use super::shared_state::SharedState;
 use crate::pg::temp_file::TempFile;
 
@@ -11,13 +11,13 @@ pub const BITS: u32 = 4;
 
 /// Files that are being written, each of which is made for its first row.
 #[derive(Default)]
-pub struct Spread(Vec<Option<TempFile>>);
+pub struct Spread(Vec<Option<(TempFile, Block)>>);
 
 /// What a row has taken.
 pub struct Written {
     /// Whether it was the first of its file.
     pub opened: bool,
-    /// Bytes in the file.
+    /// Bytes that have gone to the file with it.
     pub bytes: u64,
 }
 
@@ -40,19 +40,26 @@ impl Spread {
         let part = hash as usize % FILES;
         let mut written = Written { opened: false, bytes: 0 };
         if let Some(place) = self.0.get_mut(part) {
-            let file = place.get_or_insert_with(|| {
+            let (file, block) = place.get_or_insert_with(|| {
                 written.opened = true;
                 // SAFETY: the caller's promise.
-                unsafe { shared.map_or_else(|| TempFile::create(), |(shared, name)| shared.write(name, part)) }
+                let file =
+                    unsafe { shared.map_or_else(|| TempFile::create(), |(shared, name)| shared.write(name, part)) };
+                (file, Block::default())
             });
-            written.bytes = records::write(file, record);
+            written.bytes = block.push(file, record);
         }
         written
     }
 
-    /// Takes the files, each in its place.
+    /// Writes the rows that wait; how many bytes that takes.
+    pub fn flush(&mut self) -> u64 {
+        self.0.iter_mut().flatten().map(|(file, block)| block.flush(file)).sum()
+    }
+
+    /// Takes the files, each in its place, with what has been flushed.
     pub fn take(&mut self) -> impl Iterator<Item = Option<TempFile>> + use<> {
-        std::mem::take(&mut self.0).into_iter()
+        std::mem::take(&mut self.0).into_iter().map(|open| open.map(|(file, _)| file))
     }
 
     /// Lets others read what was written for them.

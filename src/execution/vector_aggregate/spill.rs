@@ -93,6 +93,7 @@ impl State {
             *partitions += u64::from(written.opened);
             *bytes += written.bytes;
         }
+        *bytes += open.flush();
         counters::add(Counter::AggregateSpillBytes, *bytes - before);
         self.spill = spill;
         self.start_over();

@@ -101,8 +101,15 @@ impl Spill {
         counters::add(Counter::JoinSpillBytes, self.bytes - before);
     }
 
+    fn flush(&mut self) {
+        let bytes = self.build.flush() + self.probe.flush();
+        self.bytes += bytes;
+        counters::add(Counter::JoinSpillBytes, bytes);
+    }
+
     /// The files that were written are to be joined.
     fn close(&mut self) {
+        self.flush();
         let level = self.level + 1;
         let pairs = self.build.take().zip(self.probe.take());
         self.parts.extend(pairs.map(|(build, probe)| Part { level, build, probe }));
@@ -122,6 +129,7 @@ impl Spill {
 
     /// Lets the others read what was written.
     pub fn publish(&mut self) {
+        self.flush();
         self.build.publish();
         self.probe.publish();
     }
