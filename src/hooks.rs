@@ -232,7 +232,7 @@ unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
     // SAFETY: core's arguments.
     unsafe {
         let finish = || {
-            if !write_buffer::is_empty() {
+            if !write_buffer::is_empty() || columnar::bulk::is_active() {
                 before_finish(query);
             }
             let next = PREVIOUS.get().and_then(|p| p.executor_finish).unwrap_or(unguarded::standard_ExecutorFinish);
@@ -261,7 +261,9 @@ unsafe extern "C-unwind" fn before_finish(query: *mut QueryDesc) {
     unsafe {
         let writes = (*query).operation != CmdType::CMD_SELECT || (*(*query).plannedstmt).hasModifyingCTE;
         if writes {
-            write_buffer::flush_command((*(*query).estate).es_output_cid);
+            let cid = (*(*query).estate).es_output_cid;
+            columnar::bulk::forget_command(cid);
+            write_buffer::flush_command(cid);
         }
     }
 }

@@ -221,7 +221,9 @@ def test_deleting_on_a_full_disk(fresh, small_disk):
             file.write(bytes(8192))
     count = "SELECT count(*), sum(a::bigint) FROM t"
     before = ok(session, count)
-    assert perform(session, "DELETE FROM t").error[0] == "53100"
+    # One large statement may fit into pages that the table has.
+    in_steps = "DO 'BEGIN FOR i IN 0..2999 LOOP DELETE FROM t WHERE a BETWEEN i * 100 AND i * 100 + 99; END LOOP; END'"
+    assert perform(session, in_steps).error[0] == "53100"
     assert ok(session, count) == before
     os.truncate(ballast, ballast.stat().st_size - 8 * 2**20)
     for start in range(0, 150_000, 15_000):

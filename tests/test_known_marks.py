@@ -118,6 +118,8 @@ def test_workers_are_told_the_marks(make_server):
         return min(blocks(session, SUM) for _ in range(6))
 
     few = least()
+    # Small statements, which leave a tombstone for each row.
+    ok(session, "DO 'BEGIN FOR i IN 0..39 LOOP DELETE FROM c_t WHERE id % 3 = 0 AND id BETWEEN i * 300 AND i * 300 + 299; END LOOP; END'")
     ok(session, "DELETE FROM c_t WHERE id % 3 = 0")
     # The leader remembers nothing yet.
     many = least()

@@ -1,18 +1,19 @@
 //! The table access method: PostgreSQL's callbacks, each handed on to the module that does the work.
 
-use super::dml::{self, Change, LockRequest};
+use super::dml::{self, Change};
 use super::index_build::{self, Build, Extent};
 use super::read::scan::{self, Shared};
 use super::read::{by_number, fetch, lookup};
+use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
 use super::stripe::far;
 use super::write::{insert, write_buffer};
-use super::{storage, vacuum};
+use super::{bulk, storage, vacuum};
 use crate::pg::compat::table_am::{self, Versioned};
 use crate::pg::error::OrochiError;
 use crate::pg::error_fields::keep;
 use crate::pg::sample;
-use crate::pg::snapshot::Snap;
+use crate::pg::snapshot::{Kind, Snap};
 use crate::pg::{Rel, compat, heap};
 use pgrx::pg_sys::*;
 use pgrx::{pg_guard, pg_sys};
@@ -221,9 +222,11 @@ unsafe extern "C-unwind" fn index_fetch_tuple(
     // SAFETY: core's arguments.
     unsafe {
         *call_again = false;
-        let found = fetch::fetch(data, *item, snapshot, slot);
+        let is_replaced = Snap::new(snapshot).kind() == Kind::Dirty
+            && tid::from_tid(*item).is_some_and(|row| bulk::has_just_updated(Rel::new((*data).rel), row));
+        let found = !is_replaced && fetch::fetch(data, *item, snapshot, slot);
         if !all_dead.is_null() {
-            *all_dead = !found && fetch::is_dead_to_all(data, *item);
+            *all_dead = !found && !is_replaced && fetch::is_dead_to_all(data, *item);
         }
         found
     }
@@ -240,6 +243,9 @@ unsafe extern "C-unwind" fn tuple_fetch_row_version(
     unsafe {
         let table = rel(relation);
         let Some(row) = tid::from_tid(*item) else { return false };
+        if Snap::new(snapshot).kind() == Kind::Any && bulk::fetch(table, row, slot) {
+            return true;
+        }
         heap::note_serializable_row_read(table, *item, Snap::new(snapshot));
         Store::open(table).is_some_and(|store| by_number::fetch(&store, row, Snap::new(snapshot), slot))
     }
@@ -257,7 +263,7 @@ unsafe extern "C-unwind" fn tuple_get_latest_tid(desc: TableScanDesc, item: Item
     unsafe {
         if let Some(row) = tid::from_tid(*item) {
             let snapshot = Snap::new((*desc).rs_snapshot);
-            *item = tid::to_tid(dml::latest_version(rel((*desc).rs_rd), row, snapshot));
+            *item = tid::to_tid(row_lock::latest_version(rel((*desc).rs_rd), row, snapshot));
         }
     }
 }
@@ -388,7 +394,7 @@ unsafe extern "C-unwind" fn tuple_lock(
             lock_updates: flags & LOCK_UPDATE_IN_PROGRESS != 0,
             find_last: flags & FIND_LAST_VERSION != 0,
         };
-        let (result, what, locked) = dml::lock(table, row, request);
+        let (result, what, locked) = row_lock::lock(table, row, request);
         *item = tid::to_tid(locked);
         // INSERT ... ON CONFLICT looks at who made a row that it cannot see.
         if matches!(result, TM_Result::TM_Ok | TM_Result::TM_Invisible) {

@@ -1,29 +1,29 @@
-//! UPDATE, DELETE and row locks (docs/storage.md, "Writing").
+//! UPDATE and DELETE (docs/storage.md, "Writing").
 
+use super::bulk;
 use super::read::{by_number, lookup};
-use super::row_state::{self, Handle, Resolved};
+use super::row_state::{self, By, Handle, Holders, Resolved};
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
-use super::write::{pressure, write_buffer};
+use super::write::pressure;
 use crate::pg::Rel;
 use crate::pg::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
-use crate::pg::snapshot::{DirtySnapshot, Snap};
+use crate::pg::snapshot::Snap;
 use crate::pg::values::PallocTuple;
-use crate::workers::mover_xids;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 
 /// After an operation on `handle` found it deleted: true if only the mover was at it, so that the row lives on elsewhere.
-fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
+pub fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
     pgrx::check_for_interrupts!();
     match handle {
         Handle::Row { .. } => lookup::in_stripe_now(store, row),
-        Handle::LockTuple(_) => !row_state::read(store, row).dead,
+        Handle::LockTuple(_) => !Holders::of(store, row).is_ended_singly(),
     }
 }
 
 /// Makes what the heap said about storage tuples speak of rows of the table.
-fn translate(store: &Store, row: RowNumber, failure: &mut TM_FailureData) {
+pub fn translate(store: &Store, row: RowNumber, failure: &mut TM_FailureData) {
     if heap::moved_partitions(&failure.ctid) {
         return;
     }
@@ -57,7 +57,7 @@ fn obtain(
 }
 
 /// What comes of how a row stands; nothing if that has to be found out again.
-fn take(
+pub fn take(
     store: &Store,
     row: RowNumber,
     resolved: Resolved,
@@ -69,33 +69,34 @@ fn take(
         Resolved::Handle(handle) => Some(Ok(handle)),
         Resolved::Free => row_state::make_lock_tuple(store, row).map(Ok),
         Resolved::Gone => Some(Err(gone(row))),
-        Resolved::GoneByUs(xid, command) => Some(Err(gone_by_us(row, xid, command, cid))),
-        Resolved::Contested(xid) => {
-            let refused = match policy {
-                None => TM_Result::TM_BeingModified,
-                Some(policy) if wait_by_policy(store, xid, tid::to_tid(row), policy) => return None,
-                Some(_) => TM_Result::TM_WouldBlock,
+        Resolved::Ended(ending) => {
+            let ctid = tid::to_tid(ending.successor.map_or(row, |next| next.row));
+            let failure = TM_FailureData { ctid, xmax: ending.xid, ..Default::default() };
+            let result = match (ending.by, policy) {
+                (By::Us(cmax), _) => return Some(Err(gone_by_us(TM_FailureData { cmax, ..failure }, cid))),
+                (By::Committed, _) if ending.successor.is_some() => TM_Result::TM_Updated,
+                (By::Committed, _) => TM_Result::TM_Deleted,
+                (By::Other, None) => TM_Result::TM_BeingModified,
+                (By::Other, Some(policy)) if wait_by_policy(store, ending.xid, tid::to_tid(row), policy) => {
+                    return None;
+                }
+                (By::Other, Some(_)) => TM_Result::TM_WouldBlock,
             };
-            Some(Err((refused, TM_FailureData { xmax: xid, ..gone(row).1 })))
+            Some(Err((result, failure)))
         }
     }
 }
 
 /// The outcome for a row that our own transaction has marked as deleted.
-fn gone_by_us(
-    row: RowNumber,
-    xmax: pg_sys::TransactionId,
-    cmax: pg_sys::CommandId,
-    cid: pg_sys::CommandId,
-) -> (TM_Result::Type, TM_FailureData) {
-    if cmax < cid {
+fn gone_by_us(failure: TM_FailureData, cid: pg_sys::CommandId) -> (TM_Result::Type, TM_FailureData) {
+    if failure.cmax < cid {
         ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             "attempted to change or lock a row that is not visible"
         );
     }
-    (TM_Result::TM_SelfModified, TM_FailureData { xmax, cmax, ..gone(row).1 })
+    (TM_Result::TM_SelfModified, failure)
 }
 
 /// True if a referential-integrity snapshot does not see a stripe row, which then counts as updated.
@@ -144,12 +145,16 @@ pub fn delete(
     changing_partition: bool,
 ) -> (TM_Result::Type, TM_FailureData) {
     activity::note_change();
+    if change.crosscheck.is_null() && !changing_partition && bulk::delete(table, row, change.cid) {
+        deleted(table, row);
+        return (TM_Result::TM_Ok, TM_FailureData::default());
+    }
     let store = Store::open_for_write(table);
     loop {
         let handle = match claim(&store, row, change, changing_partition) {
             Claim::Handle(handle) => handle,
             Claim::Marked => {
-                deleted(&store, row);
+                deleted(table, row);
                 return (TM_Result::TM_Ok, TM_FailureData::default());
             }
             Claim::Refused(outcome) => return outcome,
@@ -170,7 +175,7 @@ pub fn delete(
         }
         if result == TM_Result::TM_Ok {
             retire(&store, row, handle, change.cid);
-            deleted(&store, row);
+            deleted(table, row);
         } else {
             translate(&store, row, &mut failure);
         }
@@ -212,10 +217,10 @@ fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool
 }
 
 /// Notes that a row was deleted.
-fn deleted(store: &Store, row: RowNumber) {
-    heap::check_serializable_write(store.table(), Some(tid::to_tid(row)));
+fn deleted(table: Rel, row: RowNumber) {
+    heap::check_serializable_write(table, Some(tid::to_tid(row)));
     // SAFETY: the table is open.
-    unsafe { pg_sys::pgstat_count_heap_delete(store.table().raw()) };
+    unsafe { pg_sys::pgstat_count_heap_delete(table.raw()) };
 }
 
 /// Finishes the deletion of the version behind `handle`.
@@ -244,6 +249,15 @@ pub struct Updated {
 /// # Safety
 /// `new` must be a non-empty slot of the table's row type.
 pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlot, change: Change) -> Updated {
+    // SAFETY: the caller's promise.
+    let in_bulk = || unsafe { bulk::update(table, old, new, change.cid) };
+    if let Some(next) = change.crosscheck.is_null().then(in_bulk).flatten() {
+        // SAFETY: as above.
+        unsafe { updated(table, old, (next.row, new), pg_sys::InvalidTransactionId, change.cid) };
+        let lock_mode =
+            if next.keeps_key { LockTupleMode::LockTupleNoKeyExclusive } else { LockTupleMode::LockTupleExclusive };
+        return Updated { result: TM_Result::TM_Ok, failure: TM_FailureData::default(), lock_mode };
+    }
     pressure::admit(table, change.cid);
     let store = Store::open_for_write(table);
     // SAFETY: the caller's promise.
@@ -277,15 +291,8 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
         if result == TM_Result::TM_Ok {
             row::insert_rest(&store, number, image, change.cid);
             retire(&store, old, handle, change.cid);
-            heap::check_serializable_write(table, Some(tid::to_tid(old)));
-            // SAFETY: the slot and the table are valid.
-            unsafe {
-                (*new).tts_tid = tid::to_tid(number);
-                (*new).tts_tableOid = table.oid();
-                let xmin = pg_sys::GetCurrentTransactionId();
-                slot::set_system(new, slot::System { xmin, xmax, cid: change.cid });
-                crate::pg::compat::count_update(table.raw());
-            }
+            // SAFETY: the caller's promise.
+            unsafe { updated(table, old, (number, new), xmax, change.cid) };
         } else {
             translate(&store, old, &mut failure);
         }
@@ -293,152 +300,29 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     }
 }
 
-/// How a row is to be locked.
-#[derive(Clone, Copy)]
-pub struct LockRequest {
-    /// Command id.
-    pub cid: pg_sys::CommandId,
-    /// Strength.
-    pub mode: LockTupleMode::Type,
-    /// What to do when somebody holds it.
-    pub policy: LockWaitPolicy::Type,
-    /// Lock versions in progress as well.
-    pub lock_updates: bool,
-    /// Go on to the last version.
-    pub find_last: bool,
-}
-
-/// Locks a row version, or its last successor; returns the number of the version that was locked.
-pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::Type, TM_FailureData, RowNumber) {
-    write_buffer::settle_row(table, wanted);
-    let store = Store::open_for_write(table);
-    let mut row = wanted;
-    let mut traversed = false;
-    loop {
-        let handle = match obtain(&store, row, request.cid, Some(request.policy)) {
-            Ok(handle) => handle,
-            Err((result, failure)) => return (result, TM_FailureData { traversed, ..failure }, row),
-        };
-        wait_for_mover(&store, handle, request.policy);
-        // Core's message about a lock that is not to be had would name the storage relation.
-        let policy = match request.policy {
-            LockWaitPolicy::LockWaitError => LockWaitPolicy::LockWaitSkip,
-            policy => policy,
-        };
-        let (result, mut failure) =
-            heap::lock(store.relation(), handle.at(), request.cid, request.mode, policy, request.lock_updates);
-        if result == TM_Result::TM_WouldBlock {
-            refuse_to_wait(&store, request.policy);
-        }
-        if result == TM_Result::TM_Deleted && moved(&store, row, handle) {
-            continue;
-        }
-        if result == TM_Result::TM_Updated && request.find_last {
-            match follow(&store, &mut failure, request) {
-                Step::Next(next) => {
-                    row = next;
-                    traversed = true;
-                    continue;
-                }
-                Step::Stop(result) => {
-                    translate(&store, row, &mut failure);
-                    return (result, TM_FailureData { traversed: true, ..failure }, row);
-                }
-            }
-        }
-        if result != TM_Result::TM_Ok {
-            translate(&store, row, &mut failure);
-        }
-        failure.traversed = traversed;
-        return (result, failure, row);
-    }
-}
-
-/// A lock that must not wait waits for the mover all the same: it holds rows for milliseconds, and a heap has no mover.
-fn wait_for_mover(store: &Store, handle: Handle, policy: LockWaitPolicy::Type) {
-    if policy == LockWaitPolicy::LockWaitBlock {
-        return;
-    }
-    let Some(stored) = store.fetch(handle.at(), Snap::any()) else { return };
-    let xid = heap::update_xid(stored.pinned.header());
-    drop(stored);
-    if xid != pg_sys::InvalidTransactionId && mover_xids::is_mover(xid) {
-        heap::wait_for(store.relation(), xid, handle.at());
-    }
-}
-
-enum Step {
-    /// Lock this version.
-    Next(RowNumber),
-    /// Give up with this outcome.
-    Stop(TM_Result::Type),
-}
-
-/// Follows the update chain of the storage relation from a version that was found updated.
-fn follow(store: &Store, failure: &mut TM_FailureData, request: LockRequest) -> Step {
-    let mut at = failure.ctid;
-    let mut prior = failure.xmax;
-    loop {
-        pgrx::check_for_interrupts!();
-        if heap::moved_partitions(&at) {
-            ereport!(
-                ERROR,
-                PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                "tuple to be locked was already moved to another partition due to concurrent update"
-            );
-        }
-        let mut dirty = DirtySnapshot::new();
-        let Some(stored) = store.fetch(at, dirty.snap()) else { return Step::Stop(TM_Result::TM_Deleted) };
-        let Item::Row { row, .. } = stored.item else { return Step::Stop(TM_Result::TM_Deleted) };
-        if heap::raw_xmin(stored.pinned.header()) != prior {
-            return Step::Stop(TM_Result::TM_Deleted);
-        }
-        if stored.visible() {
-            if let Some(holder) = dirty.deleter() {
-                drop(stored);
-                if !wait_by_policy(store, holder, at, request.policy) {
-                    return Step::Stop(TM_Result::TM_WouldBlock);
-                }
-                continue;
-            }
-            return visible_successor(&stored, row, prior, failure, request);
-        }
-        if lookup::in_stripe_now(store, row) {
-            return Step::Next(row);
-        }
-        let header = stored.pinned.header();
-        if tid::same(&header.t_ctid, &at) {
-            return Step::Stop(TM_Result::TM_Deleted);
-        }
-        prior = heap::update_xid(header);
-        at = header.t_ctid;
-    }
-}
-
-/// The successor can be locked, unless our own command made it.
-fn visible_successor(
-    stored: &super::store::Stored,
-    row: RowNumber,
-    prior: pg_sys::TransactionId,
-    failure: &mut TM_FailureData,
-    request: LockRequest,
-) -> Step {
-    // SAFETY: a pure test; HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
+/// Notes that a row was replaced, and tells the slot of the new version where that is.
+///
+/// # Safety
+/// The slot must be valid.
+unsafe fn updated(
+    table: Rel,
+    old: RowNumber,
+    (number, new): (RowNumber, *mut pg_sys::TupleTableSlot),
+    xmax: pg_sys::TransactionId,
+    cid: pg_sys::CommandId,
+) {
+    heap::check_serializable_write(table, Some(tid::to_tid(old)));
+    // SAFETY: the caller's promise; the table is open.
     unsafe {
-        if pg_sys::TransactionIdIsCurrentTransactionId(prior) {
-            let cmin = pg_sys::HeapTupleHeaderGetCmin(crate::pg::compat::header_ptr(stored.pinned.header()));
-            if cmin >= request.cid {
-                failure.xmax = prior;
-                failure.cmax = cmin;
-                return Step::Stop(TM_Result::TM_SelfModified);
-            }
-        }
+        (*new).tts_tid = tid::to_tid(number);
+        (*new).tts_tableOid = table.oid();
+        slot::set_system(new, slot::System { xmin: pg_sys::GetCurrentTransactionId(), xmax, cid });
+        crate::pg::compat::count_update(table.raw());
     }
-    Step::Next(row)
 }
 
 /// Waits for `holder` as the policy says; false if the row is to be skipped.
-fn wait_by_policy(
+pub fn wait_by_policy(
     store: &Store,
     holder: pg_sys::TransactionId,
     at: pg_sys::ItemPointerData,
@@ -457,45 +341,12 @@ fn wait_by_policy(
 }
 
 /// Raises an error if a row that is locked is not to be skipped.
-fn refuse_to_wait(store: &Store, policy: LockWaitPolicy::Type) {
+pub fn refuse_to_wait(store: &Store, policy: LockWaitPolicy::Type) {
     if policy == LockWaitPolicy::LockWaitError {
         ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
             format!("could not obtain lock on row in relation \"{}\"", store.table().name())
         );
-    }
-}
-
-/// The last version of a row that the snapshot sees, starting from one that it may see (WHERE CURRENT OF, currtid).
-pub fn latest_version(table: Rel, start: RowNumber, snapshot: Snap) -> RowNumber {
-    let Some(store) = Store::open(table) else { return start };
-    let (mut row, mut latest) = (start, start);
-    loop {
-        if lookup::sees(&store, row, snapshot) {
-            latest = row;
-        }
-        let now = row_state::read(&store, row);
-        let handle = now.row.filter(|_| !lookup::in_stripe_now(&store, row)).or(now.lock_tuple);
-        let next = handle.and_then(|(handle, _)| successor(&store, handle));
-        match next {
-            Some(next) if next != row => row = next,
-            _ => return latest,
-        }
-    }
-}
-
-/// The version that replaced the one behind `handle`.
-fn successor(store: &Store, handle: Handle) -> Option<RowNumber> {
-    let stored = store.fetch(handle.at(), Snap::any())?;
-    let (replaced, next) = (heap::update_xid(stored.pinned.header()), stored.pinned.header().t_ctid);
-    if replaced == pg_sys::InvalidTransactionId || tid::same(&next, &handle.at()) || heap::moved_partitions(&next) {
-        return None;
-    }
-    drop(stored);
-    let next = store.fetch(next, Snap::any())?;
-    match next.item {
-        Item::Row { row, .. } if heap::raw_xmin(next.pinned.header()) == replaced => Some(row),
-        _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! The columnar table access method. docs/storage.md is its contract.
 
 pub mod am;
+pub mod bulk;
 pub mod copy;
 mod dml;
 mod health;
@@ -11,6 +12,7 @@ pub mod mover;
 mod options;
 pub mod read;
 pub mod rewrites;
+mod row_lock;
 mod row_state;
 mod sql;
 pub mod statements;
@@ -37,6 +39,7 @@ pub fn init() {
     options::register();
     shmem::register(&pressure::AREA);
     shmem::register(&known_tombstones::AREA);
+    shmem::register(&store::span_lock::AREA);
     shmem::register(&rewrites::AREA);
     crate::monitor::health::register(health::check);
     crate::monitor::metrics::register(pressure::measure);

@@ -1,12 +1,14 @@
 //! The state of a row, which changes and locks of it go by (docs/storage.md, "Writing").
 
 use super::read::{lookup, snapshot_stripes};
-use super::store::key::{Item, RowNumber};
-use super::store::{Store, Stored, row, tid};
+use super::store::bulk_tombstone::{self, Successor};
+use super::store::key::{Item, KeyRange, RowNumber, Span};
+use super::store::span_lock::SpanLock;
+use super::store::{Probe, Store, Stored, row, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::compat;
 use crate::pg::snapshot::{DirtySnapshot, Snap};
+use crate::pg::{compat, heap};
 use pgrx::pg_sys;
 
 /// The storage tuple that stands for a row in locks, updates and deletions.
@@ -32,72 +34,87 @@ impl Handle {
     }
 }
 
-/// What the row store and the tombstones say about a row, now.
-pub struct RowState {
-    /// The row in the row store, and whether it is alive there.
-    pub row: Option<(Handle, bool)>,
+/// A tombstone on a row that is not rolled back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Ending {
+    pub xid: pg_sys::TransactionId,
+    pub by: By,
+    /// Of a bulk tombstone. Other new versions are found by the lock tuple.
+    pub successor: Option<Successor>,
+    is_bulk: bool,
+}
+
+/// Who has made a tombstone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum By {
+    Committed,
+    /// Another transaction in progress.
+    Other,
+    /// This command of our own transaction.
+    Us(pg_sys::CommandId),
+}
+
+/// Who holds a stripe row, now.
+pub struct Holders {
     /// Its lock tuple, and whether that is alive.
     pub lock_tuple: Option<(Handle, bool)>,
-    /// Whether a tombstone says that it is deleted.
-    pub dead: bool,
-    /// The transaction and the command, if these are ours, that made the tombstone.
-    deleted_by_us: Option<(pg_sys::TransactionId, pg_sys::CommandId)>,
-    /// Another transaction in progress that has made a tombstone.
-    deleted_by: Option<pg_sys::TransactionId>,
+    pub ending: Option<Ending>,
 }
 
-/// Looks at a row.
-pub fn read(store: &Store, row: RowNumber) -> RowState {
-    let mut state = RowState { row: None, lock_tuple: None, dead: false, deleted_by_us: None, deleted_by: None };
-    let mut items = store.scan_row_with_locks(row, Snap::latest());
-    while let Some(stored) = items.next_any() {
-        let (at, visible) = (stored.pinned.tid(), stored.visible());
-        match stored.item {
-            Item::Row { part: 0, .. } => {
-                state.row = Some((Handle::Row { at, parts: row::part_count(stored.pinned.view()) }, visible));
+impl Holders {
+    /// Looks at a row.
+    pub fn of(store: &Store, row: RowNumber) -> Self {
+        let mut now = Self { lock_tuple: None, ending: None };
+        let mut items = store.scan_holders(row, row, Snap::latest());
+        while let Some(stored) = items.next_any() {
+            match stored.item {
+                // Of several lock tuples the living one counts; else the last, which leads to the row's successor.
+                Item::LockTuple(_) if stored.visible() || now.living_lock_tuple().is_none() => {
+                    now.lock_tuple = Some((Handle::LockTuple(stored.pinned.tid()), stored.visible()));
+                }
+                _ if tombstones::is_on(store, &stored, row) => now.ending = ending(store, &stored, row).or(now.ending),
+                _ => {}
             }
-            // Of several lock tuples the living one counts; else the last, which leads to the row's successor.
-            Item::LockTuple(_) if visible || !state.lock_tuple.is_some_and(|(_, v)| v) => {
-                state.lock_tuple = Some((Handle::LockTuple(at), visible));
-            }
-            Item::Tombstone(_) if visible => {
-                state.dead = true;
-                state.deleted_by_us = our_command(&stored);
-            }
-            Item::Tombstone(_) => match insertion(store, at) {
-                Insertion::InProgress(xid) => state.deleted_by = Some(xid),
-                // Since the look before this one.
-                Insertion::Committed => state.dead = true,
-                Insertion::RolledBack => {}
-            },
-            _ => {}
         }
+        now
     }
-    state
+
+    fn living_lock_tuple(&self) -> Option<Handle> {
+        self.lock_tuple.filter(|(_, is_alive)| *is_alive).map(|(handle, _)| handle)
+    }
+
+    /// Whether the row has gone with its lock tuple, if it has one.
+    pub fn is_ended_singly(&self) -> bool {
+        self.ending.is_some_and(|ending| !ending.is_bulk && ending.by != By::Other)
+    }
 }
 
-fn our_command(tombstone: &Stored) -> Option<(pg_sys::TransactionId, pg_sys::CommandId)> {
+/// What a tombstone that was read with [`Snap::latest`] says of one of its rows.
+fn ending(store: &Store, tombstone: &Stored, row: RowNumber) -> Option<Ending> {
     let xid = tombstone.pinned.xmin();
-    // SAFETY: pure tests; HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
-    unsafe {
-        pg_sys::TransactionIdIsCurrentTransactionId(xid)
-            .then(|| (xid, pg_sys::HeapTupleHeaderGetCmin(compat::header_ptr(tombstone.pinned.header()))))
-    }
+    let by = match tombstone.visible() {
+        // SAFETY: HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
+        true if heap::is_current(xid) => unsafe {
+            By::Us(pg_sys::HeapTupleHeaderGetCmin(compat::header_ptr(tombstone.pinned.header())))
+        },
+        true => By::Committed,
+        false => {
+            let mut dirty = DirtySnapshot::new();
+            store.fetch(tombstone.pinned.tid(), dirty.snap()).filter(Stored::visible)?;
+            // It may have committed since the look before this one.
+            dirty.inserter().map_or(By::Committed, |_| By::Other)
+        }
+    };
+    let is_bulk = matches!(tombstone.item, Item::BulkTombstone(_));
+    let successor = is_bulk.then(|| tombstone.pinned.locked(|payload| bulk_tombstone::successor(payload, row)));
+    Some(Ending { xid, by, successor: successor.flatten(), is_bulk })
 }
 
-/// What has become of another transaction's insertion.
-enum Insertion {
-    InProgress(pg_sys::TransactionId),
-    Committed,
-    RolledBack,
-}
-
-fn insertion(store: &Store, at: pg_sys::ItemPointerData) -> Insertion {
-    let mut dirty = DirtySnapshot::new();
-    if !store.fetch(at, dirty.snap()).is_some_and(|stored| stored.visible()) {
-        return Insertion::RolledBack;
-    }
-    dirty.inserter().map_or(Insertion::Committed, Insertion::InProgress)
+/// A row's tuple in the row store, and whether it is alive there.
+pub fn in_row_store(store: &Store, row: RowNumber) -> Option<(Handle, bool)> {
+    let first = Item::Row { row, part: 0 }.key();
+    let stored = Probe::new(store, [KeyRange { from: first, to: first }], Snap::latest()).next_any()?;
+    Some((Handle::Row { at: stored.pinned.tid(), parts: row::part_count(stored.pinned.view()) }, stored.visible()))
 }
 
 /// What to go by.
@@ -106,41 +123,44 @@ pub enum Resolved {
     Handle(Handle),
     /// A stripe row that nobody holds.
     Free,
-    /// A stripe row that a transaction in progress has deleted.
-    Contested(pg_sys::TransactionId),
-    /// It is deleted, or never was.
+    /// A stripe row that has a tombstone, and no lock tuple that would know of it.
+    Ended(Ending),
+    /// It has left its stripe, or is in none yet.
     Gone,
-    /// This command of our own transaction has deleted it, without a lock tuple.
-    GoneByUs(pg_sys::TransactionId, pg_sys::CommandId),
 }
 
 /// Finds what stands for a row.
 pub fn resolve(store: &Store, row: RowNumber) -> Resolved {
-    let now = read(store, row);
-    if let Some((handle, visible)) = now.row
-        && (visible || !lookup::in_stripe_now(store, row))
+    if let Some((handle, is_alive)) = in_row_store(store, row)
+        && (is_alive || !lookup::in_stripe_now(store, row))
     {
         return Resolved::Handle(handle);
     }
-    if let Some((handle, visible)) = now.lock_tuple
-        && (visible || now.dead)
-    {
-        return Resolved::Handle(handle);
-    }
-    match (now.dead, now.deleted_by) {
-        (true, _) => now.deleted_by_us.map_or(Resolved::Gone, |(xid, command)| Resolved::GoneByUs(xid, command)),
-        (false, Some(other)) => Resolved::Contested(other),
-        (false, None) if lookup::in_stripe_now(store, row) => Resolved::Free,
-        (false, None) => Resolved::Gone,
+    let now = Holders::of(store, row);
+    match (now.lock_tuple, now.ending) {
+        (_, Some(ending)) if ending.is_bulk => Resolved::Ended(ending),
+        (Some((handle, is_alive)), _) if is_alive || now.is_ended_singly() => Resolved::Handle(handle),
+        (_, Some(ending)) => Resolved::Ended(ending),
+        (_, None) if lookup::in_stripe_now(store, row) => Resolved::Free,
+        (_, None) => Resolved::Gone,
     }
 }
 
 /// Makes the lock tuple of a stripe row, unless the row's state has changed meanwhile.
 pub fn make_lock_tuple(store: &Store, row: RowNumber) -> Option<Handle> {
-    if_free(store, row, || {
-        counters::add(Counter::AnchorsCreated, 1);
-        Handle::LockTuple(store.insert_lock_tuple(row))
-    })
+    if_free(store, row, || insert_lock_tuple(store, row))
+}
+
+/// The lock tuple of a version that an update in progress has replaced or made, for who shares its key; none if its tombstone is not that one any more.
+pub fn lock_tuple_beside(store: &Store, row: RowNumber, ending: Option<Ending>) -> Option<Handle> {
+    let _lock = SpanLock::take(store.table(), Span::of(row));
+    let now = Holders::of(store, row);
+    (now.ending == ending).then(|| now.living_lock_tuple().unwrap_or_else(|| insert_lock_tuple(store, row)))
+}
+
+fn insert_lock_tuple(store: &Store, row: RowNumber) -> Handle {
+    counters::add(Counter::AnchorsCreated, 1);
+    Handle::LockTuple(store.insert_lock_tuple(row))
 }
 
 /// Marks a stripe row as deleted that has no lock tuple, unless its state has changed meanwhile. Whoever wants the row from then on meets
@@ -151,22 +171,15 @@ pub fn delete_if_free(store: &Store, row: RowNumber, cid: pg_sys::CommandId) -> 
 
 /// Marks a row as deleted.
 pub fn insert_tombstone(store: &Store, row: RowNumber, cid: pg_sys::CommandId) {
-    snapshot_stripes::note_tombstone();
+    snapshot_stripes::note_tombstone(cid);
     store.insert(Item::Tombstone(row).key(), &[], cid, 0);
     known_tombstones::count(store.relation().file(), row);
 }
 
-/// Does something with a stripe row that nobody holds, while nobody else can.
+/// Does something with a row that was found [`Resolved::Free`] if it still is, while nobody else can. It has not left the stripes: a tombstone that is newer than
+/// the statement's snapshot stays.
 fn if_free<T>(store: &Store, row: RowNumber, work: impl FnOnce() -> T) -> Option<T> {
-    let lock = pg_sys::ExclusiveLock as pg_sys::LOCKMODE;
-    let mut row_tid = tid::to_tid(row);
-    // SAFETY: the table is open; the lock is held for a few page accesses only.
-    unsafe { pg_sys::LockTuple(store.table().raw(), &mut row_tid, lock) };
-    let now = read(store, row);
-    let is_held = now.lock_tuple.is_some_and(|(_, visible)| visible);
-    let free = !is_held && !now.dead && now.deleted_by.is_none() && lookup::in_stripe_now(store, row);
-    let done = free.then(work);
-    // SAFETY: locked above.
-    unsafe { pg_sys::UnlockTuple(store.table().raw(), &mut row_tid, lock) };
-    done
+    let _lock = SpanLock::take(store.table(), Span::of(row));
+    let now = Holders::of(store, row);
+    (now.living_lock_tuple().is_none() && now.ending.is_none()).then(work)
 }

@@ -1,8 +1,9 @@
 //! What happens to write buffers when transactions and subtransactions end.
 
-use super::rewrites;
+use super::read::superseded;
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
+use super::{bulk, rewrites};
 use crate::pg::compat;
 use crate::workers;
 use pgrx::pg_sys;
@@ -37,6 +38,8 @@ unsafe extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type, _arg
         }
         XACT_EVENT_COMMIT | XACT_EVENT_ABORT | XACT_EVENT_PREPARE => {
             write_buffer::discard_all();
+            bulk::forget();
+            superseded::forget_own();
             route::forget_progress();
             pressure::forget_statement();
             rewrites::forget();
@@ -55,7 +58,7 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     parent: pg_sys::SubTransactionId,
     argument: *mut std::ffi::c_void,
 ) {
-    if !write_buffer::is_empty() {
+    if !write_buffer::is_empty() || bulk::is_active() {
         // SAFETY: core's arguments.
         unsafe { end_subtransaction(event, id, parent, argument) };
     }
@@ -72,7 +75,10 @@ unsafe extern "C-unwind" fn end_subtransaction(
     match event {
         SUBXACT_EVENT_PRE_COMMIT_SUB => write_buffer::flush_current(),
         SUBXACT_EVENT_COMMIT_SUB => write_buffer::subtransaction_committed(id, parent),
-        SUBXACT_EVENT_ABORT_SUB => write_buffer::subtransaction_aborted(id),
+        SUBXACT_EVENT_ABORT_SUB => {
+            bulk::forget();
+            write_buffer::subtransaction_aborted(id);
+        }
         _ => {}
     }
 }

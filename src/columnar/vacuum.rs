@@ -1,9 +1,11 @@
 //! VACUUM of a columnar table: its indexes and its statistics. Core vacuums the storage relation by itself, the mover makes stripes.
 
+use super::read::finder::Finder;
 use super::read::lookup::{self, Expected};
+use super::store::bulk_tombstone::rows_of_word;
 use super::store::key::{Item, KeyRange, RowNumber, block_start};
 use super::store::row_set::RowSet;
-use super::store::{Store, metapage, tid};
+use super::store::{Store, metapage, tid, tombstones};
 use super::stripe::blob::ReadError;
 use crate::encoding::Selection;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -58,9 +60,9 @@ impl Judge {
             }
         }
         let mut noted = Ok(());
-        store.for_each_visible(KeyRange::tombstones(RowNumber(0), last_row(table)), Snap::latest(), |seen| {
-            if let (Item::Tombstone(row), Ok(())) = (seen.item, &noted) {
-                noted = marked.insert(row);
+        tombstones::each(&store, RowNumber(0), last_row(table), Snap::latest(), |_, word| {
+            if noted.is_ok() {
+                noted = rows_of_word(word).try_for_each(|row| marked.insert(row));
             }
         });
         noted.map_err(short)?;
@@ -113,15 +115,19 @@ impl Rows {
     /// `held` has the rows that are in stripes, if that is known.
     fn count(store: &Store, horizon: Horizon, held: Option<&RowSet>) -> Result<Self, OrochiError> {
         let last = last_row(store.table());
-        let (mut rows, mut tombstones) = (Self::default(), 0);
+        let (mut rows, mut dead, mut finder) = (Self::default(), 0, Finder::default());
         for described in super::stripe::list(store, Snap::latest())? {
             rows.living += u64::from(described.meta.row_count - described.meta.deleted_count);
         }
-        store.for_each_visible(KeyRange::tombstones(RowNumber(0), last), Snap::latest(), |seen| {
-            tombstones += 1;
-            rows.kept += u64::from(!horizon.passed(heap::xmin(seen.tuple.header())));
+        tombstones::each(store, RowNumber(0), last, Snap::latest(), |seen, word| {
+            // A bulk tombstone stays whole until the last of its rows has left its stripe.
+            let is_single = matches!(seen.item, Item::Tombstone(_));
+            let is_there = |row: &RowNumber| is_single || finder.find(store, *row).or_raise().is_some();
+            let count = rows_of_word(word).filter(is_there).count() as u64;
+            dead += count;
+            rows.kept += if horizon.passed(heap::xmin(seen.tuple.header())) { 0 } else { count };
         });
-        rows.living = rows.living.saturating_sub(tombstones);
+        rows.living = rows.living.saturating_sub(dead);
         let now = LatestMvcc::take();
         store.for_each_visible(KeyRange::rows(RowNumber(0), last), now.snap(), |seen| {
             rows.living += u64::from(matches!(seen.item, Item::Row { part: 0, .. }));

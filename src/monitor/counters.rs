@@ -55,6 +55,7 @@ counters! {
     TuplesPacked => "tuples_packed_total", "Tuples that were moved from the end of a file into room before it.";
     IndexesSlimmed => "indexes_slimmed_total", "Indexes of row stores that were built anew because few of their pages were in use.";
     MarksFolded => "marks_folded_total", "Marks of deleted rows that were put into delete bitmaps.";
+    BulkTombstones => "bulk_tombstones_total", "Tombstones that were made for many rows of one statement.";
     ChunksMade => "chunks_made_total", "Chunks of hypertables that were made because rows came for which there was none.";
     RemoteStatements => "remote_statements_total", "Statements that sessions have sent to other nodes.";
     DistributedTransactions => "distributed_transactions_total", "Transactions that were committed on this node and others by two-phase commit.";

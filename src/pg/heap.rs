@@ -167,6 +167,11 @@ pub fn update_xid(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::TransactionId
     unsafe { header.t_choice.t_heap.t_xmax }
 }
 
+/// Whether who has updated the tuple has left its key alone.
+pub fn keeps_key(header: &pg_sys::HeapTupleHeaderData) -> bool {
+    u32::from(header.t_infomask2) & pg_sys::HEAP_KEYS_UPDATED == 0
+}
+
 fn xmax_is_lock_only(mask: u32) -> bool {
     mask & pg_sys::HEAP_XMAX_LOCK_ONLY != 0
         || mask & (pg_sys::HEAP_XMAX_IS_MULTI | pg_sys::HEAP_XMAX_EXCL_LOCK | pg_sys::HEAP_XMAX_KEYSHR_LOCK)
@@ -182,6 +187,19 @@ pub fn is_valid(tid: &pg_sys::ItemPointerData) -> bool {
 pub fn moved_partitions(tid: &pg_sys::ItemPointerData) -> bool {
     let (block, offset) = pgrx::itemptr::item_pointer_get_both(*tid);
     block == pg_sys::InvalidBlockNumber && offset == 0xfffd
+}
+
+/// Whether a transaction is this one, or a subtransaction of it that is not rolled back.
+#[inline]
+pub fn is_current(xid: pg_sys::TransactionId) -> bool {
+    // SAFETY: a pure test.
+    unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xid) }
+}
+
+/// Whether a transaction that a tuple names has committed, for all snapshots that are taken from now on.
+pub fn has_committed(xid: pg_sys::TransactionId) -> bool {
+    // SAFETY: tests of shared memory and of the commit log, which has all transactions that tuples name.
+    unsafe { !pg_sys::TransactionIdIsInProgress(xid) && pg_sys::TransactionIdDidCommit(xid) }
 }
 
 /// Waits for a transaction that holds the tuple.

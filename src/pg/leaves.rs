@@ -202,7 +202,9 @@ impl Leaves {
     pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
         let Some(block) = self.next else { return Ok(false) };
         pgrx::check_for_interrupts!();
-        places.try_reserve(MOST).map_err(|_| OrochiError::OutOfMemory {
+        // Most looks at a single row find one place or none.
+        let room = if places.is_empty() { 0 } else { MOST };
+        places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
             detail: format!("{} places of rows could not be kept.", places.len() + MOST),
         })?;
         let next = self.read(&Locked::read(self.index, block), places);

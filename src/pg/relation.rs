@@ -94,6 +94,12 @@ impl Rel {
         self.persistence() as u8 == pg_sys::RELPERSISTENCE_PERMANENT
     }
 
+    /// True if its replica identity is the primary key, if it has one.
+    pub fn has_default_identity(self) -> bool {
+        // SAFETY: an open relation has its row of pg_class.
+        unsafe { (*(*self.raw()).rd_rel).relreplident as u8 == pg_sys::REPLICA_IDENTITY_DEFAULT }
+    }
+
     /// True of a table that is partitioned.
     pub fn is_partitioned(self) -> bool {
         self.form().relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
@@ -336,6 +342,16 @@ impl OpenRel {
         }
     }
 
+    /// Opens a relation that this transaction has opened before and still has locked, without a look at locks and catalogs.
+    #[inline]
+    pub fn again(oid: pg_sys::Oid) -> Option<Self> {
+        // SAFETY: inside a transaction; the relation stays while the lock is held.
+        unsafe {
+            let relation = pg_sys::RelationIdGetRelation(oid);
+            (!relation.is_null()).then(|| Self(Rel::new(relation)))
+        }
+    }
+
     /// Opens a table if its lock is free and it is still there. Never waits.
     pub fn try_table(oid: pg_sys::Oid, lock: u32) -> Option<Self> {
         // SAFETY: inside a transaction; the relation is opened under the lock, so it stays.
@@ -424,31 +440,38 @@ impl Drop for Turn {
 
 /// Held while row numbers are reserved for a stripe and until others can see for what. Whoever holds it knows that each number below the
 /// table's next one belongs to a reservation or a stripe that it will find, or to the row store.
-pub struct NumberingLock(Rel);
+pub struct NumberingLock {
+    _lock: TupleLock,
+}
 
 impl NumberingLock {
-    /// No row has this TID, so nobody takes the lock for another purpose.
-    fn tid() -> pg_sys::ItemPointerData {
-        let mut tid = pg_sys::ItemPointerData::default();
-        pgrx::itemptr::item_pointer_set_all(&mut tid, pg_sys::InvalidBlockNumber - 1, 1);
-        tid
-    }
-
     /// Waits for the lock, which nobody holds for longer than it takes to insert a tuple.
     pub fn take(table: Rel) -> Self {
-        // SAFETY: the table is open; after an ERROR the lock goes with the transaction.
-        unsafe { pg_sys::LockTuple(table.raw(), &mut Self::tid(), pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
-        Self(table)
+        // No row has this TID, so nobody takes the lock for another purpose.
+        let mut tid = pg_sys::ItemPointerData::default();
+        pgrx::itemptr::item_pointer_set_all(&mut tid, pg_sys::InvalidBlockNumber - 1, 1);
+        Self { _lock: TupleLock::take(table, tid) }
     }
 }
 
-impl Drop for NumberingLock {
+/// An exclusive lock on a TID of a table, until it is dropped.
+pub struct TupleLock(Rel, pg_sys::ItemPointerData);
+
+impl TupleLock {
+    #[inline]
+    pub fn take(table: Rel, mut tid: pg_sys::ItemPointerData) -> Self {
+        // SAFETY: the table is open; after an ERROR the lock goes with the transaction.
+        unsafe { pg_sys::LockTuple(table.raw(), &mut tid, pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
+        Self(table, tid)
+    }
+}
+
+impl Drop for TupleLock {
+    #[inline]
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: taken in `take`; the table is open.
-            unsafe {
-                pg_sys::UnlockTuple(self.0.raw(), &mut Self::tid(), pg_sys::ExclusiveLock as pg_sys::LOCKMODE);
-            }
+            unsafe { pg_sys::UnlockTuple(self.0.raw(), &mut self.1, pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
         }
     }
 }

@@ -77,6 +77,13 @@ impl Snap {
         unsafe { (*self.0).xmin }
     }
 
+    /// Whether it is plain, and does not see what a command of this transaction does.
+    #[inline]
+    pub fn misses_command(self, cid: pg_sys::CommandId) -> bool {
+        // SAFETY: `new` was promised a valid snapshot.
+        self.is_plain() && cid >= unsafe { (*self.0).curcid }
+    }
+
     /// Whether transactions before `xid` were in progress when the snapshot, which [is plain](Self::is_plain), was taken.
     pub fn is_older_than(self, xid: pg_sys::TransactionId) -> bool {
         precedes(self.oldest(), xid)

@@ -149,6 +149,17 @@ impl Pinned {
         self.view().payload()
     }
 
+    /// Looks at the payload of a tuple to which a transaction in progress may be adding.
+    pub fn locked<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
+        // SAFETY: the buffer is pinned; after an ERROR PostgreSQL releases the lock.
+        unsafe {
+            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
+            let found = look(self.payload());
+            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+            found
+        }
+    }
+
     /// TID in the storage relation.
     #[inline]
     pub fn tid(&self) -> pg_sys::ItemPointerData {
@@ -166,6 +177,18 @@ impl Pinned {
         let rolled_back = u32::from(header.t_infomask) & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_INVALID;
         let at = |tid| pgrx::itemptr::item_pointer_get_both(tid);
         rolled_back || at(header.t_ctid) != at(self.tid())
+    }
+
+    /// Who has replaced the tuple by another one, or tried to; with the command, if that was this transaction.
+    pub fn updater(&self) -> Option<(pg_sys::TransactionId, Option<pg_sys::CommandId>)> {
+        let at = pgrx::itemptr::item_pointer_get_both;
+        // SAFETY: others change the header only while they have the page locked; the command is asked for only of our own transaction.
+        self.locked(|_| unsafe {
+            let (header, xid) = (self.header(), heap::update_xid(self.header()));
+            let command = || pg_sys::HeapTupleHeaderGetCmax(super::compat::header_ptr(header));
+            let is_updated = xid != pg_sys::InvalidTransactionId && at(header.t_ctid) != at(self.tid());
+            is_updated.then(|| (xid, heap::is_current(xid).then(command)))
+        })
     }
 
     /// True if the current transaction, or a subtransaction that is not rolled back, inserted or deleted the tuple.

@@ -1,8 +1,8 @@
 //! Putting the tombstones on a stripe's rows into its delete bitmap.
 
-use super::rewrite::{command, describe_anew, load_tombstones, remove};
+use super::passed::Passed;
+use super::rewrite::{command, describe_anew};
 use crate::columnar::store::Store;
-use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::write_buffer;
 use crate::encoding::DeleteBitmap;
@@ -19,18 +19,19 @@ pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Resu
         Some(deleted) => deleted.clone(),
         None => DeleteBitmap::new(described.meta.row_count).map_err(fail)?,
     };
-    let mut folded = Vec::new();
-    for (row, tombstone) in load_tombstones(store, described, snapshot) {
-        let Some(at) = old.find(store, RowNumber(row))? else { continue };
+    let (mut passed, mut folded) = (Passed::default(), 0);
+    for row in passed.load(store, described, snapshot).rows() {
+        let Some(at) = old.find(store, row)? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
-        folded.push(tombstone);
+        passed.leave_out(row);
+        folded += 1;
     }
-    if folded.is_empty() {
+    if folded == 0 {
         return Ok(false);
     }
     let cid = command();
     describe_anew(store, described, &bitmap, cid)?;
-    counters::add(Counter::MarksFolded, folded.len() as u64);
-    folded.into_iter().try_for_each(|tombstone| remove(store, tombstone, cid))?;
+    counters::add(Counter::MarksFolded, folded);
+    passed.remove_spent(store, cid)?;
     Ok(true)
 }

@@ -1,7 +1,8 @@
 //! Making one stripe out of several small ones, or anew out of one that has lost many rows.
 
 use super::fold::fold;
-use super::rewrite::{fresh_snapshot, into_one, load_tombstones};
+use super::passed::Passed;
+use super::rewrite::{fresh_snapshot, into_one};
 use super::{Effort, stripes};
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{RowNumber, SPARSE_SPAN};
@@ -75,14 +76,14 @@ fn many_tombstones(effort: Effort) -> u32 {
 
 /// How many rows of a stripe are marked as deleted for every snapshot. Tombstones in the stripe's interval may be of other stripes.
 fn marked_rows(store: &Store, all: &[Described], index: usize, snapshot: &LatestMvcc) -> Result<u32, OrochiError> {
-    let tombstones = load_tombstones(store, &all[index], snapshot);
+    let tombstones = Passed::default().load(store, &all[index], snapshot);
     if tombstones.is_empty() {
         return Ok(0);
     }
     let stripe = stripe::open_described(store, all[index])?;
     let mut found = 0;
-    for row in tombstones.keys() {
-        found += u32::from(stripe.find(store, RowNumber(*row))?.is_some());
+    for row in tombstones.rows() {
+        found += u32::from(stripe.find(store, row)?.is_some());
     }
     Ok(found)
 }

@@ -13,6 +13,7 @@ mod job;
 mod merge;
 mod pace;
 mod pack;
+mod passed;
 mod recluster;
 mod rewrite;
 mod slim;

@@ -8,7 +8,7 @@ use super::Effort;
 use super::fold::fold;
 use super::rewrite::{command, fresh_snapshot, remove};
 use crate::columnar::store::key::{Item, RowNumber};
-use crate::columnar::store::{Store, Stored, activity, tid};
+use crate::columnar::store::{Store, Stored, activity, tid, tombstones};
 use crate::columnar::stripe::{self, Described, blob};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
@@ -118,6 +118,12 @@ fn move_page(
             Item::Tombstone(row) => {
                 drop(stored);
                 fold_stripe_of(store, row, known, snapshot)?;
+                true
+            }
+            Item::BulkTombstone(first) => {
+                let rows = tombstones::bulk_rows(store, first, stored.pinned.payload());
+                drop(stored);
+                rows.rows().try_for_each(|row| fold_stripe_of(store, row, known, snapshot))?;
                 true
             }
             // So do rows and lock tuples.

@@ -192,7 +192,7 @@ fn sort_together(
     if let Some(builder) = open {
         write(builder).map_err(fail)?;
     }
-    remove_old(store, stripes, &dropped)?;
+    remove_old(store, stripes, dropped)?;
     counters::add(Counter::Reclusterings, 1);
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! Writing the rows of some stripes anew, without those that nobody can see any more.
 
 use super::builder;
+use super::passed::Passed;
 use crate::columnar::read::reader::RowReader;
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::{self, Described, OpenStripe, blob};
@@ -10,32 +11,12 @@ use crate::columnar::write::write_buffer;
 use crate::encoding::{DeleteBitmap, Position, StripeMeta};
 use crate::pg::error::OrochiError;
 use crate::pg::heap::{self, TM_Result};
-use crate::pg::horizon::Horizon;
 use crate::pg::snapshot::LatestMvcc;
 use pgrx::pg_sys;
-use std::collections::HashMap;
 use std::rc::Rc;
-
-/// Tombstones that every snapshot sees: row number and place.
-type Places = HashMap<u64, pg_sys::ItemPointerData>;
 
 /// A row: its number, its stripe's place among those that are written anew, and its place there.
 type RowAt = (u64, usize, Position);
-
-/// The tombstones within a stripe's interval that every snapshot sees.
-pub fn load_tombstones(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Places {
-    let horizon = Horizon::oldest(store.table());
-    let range = KeyRange::tombstones(RowNumber(described.meta.first_row), RowNumber(described.meta.last_row));
-    let mut tombstones = Places::new();
-    let mut items = store.scan(range, snapshot.snap());
-    while let Some(stored) = items.next_visible() {
-        let Item::Tombstone(row) = stored.item else { continue };
-        if horizon.passed(stored.pinned.xmin()) {
-            tombstones.insert(row.0, stored.pinned.tid());
-        }
-    }
-    tombstones
-}
 
 /// What there is now, with all that the transaction has written itself: a snapshot does not see what its own command writes.
 pub fn fresh_snapshot() -> LatestMvcc {
@@ -66,23 +47,23 @@ pub fn into_one(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Re
     if builder.rows() > 0 {
         stripe::write(store, &builder.finish().map_err(fail)?.finished, command());
     }
-    remove_old(store, group, &dropped)
+    remove_old(store, group, dropped)
 }
 
-/// Hands out the rows of some stripes in the order of their numbers, or in any; returns the places of the tombstones of those that are left out.
+/// Hands out the rows of some stripes in the order of their numbers, or in any; returns their tombstones, which know the rows that are left out.
 pub fn for_each_row(
     store: &Store,
     group: &[Described],
     snapshot: &LatestMvcc,
     any_order: bool,
     mut each: impl FnMut(u64, *mut pg_sys::TupleTableSlot) -> Result<(), OrochiError>,
-) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
-    let (mut dropped, slot) = (Vec::new(), OwnSlot::new(store));
+) -> Result<Passed, OrochiError> {
+    let (mut dropped, slot) = (Passed::default(), OwnSlot::new(store));
     // What may come in any order comes stripe by stripe, so that the places of one stripe's rows are in memory at a time.
     for stripes in group.chunks(if any_order { 1 } else { group.len().max(1) }) {
-        let (mut readers, mut rows, mut tombstones) = (Vec::new(), Vec::new(), Places::new());
+        let (mut readers, mut rows, mut tombstones) = (Vec::new(), Vec::new(), Vec::new());
         for (i, described) in stripes.iter().enumerate() {
-            tombstones.extend(load_tombstones(store, described, snapshot));
+            tombstones.push(dropped.load(store, described, snapshot));
             let stripe = stripe::open_described(store, *described)?;
             list_rows(store, &stripe, i, &mut rows)?;
             // Rows that are put in the order of their numbers are all over a sorted stripe.
@@ -94,8 +75,8 @@ pub fn for_each_row(
         }
         for (row, reader, at) in rows {
             pgrx::check_for_interrupts!();
-            if let Some(tombstone) = tombstones.get(&row) {
-                dropped.push(*tombstone);
+            if tombstones[reader].contains(RowNumber(row)) {
+                dropped.leave_out(RowNumber(row));
                 continue;
             }
             // SAFETY: the slot is one of ours, of the table's row type, and the reader keeps its values.
@@ -157,11 +138,7 @@ pub fn describe_anew(
 }
 
 /// Deletes stripes whose rows are elsewhere now, and tombstones that are not needed any more.
-pub fn remove_old(
-    store: &Store,
-    group: &[Described],
-    tombstones: &[pg_sys::ItemPointerData],
-) -> Result<(), OrochiError> {
+pub fn remove_old(store: &Store, group: &[Described], tombstones: Passed) -> Result<(), OrochiError> {
     let cid = command();
     for described in group {
         remove(store, described.tid, cid)?;
@@ -170,7 +147,7 @@ pub fn remove_old(
             blob::delete(store, bitmap, cid);
         }
     }
-    tombstones.iter().try_for_each(|tombstone| remove(store, *tombstone, cid))
+    tombstones.remove_spent(store, cid)
 }
 
 /// Deletes a tuple that nobody but the mover touches.

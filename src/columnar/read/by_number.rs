@@ -5,10 +5,12 @@ use super::reader::RowReader;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::{OwnSlot, materialize, set_system, store_tuple, wanted};
 use crate::columnar::store::{Store, tid};
+use crate::columnar::stripe::OpenStripe;
 use crate::pg::error::OrRaise;
 use crate::pg::snapshot::Snap;
-use crate::pg::{externs, values};
+use crate::pg::{Rel, externs, values};
 use pgrx::pg_sys;
+use std::rc::Rc;
 
 /// Fetches a row under a snapshot into a slot; false, and the slot cleared, if the snapshot does not see it.
 ///
@@ -38,11 +40,7 @@ pub unsafe fn fetch_with(
         match found {
             Some(Found::Row(tuple)) => store_tuple(slot, tuple),
             Some(Found::Stripe(stripe, at)) => {
-                let blob = stripe.meta.blob;
-                let row_reader = match last {
-                    Some(reader) if reader.stripe().meta.blob == blob => reader,
-                    _ => last.insert(RowReader::new(stripe)),
-                };
+                let row_reader = reader_of(&stripe, last);
                 row_reader.want(wanted(slot));
                 row_reader.fill(store, at, slot).or_raise();
                 (*slot).tts_tid = tid::to_tid(row);
@@ -64,58 +62,69 @@ pub unsafe fn fetch_with(
     true
 }
 
-/// True if the new version of a row has the same key columns (those of unique indexes) as the old one.
+/// A reader of a stripe: that of the last row, if it is one.
+#[inline]
+pub fn reader_of<'a>(stripe: &Rc<OpenStripe>, last: &'a mut Option<RowReader>) -> &'a mut RowReader {
+    last.take_if(|reader| reader.stripe().meta.blob != stripe.meta.blob);
+    last.get_or_insert_with(|| RowReader::new(stripe.clone()))
+}
+
+/// The columns of a table's unique indexes that foreign keys may refer to, from 0.
+pub fn key_columns(table: Rel) -> Vec<usize> {
+    // SAFETY: the table is open; the bitmap is a copy of ours.
+    unsafe {
+        let keys = pg_sys::RelationGetIndexAttrBitmap(table.raw(), pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY);
+        let members = std::iter::successors(Some(-1), |member| Some(pg_sys::bms_next_member(keys, *member))).skip(1);
+        let numbers = members.take_while(|member| *member >= 0).map(|m| m + pg_sys::FirstLowInvalidHeapAttributeNumber);
+        let columns = numbers.filter_map(|number| usize::try_from(number - 1).ok()).collect();
+        pg_sys::bms_free(keys);
+        columns
+    }
+}
+
+/// True if the new version of a row has the same key columns as the old one.
 ///
 /// # Safety
 /// `new` must be a non-empty slot of the table's row type.
 pub unsafe fn key_intact(store: &Store, old: RowNumber, new: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the table is open; the bitmap is a copy of ours.
+    let keys = key_columns(store.table());
+    if keys.is_empty() {
+        return true;
+    }
+    let before = OwnSlot::new(store);
+    // SAFETY: the caller's promise; the other slot is one of ours, and has a row when its values are looked at.
     unsafe {
-        let keys =
-            pg_sys::RelationGetIndexAttrBitmap(store.table().raw(), pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY);
-        if keys.is_null() {
-            return true;
-        }
-        let before = OwnSlot::new(store);
-        let intact = fetch(store, old, Snap::any(), before.raw()) && same_values(store, keys, before.raw(), new);
-        pg_sys::bms_free(keys);
-        intact
+        fetch(store, old, Snap::any(), before.raw())
+            && keys.iter().all(|column| has_value(store.table(), new, *column, value(before.raw(), *column)))
     }
 }
 
 /// # Safety
-/// Both slots must be non-empty slots of the table's row type.
-unsafe fn same_values(
-    store: &Store,
-    keys: *mut pg_sys::Bitmapset,
-    a: *mut pg_sys::TupleTableSlot,
-    b: *mut pg_sys::TupleTableSlot,
-) -> bool {
-    let mut member = -1;
-    // SAFETY: the caller's promise; attribute numbers come from the relation's own indexes.
+/// `slot` must be non-empty, and have the column.
+unsafe fn value(slot: *mut pg_sys::TupleTableSlot, column: usize) -> Option<pg_sys::Datum> {
+    // SAFETY: the caller's promise.
     unsafe {
-        let attributes = values::attributes(store.table().desc());
-        loop {
-            member = pg_sys::bms_next_member(keys, member);
-            if member < 0 {
-                return true;
-            }
-            let number = member + pg_sys::FirstLowInvalidHeapAttributeNumber;
-            if number <= 0 {
-                return false;
-            }
-            let attribute = &attributes[number as usize - 1];
-            values::fetch_columns(a, number as usize);
-            values::fetch_columns(b, number as usize);
-            let i = number as usize - 1;
-            let (null_a, null_b) = (*(*a).tts_isnull.add(i), *(*b).tts_isnull.add(i));
-            if null_a != null_b {
-                return false;
-            }
-            let (va, vb) = (*(*a).tts_values.add(i), *(*b).tts_values.add(i));
-            if !null_a && !externs::datum_image_eq(va, vb, attribute.attbyval, i32::from(attribute.attlen)) {
-                return false;
-            }
+        values::fetch_columns(slot, column + 1);
+        (!*(*slot).tts_isnull.add(column)).then(|| *(*slot).tts_values.add(column))
+    }
+}
+
+/// Whether a column of a slot has the same bytes as a value of its type.
+///
+/// # Safety
+/// `slot` must be a non-empty slot of the table's row type.
+pub unsafe fn has_value(
+    table: Rel,
+    slot: *mut pg_sys::TupleTableSlot,
+    column: usize,
+    other: Option<pg_sys::Datum>,
+) -> bool {
+    // SAFETY: the caller's promise; the descriptor is valid while the table is open.
+    unsafe {
+        let attribute = &values::attributes(table.desc())[column];
+        match (value(slot, column), other) {
+            (Some(a), Some(b)) => externs::datum_image_eq(a, b, attribute.attbyval, i32::from(attribute.attlen)),
+            (a, b) => a.is_none() && b.is_none(),
         }
     }
 }

@@ -4,8 +4,9 @@ mod gap;
 mod parts;
 
 use super::reader::RowReader;
+use crate::columnar::store::bulk_tombstone::rows_of_word;
 use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
-use crate::columnar::store::tombstones::TombstoneSet;
+use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, metapage, row, slot, tid};
 use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
@@ -443,16 +444,19 @@ impl StripeCursor {
 
     /// Takes out the rows of the vector that are marked.
     fn remove_dead(&mut self, store: &Store, stripe: &OpenStripe) -> Result<(), OrochiError> {
-        let tombstones = self.dead.clone();
-        let dead = tombstones.within(stripe.row_bounds(store, self.vector())?);
+        let all = self.dead.clone();
+        let dead = all.around(stripe.row_bounds(store, self.vector())?);
         if dead.is_empty() {
             return Ok(());
         }
         let numbers = self.numbers(store)?;
-        if stripe.footer().is_increasing() {
-            dead.iter().filter_map(|row| numbers.find(*row)).for_each(|index| self.selected.remove(index.into()));
+        if let RowBlock::Consecutive { first, .. } = *numbers {
+            self.selected = self.selected.and_not(&tombstones::selection(dead, first));
+        } else if stripe.footer().is_increasing() {
+            let rows = dead.iter().copied().flat_map(rows_of_word);
+            rows.filter_map(|row| numbers.find(row.0)).for_each(|index| self.selected.remove(index.into()));
         } else {
-            let is_dead = |index: usize| numbers.get(index).is_some_and(|row| dead.binary_search(&row).is_ok());
+            let is_dead = |index: usize| numbers.get(index).is_some_and(|row| tombstones::has(dead, row));
             (0..self.len).filter(|index| is_dead(*index)).for_each(|index| self.selected.remove(index));
         }
         Ok(())

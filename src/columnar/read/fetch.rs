@@ -2,7 +2,7 @@
 
 use super::reader::RowReader;
 use super::snapshot_stripes::SnapshotStripes;
-use super::{by_number, cursor, lookup};
+use super::{by_number, cursor, lookup, superseded};
 use crate::columnar::store::{Store, tid};
 use crate::columnar::write::write_buffer;
 use crate::pg::horizon::Horizon;
@@ -15,9 +15,24 @@ use pgrx::pg_sys;
 #[repr(C)]
 pub struct ColumnarFetch {
     base: pg_sys::IndexFetchTableData,
-    state: ContextOwned<FetchState>,
+    /// Where it lives.
+    memory: pg_sys::MemoryContext,
+    /// Once a row has had to be looked for. Unique checks begin a fetch for each entry that they meet.
+    state: Option<ContextOwned<FetchState>>,
+    /// The last row was known to be hidden, and to be seen by others.
+    was_hidden: bool,
 }
 
+impl ColumnarFetch {
+    /// # Safety
+    /// No other reference to the state may be in use.
+    unsafe fn state<'a>(&self) -> Option<&'a mut FetchState> {
+        // SAFETY: the caller's promise; its context is that of the fetch.
+        self.state.and_then(|state| unsafe { state.get() })
+    }
+}
+
+#[derive(Default)]
 struct FetchState {
     store: Option<Store>,
     checked: bool,
@@ -64,7 +79,7 @@ impl Drop for FetchState {
 /// # Safety
 /// `table` must stay open until [`end`].
 pub unsafe fn begin(table: Rel) -> *mut pg_sys::IndexFetchTableData {
-    // SAFETY: zeroed memory of the right size, filled before use. The active snapshot is that of the statement.
+    // SAFETY: memory of the right size, filled before use. The active snapshot is that of the statement.
     unsafe {
         // Rows that only older snapshots see have no entries in the indexes of a table that was rewritten, so there may be nothing to fetch.
         if pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32
@@ -73,15 +88,9 @@ pub unsafe fn begin(table: Rel) -> *mut pg_sys::IndexFetchTableData {
         {
             cursor::check_rewrite(&store, Snap::new(pg_sys::GetActiveSnapshot()));
         }
-        let fetch = pg_sys::palloc0(size_of::<ColumnarFetch>()).cast::<ColumnarFetch>();
-        (*fetch).base.rel = table.raw();
-        (&raw mut (*fetch).state).write(ContextOwned::bind(FetchState {
-            store: None,
-            checked: false,
-            stripes: SnapshotStripes::default(),
-            dead: Doubt::default(),
-            last: None,
-        }));
+        let fetch = pg_sys::palloc(size_of::<ColumnarFetch>()).cast::<ColumnarFetch>();
+        let base = pg_sys::IndexFetchTableData { rel: table.raw() };
+        fetch.write(ColumnarFetch { base, memory: pg_sys::CurrentMemoryContext, state: None, was_hidden: false });
         fetch.cast()
     }
 }
@@ -93,7 +102,7 @@ pub unsafe fn begin(table: Rel) -> *mut pg_sys::IndexFetchTableData {
 pub unsafe fn reset(fetch: *mut pg_sys::IndexFetchTableData) {
     // SAFETY: the caller's promise.
     unsafe {
-        if let Some(state) = (*fetch.cast::<ColumnarFetch>()).state.get() {
+        if let Some(state) = (*fetch.cast::<ColumnarFetch>()).state() {
             drop(state.store.take());
         }
     }
@@ -107,7 +116,7 @@ pub unsafe fn end(fetch: *mut pg_sys::IndexFetchTableData) {
     // SAFETY: the caller's promise.
     unsafe {
         reset(fetch);
-        drop((*fetch.cast::<ColumnarFetch>()).state.take());
+        drop((*fetch.cast::<ColumnarFetch>()).state.and_then(|state| state.take()));
         pg_sys::pfree(fetch.cast());
     }
 }
@@ -126,8 +135,17 @@ pub unsafe fn fetch(
     // SAFETY: the caller's promise.
     unsafe {
         let table = Rel::new((*fetch).rel);
-        let Some(state) = (*fetch.cast::<ColumnarFetch>()).state.get() else { return false };
-        let snapshot = Snap::new(snapshot);
+        let (fetch, snapshot) = (&mut *fetch.cast::<ColumnarFetch>(), Snap::new(snapshot));
+        fetch.was_hidden = superseded::is_past(table, row, snapshot) || write_buffer::hides(table, row, snapshot);
+        if fetch.was_hidden {
+            return false;
+        }
+        if fetch.state.is_none() {
+            let before = pg_sys::MemoryContextSwitchTo(fetch.memory);
+            fetch.state = Some(ContextOwned::bind(FetchState::default()));
+            pg_sys::MemoryContextSwitchTo(before);
+        }
+        let Some(state) = fetch.state() else { return false };
         write_buffer::settle_row(table, row);
         if state.store.is_none() {
             state.store = Store::open(table);
@@ -151,7 +169,8 @@ pub unsafe fn is_dead_to_all(fetch: *mut pg_sys::IndexFetchTableData, row_tid: p
     let Some(row) = tid::from_tid(row_tid) else { return false };
     // SAFETY: the caller's promise.
     unsafe {
-        let Some(state) = (*fetch.cast::<ColumnarFetch>()).state.get() else { return false };
+        let fetch = &*fetch.cast::<ColumnarFetch>();
+        let Some(state) = fetch.state().filter(|_| !fetch.was_hidden) else { return false };
         let Some(store) = &state.store else { return false };
         // Core takes no notice of the answer on a standby.
         if !state.dead.asks() || crate::pg::server::in_recovery() {

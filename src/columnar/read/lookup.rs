@@ -1,8 +1,9 @@
 //! Finding a row by its number under any kind of snapshot (docs/storage.md, "Visibility").
 
 use super::snapshot_stripes::{Listed, SnapshotStripes};
+use super::superseded;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
-use crate::columnar::store::{Store, Stored, activity, metapage, row};
+use crate::columnar::store::{Store, Stored, activity, metapage, row, tombstones};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::columnar::write::write_buffer;
 use crate::encoding::{Position, StripeMeta};
@@ -121,8 +122,14 @@ fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> Known {
                     return known;
                 }
             }
-            Item::Row { row, part: 0 } => known.gone |= stays_in_row_store(store, row, &stored),
-            Item::Tombstone(_) => match kind {
+            Item::Row { row, part: 0 } => {
+                known.gone |= stays_in_row_store(store, row, &stored);
+                if known.gone {
+                    superseded::note(store, row, &stored);
+                    return known;
+                }
+            }
+            _ if tombstones::is_on(store, &stored, row) => match kind {
                 Kind::Mvcc => known.dead |= stored.visible(),
                 Kind::Dirty => {
                     let mut dirty = DirtySnapshot::new();
@@ -299,7 +306,7 @@ pub fn dead_unless_covered(
                 removed_by = newer(removed_by, crate::pg::heap::update_xid(stored.pinned.header()));
                 never_moved |= stored.pinned.never_moved();
             }
-            Item::Tombstone(_) => {
+            _ if tombstones::is_on(store, &stored, row) => {
                 // Who does not see a tombstone may see the row. A tombstone of a transaction in progress has not passed, and one of an aborted
                 // transaction only makes standbys careful.
                 let xmin = stored.pinned.xmin();

@@ -279,6 +279,17 @@ impl RowReader {
         Ok(())
     }
 
+    /// The value of a wanted column in the row at `at`, `None` for NULL. It points into the reader until the next vector is loaded.
+    pub fn value(&mut self, store: &Store, at: Position, column: usize) -> Result<Option<pg_sys::Datum>, OrochiError> {
+        self.open_vector(at.vector);
+        if !self.loaded {
+            // SAFETY: the descriptor is valid while the table is open.
+            unsafe { self.load(store, store.table().desc(), at.vector)? };
+        }
+        let found = self.columns.iter().find(|(number, _)| *number == column);
+        Ok(found.and_then(|(_, access)| access.datum(at.index.into())))
+    }
+
     /// Whether the wanted columns of the vector are decoded.
     #[inline]
     pub fn is_loaded(&self) -> bool {

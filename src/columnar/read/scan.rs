@@ -133,10 +133,10 @@ pub unsafe fn begin(
     parallel: pg_sys::ParallelTableScanDesc,
     flags: u32,
 ) -> pg_sys::TableScanDesc {
-    write_buffer::settle(table);
     // SAFETY: the caller's promise; the descriptor is zeroed and its fields set before use.
     unsafe {
         let seen = if snapshot.is_null() { Snap::latest() } else { Snap::new(snapshot) };
+        write_buffer::settle_for(table, seen);
         // A bitmap scan notes the rows that it is about to read, a TID scan each row when it fetches it.
         if flags & (pg_sys::ScanOptions::SO_TYPE_BITMAPSCAN | pg_sys::ScanOptions::SO_TYPE_TIDSCAN) == 0 {
             heap::note_serializable_read(table, seen);

@@ -13,6 +13,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::relation::FileId;
 use crate::pg::snapshot::{Kind, LatestMvcc, Snap, SnapIdentity};
 use crate::pg::{compat, heap};
+use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -24,16 +25,28 @@ const BLOCKS_PER_LOOKUP: u64 = 4096;
 
 /// Look-ups in one stripe before all its tombstones are read.
 const BEFORE_TOMBSTONES: u32 = 8;
-/// Tombstones that a list holds at most, of eight bytes each.
-const MAX_TOMBSTONES: usize = 1 << 20;
+/// Words of tombstones that a list holds at most, of 16 bytes each.
+const MAX_TOMBSTONES: usize = 1 << 19;
 
 thread_local! {
     static MADE: Cell<u64> = const { Cell::new(0) };
+    /// The command that has made the last tombstones, and how many there had been before those.
+    static LAST_COMMAND: Cell<(pg_sys::CommandId, u64)> = const { Cell::new((0, 0)) };
 }
 
 /// Says that this backend has marked a row.
-pub fn note_tombstone() {
+#[inline]
+pub fn note_tombstone(cid: pg_sys::CommandId) {
+    if LAST_COMMAND.get().0 != cid {
+        LAST_COMMAND.set((cid, MADE.get()));
+    }
     MADE.set(MADE.get() + 1);
+}
+
+/// Whether a snapshot sees none of the tombstones that this backend has made since it had made so many.
+fn sees_none_since(made: u64, snapshot: Snap) -> bool {
+    let (cid, before) = LAST_COMMAND.get();
+    made == MADE.get() || (made >= before && snapshot.misses_command(cid))
 }
 
 /// What a list is of.
@@ -211,7 +224,7 @@ impl Seen {
             return 0;
         }
         let dead = known_tombstones::of_stripe(store, &self.described.meta, snapshot);
-        let count = dead.len();
+        let count = dead.words().len();
         self.dead = Some((dead, MADE.get()));
         count
     }
@@ -220,7 +233,7 @@ impl Seen {
     /// the row's own tombstone is looked for then.
     fn is_marked(&self, store: &Store, row: RowNumber, snapshot: Snap) -> bool {
         match &self.dead {
-            Some((dead, made)) if dead.contains(row) || *made == MADE.get() => dead.contains(row),
+            Some((dead, made)) if dead.contains(row) || sees_none_since(*made, snapshot) => dead.contains(row),
             _ => !TombstoneSet::load(store, row, row, snapshot).is_empty(),
         }
     }
@@ -230,7 +243,6 @@ impl Seen {
 mod unit {
     use super::*;
     use crate::encoding::StripeMeta;
-    use pgrx::pg_sys;
 
     #[test]
     fn finds_all_stripes_around_a_row() {

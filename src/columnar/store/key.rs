@@ -27,6 +27,10 @@ const PART_BITS: u32 = 20;
 /// Parts of one row; 2^20 of 8,000 bytes are 8 GB, more than a row can have.
 pub const MAX_PARTS: u32 = 1 << PART_BITS;
 const OFFSET_BITS: u32 = 9;
+/// In the `chunk_seq` of a bulk tombstone, which so comes behind the tombstones of its `chunk_id`.
+const BULK: i32 = 1 << 16;
+/// Row numbers of a [`Span`].
+pub const SPAN_ROWS: u64 = 4 * ROWS_PER_BLOCK;
 
 /// Names one row version of a table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -47,6 +51,26 @@ impl RowNumber {
     /// One-based offset in the block.
     pub fn offset(self) -> u16 {
         (self.0 % ROWS_PER_BLOCK) as u16 + 1
+    }
+}
+
+/// Neighbouring row numbers, to which a bulk tombstone keeps.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Span(pub u64);
+
+impl Span {
+    #[inline]
+    pub fn of(row: RowNumber) -> Self {
+        Self(row.0 / SPAN_ROWS)
+    }
+
+    #[inline]
+    pub fn first(self) -> RowNumber {
+        RowNumber(self.0 * SPAN_ROWS)
+    }
+
+    pub fn last(self) -> RowNumber {
+        RowNumber((self.0 + 1) * SPAN_ROWS - 1)
     }
 }
 
@@ -72,6 +96,8 @@ pub enum Item {
     LockTuple(RowNumber),
     /// Says that a stripe row is deleted.
     Tombstone(RowNumber),
+    /// Says so of this row, and of others of its span.
+    BulkTombstone(RowNumber),
     /// Stripe description.
     Stripe { first_block: u32, stripe: u32 },
     /// Piece of a byte stream.
@@ -85,6 +111,7 @@ impl Item {
             Self::Row { row, part } => row_key(row, part),
             Self::LockTuple(row) => stripe_row_key(LOCK_BASE, row),
             Self::Tombstone(row) => stripe_row_key(TOMBSTONE_BASE, row),
+            Self::BulkTombstone(row) => bulk_key(row),
             Self::Stripe { first_block, stripe } => stripe_key(DENSE_BASE, first_block, stripe),
             Self::Blob { blob, piece } => Key { id: u32::MAX - blob, seq: i32::MIN + piece as i32 },
         }
@@ -106,6 +133,9 @@ impl Item {
             return Some(Self::Stripe { first_block: key.id - base, stripe: key.seq as u32 });
         }
         let seq = key.seq as u32;
+        if key.id >= TOMBSTONE_BASE && key.seq & BULK != 0 {
+            return stripe_row(key.id - TOMBSTONE_BASE, (key.seq & !BULK) as u32).map(Self::BulkTombstone);
+        }
         if key.id >= TOMBSTONE_BASE {
             return stripe_row(key.id - TOMBSTONE_BASE, seq).map(Self::Tombstone);
         }
@@ -124,6 +154,11 @@ fn row_key(row: RowNumber, part: u32) -> Key {
 fn stripe_row_key(base: u32, row: RowNumber) -> Key {
     let (group, block_in_group) = (row.block() / BLOCKS_PER_ID, row.block() % BLOCKS_PER_ID);
     Key { id: base + group, seq: ((block_in_group << OFFSET_BITS) | u32::from(row.offset())) as i32 }
+}
+
+fn bulk_key(row: RowNumber) -> Key {
+    let key = stripe_row_key(TOMBSTONE_BASE, row);
+    Key { seq: key.seq | BULK, ..key }
 }
 
 fn stripe_row(group: u32, seq: u32) -> Option<RowNumber> {
@@ -162,9 +197,11 @@ impl KeyRange {
         Self { from: stripe_row_key(LOCK_BASE, first), to: stripe_row_key(LOCK_BASE, last) }
     }
 
-    /// Tombstones on the row numbers `first..=last`.
-    pub fn tombstones(first: RowNumber, last: RowNumber) -> Self {
-        Self { from: stripe_row_key(TOMBSTONE_BASE, first), to: stripe_row_key(TOMBSTONE_BASE, last) }
+    /// All tombstones that may be on the row numbers `first..=last`, each in one of the ranges. Bulk tombstones of other rows may be among them.
+    pub fn tombstones(first: RowNumber, last: RowNumber) -> [Self; 2] {
+        let single = Self { from: stripe_row_key(TOMBSTONE_BASE, first), to: stripe_row_key(TOMBSTONE_BASE, last) };
+        let from = bulk_key(Span::of(first).first()).max(Key { id: single.to.id, seq: BULK });
+        [single, Self { from, to: bulk_key(Span::of(last).last()) }]
     }
 
     /// Pieces `first..=last` of a blob.
@@ -207,16 +244,19 @@ mod unit {
                 Item::Row { row, part: MAX_PARTS - 1 },
                 Item::LockTuple(row),
                 Item::Tombstone(row),
+                Item::BulkTombstone(row),
                 Item::Stripe { first_block: row.block(), stripe: 7 },
                 Item::Blob { blob: 3, piece: 0x7fff_fff0 },
             ] {
                 assert_eq!(Item::parse(item.key()), Some(item));
             }
             let holds = |range: &KeyRange, item: Item| range.from <= item.key() && item.key() <= range.to;
-            let (parts, lock_tuples, tombstones) =
+            let (parts, lock_tuples, [tombstones, bulk]) =
                 (KeyRange::row(row), KeyRange::lock_tuples(row, row), KeyRange::tombstones(row, row));
             assert!([0, MAX_PARTS - 1].into_iter().all(|part| holds(&parts, Item::Row { row, part })));
             assert!(holds(&lock_tuples, Item::LockTuple(row)) && holds(&tombstones, Item::Tombstone(row)));
+            let span = Span::of(row);
+            assert!([span.first(), span.last()].into_iter().all(|other| holds(&bulk, Item::BulkTombstone(other))));
             assert!(Item::LockTuple(row).key().is_of_stripe_row() && Item::Tombstone(row).key().is_of_stripe_row());
             assert!(!Item::Row { row, part: 0 }.key().is_of_stripe_row());
         }
@@ -231,20 +271,20 @@ mod unit {
         for row in [5, ROWS_PER_BLOCK - 1, ROWS_PER_BLOCK * u64::from(BLOCKS_PER_ID) - 1].map(RowNumber) {
             let next = RowNumber(row.0 + 1);
             assert!(KeyRange::lock_tuples(row, row).to < KeyRange::lock_tuples(next, next).from);
-            assert!(KeyRange::tombstones(row, row).to < KeyRange::tombstones(next, next).from);
+            assert!(KeyRange::tombstones(row, row)[0].to < KeyRange::tombstones(next, next)[0].from);
         }
     }
 
     #[test]
     fn spaces_do_not_mix() {
         let last = RowNumber(u64::from(MAX_BLOCKS) * ROWS_PER_BLOCK - 1);
-        let (lock_tuples, tombstones) =
+        let (lock_tuples, [tombstones, bulk]) =
             (KeyRange::lock_tuples(RowNumber(0), last), KeyRange::tombstones(RowNumber(0), last));
         assert!(KeyRange::row(last).to < lock_tuples.from && lock_tuples.to < tombstones.from);
-        assert!(tombstones.to < KeyRange::stripes_covering(0)[1].from);
+        assert!(tombstones.to < bulk.from && bulk.to < KeyRange::stripes_covering(0)[1].from);
         let beyond = Item::Row { row: last, part: 0 }.key();
         assert_eq!(Item::parse(Key { id: beyond.id, seq: 0 }), None, "there is no offset zero");
-        assert_eq!(Item::parse(Key { id: TOMBSTONE_BASE, seq: (BLOCKS_PER_ID << OFFSET_BITS | 1) as i32 }), None);
+        assert_eq!(Item::parse(Key { id: TOMBSTONE_BASE, seq: (BLOCKS_PER_ID << (OFFSET_BITS + 1) | 1) as i32 }), None);
         assert_eq!(Item::parse(Key { id: LOCK_BASE, seq: 292 }), None);
     }
 

@@ -9,8 +9,10 @@ use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 
 const MAGIC: u32 = 0x4f52_4f43;
-/// Version of the storage format that this library reads and writes.
-pub const FORMAT_VERSION: u16 = 2;
+/// Version of the storage format of a new table.
+const FORMAT_VERSION: u16 = 2;
+/// That of a table that has had a bulk tombstone, of which older libraries would take no notice.
+const WITH_BULK_TOMBSTONES: u16 = 3;
 const CONTENT: usize = 24;
 
 /// Content of the metapage after the page header.
@@ -123,8 +125,9 @@ fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
     if meta.magic != MAGIC {
         return Err(OrochiError::Corrupted { relation: table.name(), what: "the metapage has no magic number".into() });
     }
-    if meta.version != FORMAT_VERSION {
-        return Err(OrochiError::UnknownFormat { relation: table.name(), found: meta.version, known: FORMAT_VERSION });
+    if !(FORMAT_VERSION..=WITH_BULK_TOMBSTONES).contains(&meta.version) {
+        let (found, known) = (meta.version, WITH_BULK_TOMBSTONES);
+        return Err(OrochiError::UnknownFormat { relation: table.name(), found, known });
     }
     Ok(())
 }
@@ -223,6 +226,16 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
             drop(locked);
             error.raise()
         }
+    }
+}
+
+/// Says that the table is about to get a bulk tombstone.
+pub fn allow_bulk_tombstones(table: Rel) {
+    if read(table).is_none_or(|meta| meta.version < WITH_BULK_TOMBSTONES) {
+        update(table, |meta| {
+            meta.version = WITH_BULK_TOMBSTONES;
+            Ok(())
+        });
     }
 }
 

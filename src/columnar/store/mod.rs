@@ -1,15 +1,19 @@
 //! The relation in which PostgreSQL's storage keeps what a columnar table has (docs/storage.md).
 
 pub mod activity;
+pub mod bulk_tombstone;
 pub mod key;
 pub mod metapage;
 pub mod numbers;
+mod probe;
 mod relation;
 pub mod row;
 pub mod row_image;
 pub mod row_set;
 pub mod slot;
+pub mod span_lock;
 pub mod tid;
 pub mod tombstones;
 
+pub use probe::Probe;
 pub use relation::{Store, Stored};

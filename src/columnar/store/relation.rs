@@ -1,6 +1,7 @@
 //! A table's storage relation, opened: insertion and range reading of its tuples.
 
 use super::key::{Item, Key, KeyRange, RowNumber};
+use super::probe::Probe;
 use super::tid;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::keyscan::{KeyScan, contains};
@@ -10,16 +11,17 @@ use crate::pg::snapshot::Snap;
 use crate::pg::tuple::{Pinned, TupleBuffer, View, storage_indexes};
 use crate::pg::{OpenRel, Rel, externs, heap, values};
 use pgrx::pg_sys;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
 
 thread_local! {
     static TUPLE: RefCell<TupleBuffer> = RefCell::new(TupleBuffer::default());
 }
 
-/// The storage relation and its indexes, open. `indexes[0]` is the one that is read.
+/// The storage relation and its indexes, open.
 pub struct Store {
-    indexes: Vec<OpenRel>,
+    indexes: OnceCell<Vec<OpenRel>>,
+    lock: u32,
     storage: OpenRel,
     table: Rel,
     /// The row that was last found to be inserted or deleted by the current transaction.
@@ -77,24 +79,39 @@ impl Store {
         })
     }
 
+    /// Opens it once more when it has been opened for writing, and that is not rolled back. The index is opened when it is needed.
+    #[inline]
+    pub fn open_again(table: Rel) -> Option<Self> {
+        Some(Self::of(table, OpenRel::again(table.storage_relation())?, pg_sys::RowExclusiveLock))
+    }
+
     fn open_with(table: Rel, lock: u32) -> Option<Self> {
-        let oid = table.storage_relation();
-        if oid == pg_sys::InvalidOid {
-            return None;
-        }
-        let storage = OpenRel::table(oid, lock);
-        let indexes = storage_indexes(storage.rel(), lock);
-        if indexes.is_empty() {
-            OrochiError::Internal(format!("storage relation of columnar table \"{}\" has no index", table.name()))
-                .raise();
-        }
-        Some(Self { indexes, storage, table, in_progress: Cell::new(None), blocks: Cell::new(0) })
+        let oid = Some(table.storage_relation()).filter(|oid| *oid != pg_sys::InvalidOid)?;
+        Some(Self::of(table, OpenRel::table(oid, lock), lock)).inspect(|store| _ = store.indexes())
+    }
+
+    #[inline]
+    fn of(table: Rel, storage: OpenRel, lock: u32) -> Self {
+        Self { indexes: OnceCell::new(), lock, storage, table, in_progress: Cell::new(None), blocks: Cell::new(0) }
+    }
+
+    /// The first is the one that is read.
+    #[inline]
+    fn indexes(&self) -> &[OpenRel] {
+        self.indexes.get_or_init(|| {
+            let indexes = storage_indexes(self.storage.rel(), self.lock);
+            if indexes.is_empty() {
+                let name = self.table.name();
+                OrochiError::Internal(format!("storage relation of columnar table \"{name}\" has no index")).raise();
+            }
+            indexes
+        })
     }
 
     /// Lets go of the relations without closing them: after an ERROR the resource owner has done so.
     pub fn abandon(self) {
         let Self { indexes, storage, .. } = self;
-        indexes.into_iter().for_each(OpenRel::abandon);
+        indexes.into_inner().into_iter().flatten().for_each(OpenRel::abandon);
         storage.abandon();
     }
 
@@ -134,7 +151,7 @@ impl Store {
     /// So has its index entry to. When an index is new in this transaction (REINDEX) its entries go with it, and so must the lock tuple; nobody
     /// else can look for it meanwhile.
     pub fn insert_lock_tuple(&self, row: RowNumber) -> pg_sys::ItemPointerData {
-        let passing = self.indexes.iter().any(|index| index.rel().is_new_in_transaction());
+        let passing = self.indexes().iter().any(|index| index.rel().is_new_in_transaction());
         self.insert(Item::LockTuple(row).key(), &[], 0, if passing { 0 } else { pg_sys::HEAP_INSERT_FROZEN })
     }
 
@@ -190,7 +207,7 @@ impl Store {
         // Lock tuples and tombstones come where there were others, most of them dead by now. The index, told that a key has not changed, looks for such
         // before it splits a page.
         let among_dead = key.is_of_stripe_row();
-        for index in &self.indexes {
+        for index in self.indexes() {
             if !index.rel().is_ready_index() {
                 continue;
             }
@@ -212,20 +229,21 @@ impl Store {
 
     /// Starts reading a range of keys.
     pub fn scan(&self, range: KeyRange, snapshot: Snap) -> Items<'_> {
-        Items { scan: self.key_scan(&range), store: self, range, rest: [None, None], snapshot }
+        Items { scan: self.key_scan(&range), store: self, range, snapshot }
     }
 
     /// Starts reading what says whether there is a row: its parts in the row store, then its tombstones. The order matters, for a row that is not
     /// in the row store any more may have got its tombstone since.
-    pub fn scan_row(&self, row: RowNumber, snapshot: Snap) -> Items<'_> {
-        Items { rest: [None, Some(KeyRange::tombstones(row, row))], ..self.scan(KeyRange::row(row), snapshot) }
+    pub fn scan_row(&self, row: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
+        let [single, bulk] = KeyRange::tombstones(row, row);
+        Probe::new(self, [KeyRange::row(row), single, bulk], snapshot)
     }
 
-    /// Starts reading what there is of one row number: its parts in the row store, then its lock tuples, then its tombstones. Who deletes a row deletes
-    /// its lock tuple before there is a tombstone.
-    pub fn scan_row_with_locks(&self, row: RowNumber, snapshot: Snap) -> Items<'_> {
-        let rest = [Some(KeyRange::lock_tuples(row, row)), Some(KeyRange::tombstones(row, row))];
-        Items { rest, ..self.scan(KeyRange::row(row), snapshot) }
+    /// Starts reading who holds the stripe rows `first..=last`: lock tuples, then tombstones. Who deletes a row deletes its lock tuple before there is a
+    /// tombstone.
+    pub fn scan_holders(&self, first: RowNumber, last: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
+        let [single, bulk] = KeyRange::tombstones(first, last);
+        Probe::new(self, [KeyRange::lock_tuples(first, last), single, bulk], snapshot)
     }
 
     /// Calls `each` with all tuples of a range of keys that the snapshot sees, in the order of their keys. What they have in common is done once for
@@ -246,7 +264,7 @@ impl Store {
             {}
             return false;
         };
-        let mut leaves = Leaves::new(self.indexes[0].rel(), range).or_raise();
+        let mut leaves = Leaves::new(self.indexes()[0].rel(), range).or_raise();
         let (mut places, mut more) = (Vec::new(), true);
         let (mut all, mut gone) = (0, 0);
         while more {
@@ -273,13 +291,13 @@ impl Store {
 
     /// Where the index entries of a range of keys lead to, in the order of the keys.
     pub fn places(&self, range: KeyRange) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
-        let (mut leaves, mut places) = (Leaves::new(self.indexes[0].rel(), range)?, Vec::new());
+        let (mut leaves, mut places) = (Leaves::new(self.indexes()[0].rel(), range)?, Vec::new());
         while leaves.next(&mut places)? {}
         Ok(places)
     }
 
     fn key_scan(&self, range: &KeyRange) -> KeyScan {
-        KeyScan::begin(self.relation(), self.indexes[0].rel(), range)
+        KeyScan::begin(self.relation(), self.indexes()[0].rel(), range)
     }
 
     /// Fetches one tuple by its TID in the storage relation.
@@ -336,24 +354,10 @@ pub struct Items<'a> {
     scan: KeyScan,
     store: &'a Store,
     range: KeyRange,
-    /// Further ranges, read when the first has ended.
-    rest: [Option<KeyRange>; 2],
     snapshot: Snap,
 }
 
 impl Items<'_> {
-    /// Place that the next index entry leads to.
-    #[inline]
-    fn next_place(&mut self) -> Option<pg_sys::ItemPointerData> {
-        loop {
-            if let Some(tid) = self.scan.next() {
-                return Some(tid);
-            }
-            self.range = self.rest.iter_mut().find_map(Option::take)?;
-            self.scan = self.store.key_scan(&self.range);
-        }
-    }
-
     /// The next tuple that is there at all; [`Stored::visible`] tells whether the snapshot sees it.
     ///
     /// Index entries that lead to nothing, or to a dead stripe, are passed over by later scans: every move leaves some behind, and who
@@ -362,7 +366,7 @@ impl Items<'_> {
     #[inline]
     pub fn next_any(&mut self) -> Option<Stored> {
         loop {
-            let tid = self.next_place()?;
+            let tid = self.scan.next()?;
             let Some(pinned) = Pinned::fetch(self.store.relation(), self.snapshot, tid) else {
                 self.forget_last(tid);
                 continue;
@@ -411,7 +415,8 @@ mod tests {
         Spi::run(
             "CREATE TABLE places (i int, t text) USING columnar; INSERT INTO places SELECT i, 'a' FROM generate_series(1, 60000) i;
              SET orochi.row_store_rows = 1000000;
-             INSERT INTO places SELECT i, 'b' FROM generate_series(1, 40000) i; DELETE FROM places WHERE i % 3 = 0;
+             INSERT INTO places SELECT i, 'b' FROM generate_series(1, 40000) i; DELETE FROM places WHERE i % 3 = 0; SET orochi.row_store_rows = 1000;
+             DELETE FROM places WHERE i % 3 = 1 AND i > 20;
              DO 'BEGIN FOR n IN 1..300 LOOP PERFORM * FROM places WHERE i < 20 FOR UPDATE; UPDATE places SET t = n WHERE i < 20; END LOOP; END'",
         )
         .expect("a table");
@@ -421,7 +426,7 @@ mod tests {
         let ends =
             [(0, 500), (0, 0), (7, 7), (3, 150), (199, 201), (400, 499)].map(|(a, b)| (block_start(a), block_start(b)));
         let rows = ends.map(|(first, last)| KeyRange::rows(first, last));
-        let tombstones = ends.map(|(first, last)| KeyRange::tombstones(first, last));
+        let tombstones = ends.into_iter().flat_map(|(first, last)| KeyRange::tombstones(first, last));
         let mut met = 0;
         for range in
             rows.into_iter().chain(tombstones).chain(KeyRange::all_stripes(500)).chain([KeyRange::pieces(1, 0, 9)])

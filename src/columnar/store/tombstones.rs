@@ -1,22 +1,85 @@
 //! Tombstones on stripe rows that a snapshot sees, for a range of row numbers.
 
-use super::Store;
-use super::key::{Item, KeyRange, RowNumber};
-use crate::encoding::StripeMeta;
+use super::bulk_tombstone::{SpanRows, rows_of_word};
+use super::key::{Item, KeyRange, RowNumber, Span};
+use super::relation::Seen;
+use super::{Store, Stored};
+use crate::encoding::{Selection, StripeMeta};
+use crate::pg::error::OrochiError;
 use crate::pg::heap;
 use crate::pg::horizon::Horizon;
 use crate::pg::snapshot::Snap;
 use std::ops::RangeInclusive;
 
-/// Row numbers, ascending.
-#[derive(Default)]
-pub struct TombstoneSet(Vec<u64>);
+/// Of 64 rows that follow each other: the first's number by 64, and a bit for each.
+pub type Word = (u64, u64);
 
-/// Of row numbers that ascend.
-impl From<Vec<u64>> for TombstoneSet {
-    fn from(rows: Vec<u64>) -> Self {
-        Self(rows)
+/// Rows that tombstones are on.
+#[derive(Default)]
+pub struct TombstoneSet(Vec<Word>);
+
+/// Of words in any order.
+impl From<Vec<Word>> for TombstoneSet {
+    fn from(mut words: Vec<Word>) -> Self {
+        words.sort_by_key(|(word, _)| *word);
+        words.dedup_by(|later, kept| {
+            kept.1 |= if later.0 == kept.0 { later.1 } else { 0 };
+            later.0 == kept.0
+        });
+        Self(words)
     }
+}
+
+/// The rows of a bulk tombstone, whose key has `first`.
+pub fn bulk_rows(store: &Store, first: RowNumber, payload: &[u8]) -> SpanRows {
+    SpanRows::parse(Span::of(first), payload).unwrap_or_else(|| {
+        let what = format!("the tombstone of row ({},{}) is incomplete", first.block(), first.offset());
+        OrochiError::Corrupted { relation: store.table().name(), what }.raise()
+    })
+}
+
+/// Whether a tuple is a tombstone on a row, whoever sees it.
+pub fn is_on(store: &Store, stored: &Stored, row: RowNumber) -> bool {
+    match stored.item {
+        Item::Tombstone(on) => on == row,
+        Item::BulkTombstone(first) if Span::of(first) == Span::of(row) => {
+            stored.pinned.locked(|payload| bulk_rows(store, first, payload)).contains(row)
+        }
+        _ => false,
+    }
+}
+
+/// Hands out what each tombstone that the snapshot sees says of the rows `first..=last`. True if no transaction in progress has a part in what there is.
+pub fn each(
+    store: &Store,
+    first: RowNumber,
+    last: RowNumber,
+    snapshot: Snap,
+    mut take: impl FnMut(&Seen<'_>, Word),
+) -> bool {
+    let mut settled = true;
+    for range in KeyRange::tombstones(first, last) {
+        settled &= store.for_each_visible(range, snapshot, |seen| match seen.item {
+            Item::Tombstone(row) => take(&seen, (row.0 / 64, 1 << (row.0 % 64))),
+            Item::BulkTombstone(row) => {
+                let words = bulk_rows(store, row, seen.tuple.payload()).words();
+                words.filter_map(|word| clipped(word, first.0, last.0)).for_each(|word| take(&seen, word));
+            }
+            _ => {}
+        });
+    }
+    settled
+}
+
+/// What a word has of the rows `first..=last`, if anything.
+fn clipped((word, mut bits): Word, first: u64, last: u64) -> Option<Word> {
+    if word == first / 64 {
+        bits &= u64::MAX << (first % 64);
+    }
+    if word == last / 64 {
+        bits &= u64::MAX >> (63 - last % 64);
+    }
+    (bits != 0 && (first / 64..=last / 64).contains(&word)).then_some((word, bits))
 }
 
 impl TombstoneSet {
@@ -27,13 +90,9 @@ impl TombstoneSet {
 
     /// The same, and whether no transaction in progress has a part in what there is.
     pub fn read(store: &Store, first: RowNumber, last: RowNumber, snapshot: Snap) -> (Self, bool) {
-        let mut rows = Vec::new();
-        let settled = store.for_each_visible(KeyRange::tombstones(first, last), snapshot, |seen| {
-            if let Item::Tombstone(row) = seen.item {
-                rows.push(row.0);
-            }
-        });
-        (Self(rows), settled)
+        let mut words = Vec::new();
+        let settled = each(store, first, last, snapshot, |_, word| words.push(word));
+        (words.into(), settled)
     }
 
     /// Reads the tombstones of a stripe's interval.
@@ -41,24 +100,24 @@ impl TombstoneSet {
         Self::load(store, RowNumber(meta.first_row), RowNumber(meta.last_row), snapshot)
     }
 
-    /// Those tombstones of the rows `first..=last` that a horizon has passed, and how many there are besides.
+    /// Those of the rows `first..=last` whose tombstones a horizon has passed, and how many have others.
     pub fn passed(store: &Store, first: RowNumber, last: RowNumber, horizon: Horizon) -> (Self, u64) {
-        let (mut rows, mut others) = (Vec::new(), 0);
-        store.for_each_visible(KeyRange::tombstones(first, last), Snap::latest(), |seen| match seen.item {
-            Item::Tombstone(row) if horizon.passed(heap::xmin(seen.tuple.header())) => rows.push(row.0),
-            _ => others += 1,
+        let (mut words, mut others) = (Vec::new(), 0);
+        each(store, first, last, Snap::latest(), |seen, word| match horizon.passed(heap::xmin(seen.tuple.header())) {
+            true => words.push(word),
+            false => others += u64::from(word.1.count_ones()),
         });
-        (Self(rows), others)
+        (words.into(), others)
     }
 
-    /// Number of tombstones.
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// All of them.
-    pub fn rows(&self) -> &[u64] {
+    /// All of it, ascending.
+    pub fn words(&self) -> &[Word] {
         &self.0
+    }
+
+    /// The rows, ascending.
+    pub fn rows(&self) -> impl Iterator<Item = RowNumber> {
+        self.0.iter().copied().flat_map(rows_of_word)
     }
 
     /// True if no row is marked.
@@ -66,16 +125,56 @@ impl TombstoneSet {
         self.0.is_empty()
     }
 
-    /// The marked rows of an interval, ends included.
-    pub fn within(&self, rows: RangeInclusive<u64>) -> &[u64] {
-        let (start, end) =
-            (self.0.partition_point(|row| row < rows.start()), self.0.partition_point(|row| row <= rows.end()));
+    /// The words that have the marked rows of an interval, and some rows around it.
+    pub fn around(&self, rows: RangeInclusive<u64>) -> &[Word] {
+        let start = self.0.partition_point(|(word, _)| *word < rows.start() / 64);
+        let end = self.0.partition_point(|(word, _)| *word <= rows.end() / 64);
         self.0.get(start..end).unwrap_or_default()
     }
 
     /// True if the row is marked.
     #[inline]
     pub fn contains(&self, row: RowNumber) -> bool {
-        !self.0.is_empty() && self.0.binary_search(&row.0).is_ok()
+        has(&self.0, row.0)
+    }
+}
+
+/// Whether ascending words have a row.
+#[inline]
+pub fn has(words: &[Word], row: u64) -> bool {
+    words.binary_search_by_key(&(row / 64), |(word, _)| *word).is_ok_and(|at| words[at].1 >> (row % 64) & 1 == 1)
+}
+
+/// Which rows of a vector some words have, if the vector's are numbered from `first` on.
+pub fn selection(words: &[Word], first: u64) -> Selection {
+    let mut selected = *Selection::none().words();
+    for (word, bits) in words {
+        let shifted = (u128::from(*bits) << 64) >> (first % 64);
+        let place = word.wrapping_sub(first / 64) as usize;
+        for (place, bits) in [(place, (shifted >> 64) as u64), (place.wrapping_sub(1), shifted as u64)] {
+            selected.get_mut(place).into_iter().for_each(|word| *word |= bits);
+        }
+    }
+    Selection::from_words(selected)
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn rows_are_found_in_words() {
+        let rows: Vec<u64> = (0..4000).filter(|row| row % 7 == 0 || (1900..2100).contains(row)).collect();
+        let set = TombstoneSet::from(rows.iter().rev().map(|row| (row / 64, 1 << (row % 64))).collect::<Vec<_>>());
+        assert_eq!(set.rows().map(|row| row.0).collect::<Vec<_>>(), rows);
+        for first in [0, 1, 63, 64, 1000, 1999, 3500] {
+            let last = first + 1023;
+            let within = || rows.iter().copied().filter(|row| (first..=last).contains(row));
+            let selected = selection(set.around(first..=last), first);
+            assert!(selected.iter().map(|index| first + index as u64).eq(within()), "{first}");
+            let words = set.words().iter().filter_map(|word| clipped(*word, first, last));
+            assert!(words.flat_map(rows_of_word).map(|row| row.0).eq(within()), "{first}");
+        }
+        assert!((0..5000).all(|row| set.contains(RowNumber(row)) == rows.contains(&row)));
     }
 }

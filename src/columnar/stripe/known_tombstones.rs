@@ -70,23 +70,24 @@ pub struct Known {
 impl Known {
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.dead.len() * size_of::<u64>()
+        size_of_val(self.dead.words())
     }
 }
 
-/// Tombstones that the workers of one command are told, at most.
+/// Numbers that the workers of one command are told, at most.
 const MAX_TOLD: usize = 1 << 20;
 
 /// What this session knows of a table's tombstones, for the workers of its command, which would have to read them again: of each stripe its blob, its
-/// count, since when that holds, how many tombstones there are, and these.
+/// count, since when that holds, how many numbers its set has, and these.
 pub fn tell(store: &Store) -> Vec<u64> {
     let mut words = Vec::new();
     for (blob, known) in cache::tombstones(store.relation().file()) {
-        let fits = words.len() + known.dead.len() <= MAX_TOLD;
+        let len = 2 * known.dead.words().len();
+        let fits = words.len() + len <= MAX_TOLD;
         // They may as well read what there is no memory for.
-        if fits && words.try_reserve(known.dead.len() + 4).is_ok() {
-            words.extend([u64::from(blob), known.count, u64::from(known.since.into_inner()), known.dead.len() as u64]);
-            words.extend_from_slice(known.dead.rows());
+        if fits && words.try_reserve(len + 4).is_ok() {
+            words.extend([u64::from(blob), known.count, u64::from(known.since.into_inner()), len as u64]);
+            words.extend(known.dead.words().iter().flat_map(|(word, bits)| [*word, *bits]));
         }
     }
     words
@@ -98,8 +99,8 @@ pub fn learn(store: &Store, mut words: &[u64]) {
         && let Some((rows, rest)) = rest.split_at_checked(*len as usize)
     {
         let mut dead = Vec::new();
-        if dead.try_reserve_exact(rows.len()).is_ok() {
-            dead.extend_from_slice(rows);
+        if dead.try_reserve_exact(rows.len() / 2).is_ok() {
+            dead.extend(rows.as_chunks().0.iter().map(|[word, bits]| (*word, *bits)));
             let known = Known { dead: Rc::new(dead.into()), count: *count, since: (*since as u32).into() };
             cache::put(store.relation().file(), *blob as u32, Part::Tombstones, Entry::Tombstones(known));
         }

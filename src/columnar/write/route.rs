@@ -5,16 +5,17 @@ use crate::columnar::store::activity;
 use crate::pg::relation::FileId;
 use crate::pg::{OpenRel, Rel};
 use crate::settings;
+use hashbrown::HashMap;
 use pgrx::pg_sys;
 use std::cell::RefCell;
-use std::collections::HashMap;
 
-/// What one statement has inserted into one table.
+/// What one statement has written to one table.
 #[derive(Clone, Copy)]
 struct Progress {
     cid: pg_sys::CommandId,
     subtransaction: pg_sys::SubTransactionId,
     rows: usize,
+    deleted: usize,
     stripes: usize,
     /// Unknown until a row is about to go through a buffer.
     may_buffer: Option<bool>,
@@ -25,6 +26,9 @@ struct Progress {
 /// A statement whose rows are read while it runs goes on in the row store after this many interruptions, lest each read
 /// leave a tiny stripe.
 const MAX_INTERRUPTIONS: usize = 4;
+
+/// So many rows of a statement get tombstones of their own, which are smaller than bulk tombstones with one row each.
+const SINGLE_DELETIONS: usize = 100;
 
 thread_local! {
     static PROGRESS: RefCell<HashMap<FileId, Progress>> = RefCell::new(HashMap::new());
@@ -45,17 +49,7 @@ pub enum Route {
 
 /// Decides about the next rows of a statement, of which there are `count`.
 pub fn route(table: Rel, cid: pg_sys::CommandId, count: usize) -> Route {
-    activity::note_change();
-    // SAFETY: an INSERT runs inside a transaction.
-    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
-    PROGRESS.with_borrow_mut(|map| {
-        // Of a table that is rewritten every row comes at once, and nobody reads them meanwhile.
-        let (rows, stripes) = if table.is_successor() { (settings::row_store_rows(), FIRST_STRIPES) } else { (0, 0) };
-        let fresh = || Progress { cid, subtransaction, rows, stripes, may_buffer: None, interrupted: 0 };
-        let progress = map.entry(table.file()).or_insert_with(fresh);
-        if progress.cid != cid || progress.subtransaction != subtransaction {
-            *progress = fresh();
-        }
+    with_progress(table, cid, |progress| {
         let room = settings::row_store_rows().saturating_sub(progress.rows).min(count);
         progress.rows += count;
         if room > 0 {
@@ -66,6 +60,31 @@ pub fn route(table: Rel, cid: pg_sys::CommandId, count: usize) -> Route {
             true => Route::Buffer(progress.stripes),
             false => Route::RowStore(count),
         }
+    })
+}
+
+/// Counts a row that a statement is about to delete; true if there have been enough for bulk tombstones.
+pub fn deletes_many(table: Rel, cid: pg_sys::CommandId) -> bool {
+    with_progress(table, cid, |progress| {
+        progress.deleted += 1;
+        progress.deleted > SINGLE_DELETIONS.min(settings::row_store_rows())
+    })
+}
+
+#[inline]
+fn with_progress<T>(table: Rel, cid: pg_sys::CommandId, work: impl FnOnce(&mut Progress) -> T) -> T {
+    activity::note_change();
+    // SAFETY: rows are written inside a transaction.
+    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    PROGRESS.with_borrow_mut(|map| {
+        // Of a table that is rewritten every row comes at once, and nobody reads them meanwhile.
+        let (rows, stripes) = if table.is_successor() { (settings::row_store_rows(), FIRST_STRIPES) } else { (0, 0) };
+        let fresh = || Progress { cid, subtransaction, rows, deleted: 0, stripes, may_buffer: None, interrupted: 0 };
+        let progress = map.entry(table.file()).or_insert_with(fresh);
+        if progress.cid != cid || progress.subtransaction != subtransaction {
+            *progress = fresh();
+        }
+        work(progress)
     })
 }
 

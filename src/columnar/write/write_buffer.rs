@@ -16,6 +16,7 @@ use crate::encoding::{EncodingError, Finished, Limits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::relation::FileId;
+use crate::pg::snapshot::Snap;
 use crate::pg::{OpenRel, Rel, heap};
 use crate::settings;
 use pgrx::pg_sys;
@@ -89,14 +90,7 @@ pub unsafe fn push(
     cid: pg_sys::CommandId,
     stripes_before: usize,
 ) -> Pushed {
-    let owner = current_subtransaction();
-    let file = table.file();
-    let position = BUFFERS.with_borrow(|buffers| {
-        buffers.iter().position(|b| {
-            b.file == file && b.owner == owner && b.cid == cid && matches!(b.content, Content::Filling(_))
-        })
-    });
-    let position = position.unwrap_or_else(|| begin(table, cid, owner, stripes_before));
+    let position = filling(table, cid, stripes_before);
     // SAFETY: the caller's promise.
     let (pushed, rows) = unsafe { append(table, position, slots) };
     if pushed.closed {
@@ -105,6 +99,31 @@ pub unsafe fn push(
         keep_budget();
     }
     pushed
+}
+
+/// The number that the next row gets which is pushed so. It has to be pushed before anything else is done.
+pub fn next_number(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) -> RowNumber {
+    let position = filling(table, cid, stripes_before);
+    BUFFERS.with_borrow(|buffers| RowNumber(buffers[position].next))
+}
+
+/// The same if numbers are reserved for it already; then it need not be pushed.
+pub fn reserved_number(table: Rel, cid: pg_sys::CommandId) -> Option<RowNumber> {
+    position(table, cid).map(|position| BUFFERS.with_borrow(|buffers| RowNumber(buffers[position].next)))
+}
+
+/// The position of the buffer that takes a command's rows.
+fn filling(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) -> usize {
+    position(table, cid).unwrap_or_else(|| begin(table, cid, current_subtransaction(), stripes_before))
+}
+
+fn position(table: Rel, cid: pg_sys::CommandId) -> Option<usize> {
+    let (owner, file) = (current_subtransaction(), table.file());
+    BUFFERS.with_borrow(|buffers| {
+        buffers.iter().position(|b| {
+            b.file == file && b.owner == owner && b.cid == cid && matches!(b.content, Content::Filling(_))
+        })
+    })
 }
 
 /// What became of appended rows.
@@ -263,11 +282,16 @@ fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, pg_sys::Oid)> {
 
 /// Makes all rows of a table readable.
 pub fn settle(table: Rel) {
+    settle_for(table, Snap::latest());
+}
+
+/// Makes the rows of a table readable that a snapshot may see.
+pub fn settle_for(table: Rel, snapshot: Snap) {
     if is_empty() {
         return;
     }
     let file = table.file();
-    while let Some((position, _)) = find(|b| b.file == file) {
+    while let Some((position, _)) = find(|b| b.file == file && !snapshot.misses_command(b.cid)) {
         route::note_interruption(table);
         flush_at(position, table);
     }
@@ -288,6 +312,13 @@ pub fn covers(table: Rel, row: RowNumber) -> bool {
     }
     let file = table.file();
     BUFFERS.with_borrow(|buffers| buffers.iter().any(|b| b.file == file && (b.first..b.next).contains(&row.0)))
+}
+
+/// True if the row is in memory, and of a command that the snapshot does not see.
+#[inline]
+pub fn hides(table: Rel, row: RowNumber, snapshot: Snap) -> bool {
+    let hides = |b: &Buffer| (b.first..b.next).contains(&row.0) && snapshot.misses_command(b.cid);
+    BUFFERS.with_borrow(|buffers| buffers.iter().any(|b| hides(b) && b.file == table.file()))
 }
 
 /// Writes what a command of the current subtransaction has inserted.

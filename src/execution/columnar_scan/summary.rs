@@ -1,8 +1,7 @@
 //! Answers from metadata: of a stripe that has lost no row its footer says how many rows there are, and between which values each column lies.
 
 use crate::columnar::store::Store;
-use crate::columnar::store::key::{KeyRange, RowNumber};
-use crate::columnar::stripe::OpenStripe;
+use crate::columnar::stripe::{OpenStripe, known_tombstones};
 use crate::encoding::{Order, Zone};
 use crate::pg::error::OrochiError;
 use crate::pg::snapshot::Snap;
@@ -54,8 +53,7 @@ impl Summary {
         if stripe.has_deleted() || !self.columns.iter().all(fits) {
             return Ok(false);
         }
-        let tombstones = KeyRange::tombstones(RowNumber(stripe.meta.first_row), RowNumber(stripe.meta.last_row));
-        if store.scan(tombstones, self.snapshot.for_metadata()).next_visible().is_some() {
+        if !known_tombstones::of_stripe(store, &stripe.meta, self.snapshot.for_metadata()).is_empty() {
             return Ok(false);
         }
         self.rows += u64::from(footer.row_count());

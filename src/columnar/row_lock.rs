@@ -1,0 +1,267 @@
+//! Row locks, and the way from a version to its successors (docs/storage.md, "Writing").
+
+use super::dml::{moved, refuse_to_wait, take, translate, wait_by_policy};
+use super::read::lookup;
+use super::row_state::{self, By, Ending, Handle, Holders, Resolved};
+use super::store::bulk_tombstone::Successor;
+use super::store::key::{Item, RowNumber};
+use super::store::{Store, tid};
+use super::write::write_buffer;
+use crate::pg::Rel;
+use crate::pg::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
+use crate::pg::snapshot::{DirtySnapshot, Snap};
+use crate::workers::mover_xids;
+use pgrx::pg_sys;
+use pgrx::prelude::*;
+use std::ops::ControlFlow::{self, Break, Continue};
+
+/// How a row is to be locked.
+#[derive(Clone, Copy)]
+pub struct LockRequest {
+    /// Command id.
+    pub cid: pg_sys::CommandId,
+    /// Strength.
+    pub mode: LockTupleMode::Type,
+    /// What to do when somebody holds it.
+    pub policy: LockWaitPolicy::Type,
+    /// Lock versions in progress as well.
+    pub lock_updates: bool,
+    /// Go on to the last version.
+    pub find_last: bool,
+}
+
+type Outcome = (TM_Result::Type, TM_FailureData);
+
+/// Locks a row version, or its last successor; returns the number of the version that was locked.
+pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::Type, TM_FailureData, RowNumber) {
+    write_buffer::settle_row(table, wanted);
+    let store = Store::open_for_write(table);
+    let mut walk = Walk { store: &store, request, row: wanted, found: wanted, traversed: false };
+    loop {
+        pgrx::check_for_interrupts!();
+        if let Break((result, failure)) = walk.step() {
+            let ctid = if result == TM_Result::TM_Ok { tid::to_tid(walk.found) } else { failure.ctid };
+            return (result, TM_FailureData { traversed: walk.traversed, ctid, ..failure }, walk.found);
+        }
+    }
+}
+
+/// A lock on its way through the versions of a row.
+struct Walk<'a> {
+    store: &'a Store,
+    request: LockRequest,
+    /// The version that is to be locked next.
+    row: RowNumber,
+    /// The one that the caller gets. FOR KEY SHARE goes on to later ones with the same key, which may not be committed, and stays with this one.
+    found: RowNumber,
+    /// That is not the one that was asked for.
+    traversed: bool,
+}
+
+impl Walk<'_> {
+    fn shares_key(&self) -> bool {
+        self.request.mode == LockTupleMode::LockTupleKeyShare
+    }
+
+    fn step(&mut self) -> ControlFlow<Outcome> {
+        let (store, row, is_later) = (self.store, self.row, self.row != self.found);
+        let handle = match row_state::resolve(store, row) {
+            Resolved::Ended(Ending { by: By::Us(_), .. }) if is_later => {
+                return Break((TM_Result::TM_Ok, TM_FailureData::default()));
+            }
+            Resolved::Ended(ending @ Ending { successor: Some(next), .. }) if self.passes(ending, next) => {
+                return self.pass(ending, next);
+            }
+            Resolved::Gone if is_later => row_state::lock_tuple_beside(store, row, None),
+            resolved => match take(store, row, resolved, self.request.cid, Some(self.request.policy)).transpose() {
+                Ok(handle) => handle,
+                Err(outcome) => return Break(outcome),
+            },
+        };
+        handle.map_or(Continue(()), |handle| self.lock_handle(handle))
+    }
+
+    /// Whether the lock goes on to the new version that a bulk tombstone names.
+    fn passes(&self, ending: Ending, next: Successor) -> bool {
+        let is_shared = self.shares_key() && next.keeps_key;
+        match ending.by {
+            By::Other => is_shared,
+            By::Committed => is_shared || self.request.find_last,
+            By::Us(command) => self.traversed && command < self.request.cid,
+        }
+    }
+
+    fn pass(&mut self, ending: Ending, next: Successor) -> ControlFlow<Outcome> {
+        // The update may be rolled back.
+        if ending.by == By::Other {
+            let Some(handle) = row_state::lock_tuple_beside(self.store, self.row, Some(ending)) else {
+                return Continue(());
+            };
+            match self.try_lock(handle) {
+                (TM_Result::TM_Ok, _) => {}
+                blocked @ (TM_Result::TM_WouldBlock, _) => return Break(blocked),
+                _ => return Continue(()),
+            }
+        } else if self.traversed || !(self.shares_key() && next.keeps_key) {
+            return self.turn_to(next.row);
+        }
+        self.row = next.row;
+        if self.request.lock_updates { Continue(()) } else { Break((TM_Result::TM_Ok, TM_FailureData::default())) }
+    }
+
+    fn turn_to(&mut self, next: RowNumber) -> ControlFlow<Outcome> {
+        (self.row, self.found, self.traversed) = (next, next, true);
+        Continue(())
+    }
+
+    fn try_lock(&self, handle: Handle) -> Outcome {
+        let LockRequest { cid, mode, policy, lock_updates, .. } = self.request;
+        wait_for_mover(self.store, handle, policy);
+        // Core's message about a lock that is not to be had would name the storage relation.
+        let quietly = if policy == LockWaitPolicy::LockWaitError { LockWaitPolicy::LockWaitSkip } else { policy };
+        let outcome = heap::lock(self.store.relation(), handle.at(), cid, mode, quietly, lock_updates);
+        if outcome.0 == TM_Result::TM_WouldBlock {
+            refuse_to_wait(self.store, policy);
+        }
+        outcome
+    }
+
+    fn lock_handle(&mut self, handle: Handle) -> ControlFlow<Outcome> {
+        let (mut result, mut failure) = self.try_lock(handle);
+        match result {
+            TM_Result::TM_Ok => return Break((result, failure)),
+            TM_Result::TM_Deleted if moved(self.store, self.row, handle) => return Continue(()),
+            // The heap has gone on to later versions, and takes one that was moved into a stripe for deleted.
+            TM_Result::TM_Deleted if self.shares_key() => {
+                if let Some(next) = successor(self.store, handle).filter(|next| next.keeps_key) {
+                    self.row = next.row;
+                    return Continue(());
+                }
+            }
+            TM_Result::TM_Updated if self.request.find_last => match follow(self.store, &mut failure, self.request) {
+                Step::Next(next) => return self.turn_to(next),
+                Step::Stop(stopped) => (result, self.traversed) = (stopped, true),
+            },
+            _ => {}
+        }
+        translate(self.store, self.row, &mut failure);
+        Break((result, failure))
+    }
+}
+
+/// A lock that must not wait waits for the mover all the same: it holds rows for milliseconds, and a heap has no mover.
+fn wait_for_mover(store: &Store, handle: Handle, policy: LockWaitPolicy::Type) {
+    if policy == LockWaitPolicy::LockWaitBlock {
+        return;
+    }
+    let Some(stored) = store.fetch(handle.at(), Snap::any()) else { return };
+    let xid = heap::update_xid(stored.pinned.header());
+    drop(stored);
+    if xid != pg_sys::InvalidTransactionId && mover_xids::is_mover(xid) {
+        heap::wait_for(store.relation(), xid, handle.at());
+    }
+}
+
+enum Step {
+    /// Lock this version.
+    Next(RowNumber),
+    /// Give up with this outcome.
+    Stop(TM_Result::Type),
+}
+
+/// Follows the update chain of the storage relation from a version that was found updated.
+fn follow(store: &Store, failure: &mut TM_FailureData, request: LockRequest) -> Step {
+    let mut at = failure.ctid;
+    let mut prior = failure.xmax;
+    loop {
+        pgrx::check_for_interrupts!();
+        if heap::moved_partitions(&at) {
+            ereport!(
+                ERROR,
+                PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+                "tuple to be locked was already moved to another partition due to concurrent update"
+            );
+        }
+        let mut dirty = DirtySnapshot::new();
+        let Some(stored) = store.fetch(at, dirty.snap()) else { return Step::Stop(TM_Result::TM_Deleted) };
+        let Item::Row { row, .. } = stored.item else { return Step::Stop(TM_Result::TM_Deleted) };
+        if heap::raw_xmin(stored.pinned.header()) != prior {
+            return Step::Stop(TM_Result::TM_Deleted);
+        }
+        if stored.visible() {
+            if let Some(holder) = dirty.deleter() {
+                drop(stored);
+                if !wait_by_policy(store, holder, at, request.policy) {
+                    return Step::Stop(TM_Result::TM_WouldBlock);
+                }
+                continue;
+            }
+            return visible_successor(&stored, row, prior, failure, request);
+        }
+        if lookup::in_stripe_now(store, row) {
+            return Step::Next(row);
+        }
+        let header = stored.pinned.header();
+        if tid::same(&header.t_ctid, &at) {
+            return Step::Stop(TM_Result::TM_Deleted);
+        }
+        prior = heap::update_xid(header);
+        at = header.t_ctid;
+    }
+}
+
+/// The successor can be locked, unless our own command made it.
+fn visible_successor(
+    stored: &super::store::Stored,
+    row: RowNumber,
+    prior: pg_sys::TransactionId,
+    failure: &mut TM_FailureData,
+    request: LockRequest,
+) -> Step {
+    // SAFETY: a pure test; HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
+    unsafe {
+        if pg_sys::TransactionIdIsCurrentTransactionId(prior) {
+            let cmin = pg_sys::HeapTupleHeaderGetCmin(crate::pg::compat::header_ptr(stored.pinned.header()));
+            if cmin >= request.cid {
+                failure.xmax = prior;
+                failure.cmax = cmin;
+                return Step::Stop(TM_Result::TM_SelfModified);
+            }
+        }
+    }
+    Step::Next(row)
+}
+
+/// The last version of a row that the snapshot sees, starting from one that it may see (WHERE CURRENT OF, currtid).
+pub fn latest_version(table: Rel, start: RowNumber, snapshot: Snap) -> RowNumber {
+    let Some(store) = Store::open(table) else { return start };
+    let (mut row, mut latest) = (start, start);
+    loop {
+        if lookup::sees(&store, row, snapshot) {
+            latest = row;
+        }
+        let in_row_store = row_state::in_row_store(&store, row).filter(|_| !lookup::in_stripe_now(&store, row));
+        let now = Holders::of(&store, row);
+        let by_handle = || successor(&store, in_row_store.or(now.lock_tuple)?.0);
+        match now.ending.and_then(|ending| ending.successor).or_else(by_handle) {
+            Some(next) if next.row != row => row = next.row,
+            _ => return latest,
+        }
+    }
+}
+
+/// The version that replaced the one behind `handle`.
+fn successor(store: &Store, handle: Handle) -> Option<Successor> {
+    let stored = store.fetch(handle.at(), Snap::any())?;
+    let (replaced, next) = (heap::update_xid(stored.pinned.header()), stored.pinned.header().t_ctid);
+    if replaced == pg_sys::InvalidTransactionId || tid::same(&next, &handle.at()) || heap::moved_partitions(&next) {
+        return None;
+    }
+    let keeps_key = heap::keeps_key(stored.pinned.header());
+    drop(stored);
+    let next = store.fetch(next, Snap::any())?;
+    match next.item {
+        Item::Row { row, .. } if heap::raw_xmin(next.pinned.header()) == replaced => Some(Successor { row, keeps_key }),
+        _ => None,
+    }
+}

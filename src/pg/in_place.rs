@@ -1,0 +1,70 @@
+//! Setting bits in a tuple that this transaction has inserted, where it lies.
+//!
+//! The WAL record is a generic one, which any server replays. It is put together here, for `GenericXLogFinish` copies and compares the whole page.
+
+use super::Rel;
+use super::error::OrochiError;
+use super::page::Page;
+use super::tuple::OVERHEAD;
+use pgrx::pg_sys;
+
+/// Bytes of the record's data at most: each piece has its place on the page and its length, two bytes each, and its bytes (generic_xlog.c).
+const MOST: usize = 32;
+
+/// Adds bits to the payload of a storage tuple: each piece says where in it they begin. Readers who lock the page see all pieces or none. False if
+/// it `may` not, which is asked while the page is locked.
+pub fn set_bits(
+    storage: Rel,
+    place: pg_sys::ItemPointerData,
+    pieces: &[(usize, &[u8])],
+    may: impl FnOnce() -> bool,
+) -> Result<bool, OrochiError> {
+    let (block, offset) = pgrx::itemptr::item_pointer_get_both(place);
+    let page = Page::read(storage, block);
+    let fits = |len: usize| {
+        pieces.iter().all(|(at, bits)| OVERHEAD + at + bits.len() <= len)
+            && pieces.iter().map(|(_, bits)| 4 + bits.len()).sum::<usize>() <= MOST
+    };
+    // SAFETY: the page is pinned, and locked exclusively until the change is logged; all pieces lie within the tuple.
+    unsafe {
+        pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
+        let tuple = page.item(offset).filter(|(_, len, flags)| *flags == pg_sys::LP_NORMAL && fits(*len));
+        let may = may();
+        if let Some((start, ..)) = tuple.filter(|_| may) {
+            write(storage, &page, start + OVERHEAD, pieces);
+        }
+        pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
+        tuple
+            .map(|_| may)
+            .ok_or_else(|| OrochiError::Internal("a tuple of this transaction is not where it was".into()))
+    }
+}
+
+/// # Safety
+/// The page must be locked exclusively, and have the pieces behind `start`.
+unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8])]) {
+    let (mut record, mut len, is_logged) = ([0u8; MOST], 0, storage.is_logged());
+    // SAFETY: the caller's promise; the record outlives XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
+    unsafe {
+        let base = pg_sys::BufferGetPage(page.buffer()).cast::<u8>();
+        pg_sys::CritSectionCount += 1;
+        for (at, bits) in pieces {
+            let bytes = std::slice::from_raw_parts_mut(base.add(start + at), bits.len());
+            bytes.iter_mut().zip(*bits).for_each(|(byte, bits)| *byte |= bits);
+            for part in [&((start + at) as u16).to_ne_bytes()[..], &(bits.len() as u16).to_ne_bytes(), bytes] {
+                record[len..len + part.len()].copy_from_slice(part);
+                len += part.len();
+            }
+        }
+        pg_sys::MarkBufferDirty(page.buffer());
+        if is_logged {
+            pg_sys::XLogBeginInsert();
+            pg_sys::XLogRegisterBuffer(0, page.buffer(), pg_sys::REGBUF_STANDARD as u8);
+            pg_sys::XLogRegisterBufData(0, record.as_mut_ptr().cast(), len as _);
+            let end = pg_sys::XLogInsert(pg_sys::RmgrIds::RM_GENERIC_ID as u8, 0);
+            let lsn = &mut (*base.cast::<pg_sys::PageHeaderData>()).pd_lsn;
+            (lsn.xlogid, lsn.xrecoff) = ((end >> 32) as u32, end as u32);
+        }
+        pg_sys::CritSectionCount -= 1;
+    }
+}

@@ -1,0 +1,80 @@
+//! Rows that wait for their turn: in `work_mem`, and beyond that in a temporary file.
+
+use pgrx::pg_sys::{self, TupleTableSlot};
+
+/// First in, first out. It goes with the memory context in which it was made, and its file with the transaction, unless it is ended.
+pub struct RowQueue {
+    store: *mut pg_sys::Tuplestorestate,
+    slot: *mut TupleTableSlot,
+    len: usize,
+}
+
+impl RowQueue {
+    /// For rows like those of a slot.
+    ///
+    /// # Safety
+    /// `like` must be valid, and `memory` live as long as the queue.
+    pub unsafe fn new(like: *mut TupleTableSlot, memory: pg_sys::MemoryContext) -> Self {
+        // SAFETY: the caller's promise.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo(memory);
+            let desc = pg_sys::CreateTupleDescCopy((*like).tts_tupleDescriptor);
+            let slot = pg_sys::MakeSingleTupleTableSlot(desc, &raw const pg_sys::TTSOpsMinimalTuple);
+            let store = pg_sys::tuplestore_begin_heap(false, false, pg_sys::work_mem);
+            pg_sys::MemoryContextSwitchTo(before);
+            Self { store, slot, len: 0 }
+        }
+    }
+
+    /// Rows that wait. Raises nothing.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Adds a copy of a row; only while none has been taken since the queue was empty.
+    ///
+    /// # Safety
+    /// `row` must hold a row of the queue's kind.
+    pub unsafe fn push(&mut self, row: *mut TupleTableSlot) {
+        // SAFETY: the caller's promise; nobody looks at the row that was taken last any more.
+        unsafe {
+            if self.len == 0 {
+                self.clear();
+            }
+            pg_sys::tuplestore_puttupleslot(self.store, row);
+        }
+        self.len += 1;
+    }
+
+    /// Takes the first row, which stays until the next call.
+    pub fn pop(&mut self) -> Option<*mut TupleTableSlot> {
+        self.len = self.len.checked_sub(1)?;
+        // SAFETY: made in `new`; what is read from a file is allocated in the slot's context, and freed by the slot.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo((*self.slot).tts_mcxt);
+            let is_there = pg_sys::tuplestore_gettupleslot(self.store, true, false, self.slot);
+            pg_sys::MemoryContextSwitchTo(before);
+            is_there.then_some(self.slot)
+        }
+    }
+
+    /// Forgets all rows.
+    pub fn clear(&mut self) {
+        self.len = 0;
+        // SAFETY: made in `new`.
+        unsafe {
+            pg_sys::ExecClearTuple(self.slot);
+            pg_sys::tuplestore_clear(self.store);
+        }
+    }
+
+    /// Frees it.
+    pub fn end(self) {
+        // SAFETY: made in `new`, and not used again.
+        unsafe {
+            pg_sys::ExecDropSingleTupleTableSlot(self.slot);
+            pg_sys::tuplestore_end(self.store);
+        }
+    }
+}

@@ -1,0 +1,246 @@
+"""UPDATE and DELETE of many stripe rows beside a heap: what others see, wait for and lock, and what is left afterwards."""
+
+import random
+
+import pytest
+
+from harness import settings
+from harness.session import ok, perform
+from test_large_writes import in_background, wait_blocked
+
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
+SIDES = ("heap", "columnar")
+#: Every statement is a large one.
+BULK = {"orochi.row_store_rows": "0"}
+ROWS = settings.size(6000, 300_000)
+
+
+@pytest.fixture(name="connect")
+def sessions_of_a_side(server, database):
+    """Makes sessions that see the tables of one side."""
+    opened = []
+
+    def connect(side, **options):
+        opened.append(server.connect(database, options={"search_path": side, "default_table_access_method": side, **options}))
+        return opened[-1]
+
+    for side in SIDES:
+        ok(connect(side), f"CREATE SCHEMA {side}")
+    yield connect
+    for session in opened:
+        session.close()
+
+
+def fill(session, rows):
+    ok(session, f"""DROP TABLE IF EXISTS t CASCADE; CREATE TABLE t (id int PRIMARY KEY, v int, s text);
+                    INSERT INTO t SELECT i, 0, 's' || i FROM generate_series(1, {rows}) i""")
+
+
+def metric(session, name):
+    return float(ok(session, "SELECT value FROM orochi.metrics() WHERE name = %s", (name,))[0][0])
+
+
+def told(outcome):
+    return outcome.status, sorted(outcome.rows or [], key=str), outcome.error and outcome.error[0]
+
+
+FIRST = ["UPDATE t SET v = v + 1", "UPDATE t SET id = id + 100", "DELETE FROM t", "UPDATE t SET v = 1; UPDATE t SET v = v + 1",
+         "UPDATE t SET v = 1; DELETE FROM t", "UPDATE t SET v = 1; UPDATE t SET id = id + 100", "UPDATE t SET v = 1 WHERE id <> 7",
+         "SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; UPDATE t SET v = 3", "UPDATE t SET v = 1; SELECT 1 FROM t FOR UPDATE; UPDATE t SET v = 2"]
+SECOND = ["SELECT * FROM t WHERE id = 7 FOR KEY SHARE", "SELECT * FROM t WHERE id = 7 FOR SHARE", "SELECT * FROM t WHERE id = 7 FOR UPDATE NOWAIT",
+          "SELECT * FROM t WHERE id IN (7, 8) FOR UPDATE SKIP LOCKED", "UPDATE t SET v = v + 10 WHERE id = 7 RETURNING *",
+          "DELETE FROM t WHERE id = 7 AND v < 2",
+          "INSERT INTO t VALUES (7, 7)", "INSERT INTO t VALUES (107, 7)", "INSERT INTO t VALUES (7, 7) ON CONFLICT (id) DO UPDATE SET v = t.v + 10",
+          "MERGE INTO t USING (VALUES (7)) n (id) ON t.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 10 WHEN NOT MATCHED THEN INSERT VALUES (7, 9)"]
+
+
+@pytest.mark.parametrize("first", FIRST)
+def test_who_waits(server, connect, first):
+    """A second session waits where it would on a heap, and then does the same."""
+    found = {side: [] for side in SIDES}
+    for side in SIDES:
+        one, two = connect(side, **BULK), connect(side, **BULK)
+        for second in SECOND:
+            for level, end in (("READ COMMITTED", "COMMIT"), ("READ COMMITTED", "ROLLBACK"), ("REPEATABLE READ", "COMMIT")):
+                fill(one, 20)
+                ok(one, f"BEGIN; {first}")
+                ok(two, f"BEGIN ISOLATION LEVEL {level}")
+                thread, box = in_background(two, second)
+                wait_blocked(server, two, box)
+                has_waited = not box
+                ok(one, end)
+                thread.join()
+                # What it has locked is kept from a third.
+                free = ok(one, "SELECT id FROM t WHERE id % 100 = 7 FOR UPDATE SKIP LOCKED")
+                ok(two, "COMMIT")
+                found[side].append((second, level, end, has_waited, told(box[0]), sorted(free), ok(one, "SELECT * FROM t ORDER BY id")))
+    for expected, ours in zip(*found.values(), strict=True):
+        assert ours == expected
+
+
+def step(rng):
+    """A statement of a session that is in a transaction."""
+    low = rng.randrange(40)
+    rows = rng.choice((f"id = {low}", f"id BETWEEN {low} AND {low + 6}", f"id % 9 = {low % 9}"))
+    return rng.choice((
+        f"UPDATE t SET v = v + 1 WHERE {rows} RETURNING *", f"UPDATE t SET v = v + 1 WHERE {rows}", f"UPDATE t SET id = id + 1000 WHERE id = {low}",
+        f"DELETE FROM t WHERE id = {low} RETURNING *", f"INSERT INTO t VALUES ({low}, 0)", f"SELECT * FROM t WHERE {rows} FOR KEY SHARE",
+        f"SELECT * FROM t WHERE id = {low} FOR SHARE", "SELECT * FROM t", f"SELECT * FROM t WHERE {rows}",
+        "COMMIT AND CHAIN", "COMMIT AND CHAIN", "ROLLBACK AND CHAIN",
+        f"CLOSE ALL; DECLARE c CURSOR FOR SELECT * FROM t WHERE {rows} FOR {rng.choice(('KEY SHARE', 'UPDATE'))}", "FETCH ALL FROM c"))
+
+
+def test_sessions_take_turns(connect):
+    """Random statements of three transactions, of which those fail that would wait. Cursors lock rows that have changed since they were opened."""
+    for turn in range(settings.size(3, 100)):
+        rng = random.Random(f"{settings.SEED}/{turn}")
+        sessions = {side: [connect(side, lock_timeout="20ms", enable_seqscan=rng.choice(("on", "off")), **BULK) for _ in range(4)] for side in SIDES}
+        for *three, other in sessions.values():
+            ok(other, "SET lock_timeout = 0")
+            fill(other, 40)
+            for session, level in zip(three, ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ"), strict=True):
+                ok(session, f"BEGIN ISOLATION LEVEL {level}")
+        history, has_cursor = [], [False] * 3
+        for _ in range(200):
+            who, sql, undone = rng.randrange(3), step(rng), rng.random() < 0.1
+            # PostgreSQL does not lock rows for a cursor that its own transaction has changed since.
+            if sql.startswith("FETCH") != has_cursor[who]:
+                continue
+            history.append(f"{who}: {sql}{', undone' if undone else ''}")
+            few = f"SET LOCAL orochi.row_store_rows = {rng.choice((0, 0, 0, 2, 1000))}"
+            found = []
+            for side in SIDES:
+                session = sessions[side][who]
+                if sql.endswith("CHAIN"):
+                    found.append(ok(session, sql))
+                    continue
+                ok(session, f"{few}; SAVEPOINT s")
+                outcome = perform(session, sql)
+                ok(session, "ROLLBACK TO s; RELEASE s" if outcome.error or undone else "RELEASE s")
+                found.append(outcome.error is not None or told(outcome))
+                assert not outcome.error or outcome.error[0] in ("55P03", "40001", "23505"), outcome
+            assert found[1] == found[0], "\n".join(history)
+            has_cursor[who] = sql.startswith("CLOSE") and not undone
+            if rng.random() < 0.05:
+                ok(sessions["columnar"][3], "CALL orochi.columnar_compact('t')")
+        for session in (session for side in SIDES for session in sessions[side]):
+            session.close()
+
+
+CHANGES = ["UPDATE t SET v = id % 7", "UPDATE t SET s = s || v WHERE id % 10 = 3", f"DELETE FROM t WHERE id BETWEEN {ROWS // 3} AND {ROWS // 2}",
+           f"UPDATE t SET id = id + {ROWS} WHERE id > {ROWS * 3 // 4}", "DELETE FROM t WHERE id % 50 = 1 RETURNING s",
+           "UPDATE t SET v = n.v FROM (SELECT i / 2 AS id, i / 2 AS v FROM generate_series(1, 4000) i ORDER BY md5(i::text)) n WHERE n.id = t.id",
+           f"""MERGE INTO t USING generate_series(1, {ROWS}, 3) n ON t.id = n WHEN MATCHED AND n % 4 = 0 THEN DELETE
+               WHEN MATCHED THEN UPDATE SET v = -1 WHEN NOT MATCHED THEN INSERT VALUES (n, -2)""",
+           "WITH gone AS (DELETE FROM t WHERE v = 5 RETURNING *) UPDATE t SET v = 6 WHERE id IN (SELECT id + 1 FROM gone) AND v <> 5",
+           "UPDATE t SET id = 1 WHERE id > 4000", "UPDATE t SET v = 1 / (id - 4003)", "DELETE FROM t WHERE id > 100"]
+SUM = "SELECT count(*), sum(id), sum(v), sum(hashtext(s) / 1000 * (id % 5)::bigint) FROM t"
+
+
+def sums(session):
+    """By batches, by rows, by index and by bitmap."""
+    found = []
+    for others in (["indexscan", "bitmapscan"], ["seqscan", "bitmapscan"], ["seqscan", "indexscan"]):
+        ok(session, "; ".join(f"SET enable_{kind} = {kind not in others}" for kind in ("seqscan", "indexscan", "bitmapscan")))
+        found += ok(session, f"{SUM} WHERE id > 0") + ok(session, "SELECT count(*) FROM t")
+    ok(session, "RESET enable_seqscan; RESET enable_indexscan; RESET enable_bitmapscan")
+    return found
+
+
+@pytest.mark.parametrize("options", ["stripe_row_limit => 1500", "stripe_row_limit => 1000, order_by => 'v DESC, s', recluster_stripes => 3"])
+def test_many_rows(connect, options):
+    """After each statement, for an older snapshot, and when stripes have been written anew. Then no tombstone is left."""
+    heap, ours, old = connect("heap"), connect("columnar"), connect("columnar")
+    fill(heap, ROWS)
+    fill(ours, 0)
+    ok(ours, f"SELECT orochi.columnar_set_options('t', {options}); INSERT INTO t SELECT * FROM heap.t")
+    made = metric(ours, "bulk_tombstones_total")
+    for number, sql in enumerate(CHANGES):
+        before = sums(heap)
+        ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        for end in ("ROLLBACK", "COMMIT"):
+            for session in (heap, ours):
+                ok(session, "BEGIN")
+            expected = perform(heap, sql)
+            assert told(perform(ours, sql)) == told(expected), sql
+            assert expected.error or sums(ours) == sums(heap), sql
+            for session in (heap, ours):
+                ok(session, end)
+        assert sums(old) == before, sql
+        ok(old, "COMMIT")
+        for tidy in ("CALL orochi.columnar_compact('t')", "VACUUM t", "REINDEX TABLE t")[number % 3:]:
+            ok(ours, tidy)
+            assert sums(ours) == sums(heap), (sql, tidy)
+            if tidy.startswith("VACUUM"):
+                assert ok(ours, "SELECT reltuples::bigint FROM pg_class WHERE oid = 't'::regclass") == ok(heap, "SELECT count(*) FROM t"), sql
+    assert metric(ours, "bulk_tombstones_total") > made
+
+
+def test_nothing_is_left(make_server):
+    """A statement leaves few tuples, and the mover none of them. They are there after signal 9, and on a replica."""
+    server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off", "checkpoint_timeout": "1h"}, name="bulk")
+    server.create_database("b")
+    session = server.connect("b", options={"default_table_access_method": "columnar", "orochi.stripe_row_limit": "1500"})
+    fill(session, ROWS)
+    ok(session, "CALL orochi.columnar_compact('t')")
+    (storage,), = ok(session, "SELECT reltoastrelid::regclass FROM pg_class WHERE oid = 't'::regclass")
+    tombstones = f"SELECT count(*) FROM {storage} WHERE chunk_id >= {2 ** 30 - 2 ** 23} AND chunk_id < {2 ** 30}"
+    replica = server.replica()
+    try:
+        ok(session, "UPDATE t SET v = id; DELETE FROM t WHERE id % 3 = 0")
+        assert 0 < int(ok(session, tombstones)[0][0]) < 1200 + ROWS / 100
+        expected = sums(session)
+        ok(session, "BEGIN; UPDATE t SET v = 0; DELETE FROM t WHERE id % 2 = 0")
+        server.query("CREATE TABLE flushed ()")
+        server.crash()
+        server.start()
+        session = server.connect("b")
+        server.wait_for_replay(replica)
+        with replica.connect("b") as copy:
+            assert sums(session) == sums(copy) == expected
+        copy.close()
+    finally:
+        replica.destroy()
+    ok(session, "CALL orochi.columnar_compact('t')")
+    assert sums(session) == expected
+    assert ok(session, tombstones) == [("0",)]
+    session.close()
+
+
+def test_triggers_and_foreign_keys(connect):
+    found = []
+    for side in SIDES:
+        session = connect(side)
+        fill(session, 3000)
+        ok(session, """CREATE TABLE child (id int REFERENCES t ON DELETE CASCADE ON UPDATE CASCADE); CREATE INDEX ON child (id);
+            INSERT INTO child SELECT id FROM t;
+            CREATE TABLE log (before int, after int);
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (OLD.id + OLD.v, NEW.id + NEW.v); RETURN NULL; END';
+            CREATE CONSTRAINT TRIGGER note AFTER UPDATE OR DELETE ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE FUNCTION peek(key int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE n int; BEGIN
+                IF key % 500 > 0 THEN RETURN 0; END IF;
+                BEGIN SELECT count(*) INTO n FROM t; PERFORM 1 / (key % 1000); EXCEPTION WHEN division_by_zero THEN END;
+                RETURN n; END $$""")
+        for sql in ("UPDATE t SET v = peek(id)", "UPDATE t SET id = -id WHERE id > 1200; UPDATE t SET v = v + 1", "DELETE FROM t WHERE id % 2 = 0"):
+            ok(session, sql)
+        found.append([sorted(ok(session, f"SELECT * FROM {table}"), key=str) for table in ("t", "child", "log")])
+    assert found[1] == found[0]
+
+
+def test_hot_row(connect):
+    """Each snapshot finds its own among the many versions of a row, also after parts of the transaction were rolled back."""
+    session, old = connect("columnar", enable_seqscan="off"), connect("columnar", enable_seqscan="off")
+    fill(session, 10)
+    many = "DO 'BEGIN FOR n IN 1..400 LOOP UPDATE t SET v = v + 1 WHERE id = 7; END LOOP; END'"
+    value = "SELECT v FROM t WHERE id = 7"
+    ok(old, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {value}")
+    ok(session, f"BEGIN; {many}; DECLARE c CURSOR FOR {value}; SAVEPOINT s; {many}")
+    assert ok(session, value) == [("800",)]
+    ok(session, "ROLLBACK TO s")
+    assert perform(session, "SAVEPOINT s; INSERT INTO t VALUES (7)").error[0] == "23505"
+    assert ok(session, f"ROLLBACK TO s; {many}; FETCH ALL FROM c") == [("400",)]
+    ok(session, f"COMMIT; BEGIN; DECLARE c CURSOR FOR {value}")
+    ok(connect("columnar"), many)
+    assert ok(session, value) == [("1200",)]
+    assert ok(session, "FETCH ALL FROM c") == [("800",)]
+    assert ok(old, value) == [("0",)]
