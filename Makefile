@@ -14,7 +14,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -109,6 +109,9 @@ overhead: ## count what Orochi adds to statements on heaps: fails above 1 %
 
 write-speed: ## measure small writes, point reads and COPY beside a heap: fails below the bars
 	@scripts/gauge writes
+
+change-speed: ## measure large changes, hot rows, spills and new chunks beside a heap: fails above the bars
+	@scripts/gauge changes $(ARGS)
 
 cluster-speed: ## measure a cluster of three beside one plain server: fails below the bars
 	@scripts/gauge cluster_speed $(ARGS)

@@ -9,6 +9,7 @@ use super::{chunk_requests, created};
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
 use crate::pg::error::OrochiError;
+use crate::pg::memory::ScratchContext;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::{OpenRel, Rel, relation, rights};
 use crate::workers;
@@ -18,17 +19,22 @@ use pgrx::prelude::*;
 /// The process that makes a chunk.
 const MAKER: BackgroundTask = BackgroundTask { kind: c"orochi chunk maker", function: c"orochi_chunk_main" };
 
+/// Chunks that it makes in one transaction, which keeps their locks.
+const IN_ONE_TRANSACTION: usize = 16;
+
 /// Entry function of that process.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_chunk_main(_argument: pg_sys::Datum) {
+    let mut wanted: Option<Vec<i64>> = None;
     background_task::serve(|[table, tick], _| {
         let table = Oid::from(table as u32);
-        for tick in std::iter::once(tick).chain(chunk_requests::of(table)) {
+        let wanted = wanted.get_or_insert_with(|| std::iter::once(tick).chain(chunk_requests::of(table)).collect());
+        for tick in wanted.drain(..wanted.len().min(IN_ONE_TRANSACTION)) {
             make(table, tick);
         }
-        false
+        !wanted.is_empty()
     });
 }
 
@@ -43,24 +49,24 @@ fn is_changed_by_me(table: Rel) -> bool {
         || table.index_oids().into_iter().any(rights::changed_by_me)
 }
 
-/// Sees to it that a tick has a chunk, for a statement that has the table open. Waits for others who make one.
-pub fn provide(table: Rel, column: TimeColumn, tick: i64) {
+/// Sees to it that some ticks have chunks, for a statement that has the table open. Waits for others who make them.
+pub fn provide(table: Rel, column: TimeColumn, ticks: &[i64]) {
     // Others who need a new chunk wait for the end of a transaction that has made one itself.
-    if is_changed_by_me(table) || !order(table, column, tick) {
-        make(table.oid(), tick);
+    if is_changed_by_me(table) || !order(table, column, ticks) {
+        ticks.iter().for_each(|tick| make(table.oid(), *tick));
     }
     // Somebody has to make the next one in time.
     workers::ask();
 }
 
-/// Has a process make the chunk of a tick, unless it is there already; false if no process can.
-pub fn order(table: Rel, column: TimeColumn, tick: i64) -> bool {
-    let request = chunk_requests::request(table.oid(), tick);
+/// Has a process make the chunks of some ticks, unless they are there already; false if no process can.
+pub fn order(table: Rel, column: TimeColumn, ticks: &[i64]) -> bool {
+    let request = chunk_requests::request(table.oid(), ticks);
     let turn = relation::Turn::take(table);
-    let is_there = match column.place_in(table, tick) {
-        Place::Chunk(_) => Ok(true),
-        Place::Gap(_) => MAKER.offer([i64::from(table.oid().to_u32()), tick]),
-    };
+    // The first process makes all, unless there was no room for the request.
+    let missing = ticks.iter().filter(|tick| matches!(column.place_in(table, **tick), Place::Gap(_)));
+    let mut offers = missing.map(|tick| MAKER.offer([i64::from(table.oid().to_u32()), *tick]));
+    let is_there = offers.find(|is_made| !matches!(is_made, Ok(true))).unwrap_or(Ok(true));
     drop((turn, request));
     is_there.unwrap_or_else(|failure| failure.raise_as(not_made(table)))
 }
@@ -69,6 +75,8 @@ pub fn order(table: Rel, column: TimeColumn, tick: i64) -> bool {
 fn make(table: Oid, tick: i64) {
     // As ATTACH PARTITION does it, so that nobody else makes a chunk meanwhile.
     let lock = pg_sys::ShareUpdateExclusiveLock;
+    // PostgreSQL leaves over a kilobyte behind for each chunk that there is.
+    let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, lock);
     let definition = Definition::required(open.rel());
     definition.column.for_each_parent(open.rel(), lock, |parent| make_in(open.rel(), &definition, parent, tick));

@@ -8,14 +8,23 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 /// Sessions that can say what they want. The others get their chunks one by one.
 const SLOTS: usize = 64;
 
+/// Chunks that one of them asks for at a time.
+pub const MOST: usize = 64;
+
 /// A slot that is being written.
 const CLAIMED: u64 = u64::MAX;
 
-/// What a session waits for: a hypertable, 0 if there is none, and a time.
-#[derive(Default)]
+/// What a session waits for: a hypertable, 0 if there is none, and some times.
 struct Slot {
     table: AtomicU64,
-    tick: AtomicI64,
+    count: AtomicUsize,
+    ticks: [AtomicI64; MOST],
+}
+
+impl Default for Slot {
+    fn default() -> Self {
+        Self { table: 0.into(), count: 0.into(), ticks: std::array::from_fn(|_| 0.into()) }
+    }
 }
 
 /// Chunks that sessions wait for.
@@ -31,17 +40,19 @@ impl Default for ChunkRequests {
 }
 
 impl ChunkRequests {
-    fn add(&self, table: u64, tick: i64) -> Option<usize> {
+    fn add(&self, table: u64, ticks: &[i64]) -> Option<usize> {
         let claim = |slot: &Slot| slot.table.compare_exchange(0, CLAIMED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
         let found = self.0.iter().position(claim)?;
-        self.0[found].tick.store(tick, Ordering::Relaxed);
+        self.0[found].ticks.iter().zip(ticks).for_each(|(place, tick)| place.store(*tick, Ordering::Relaxed));
+        self.0[found].count.store(ticks.len(), Ordering::Relaxed);
         self.0[found].table.store(table, Ordering::Release);
         Some(found)
     }
 
     fn of(&self, table: u64) -> Vec<i64> {
         let wanted = self.0.iter().filter(|slot| slot.table.load(Ordering::Acquire) == table);
-        wanted.map(|slot| slot.tick.load(Ordering::Relaxed)).collect()
+        let ticks = wanted.flat_map(|slot| slot.ticks.iter().take(slot.count.load(Ordering::Relaxed)));
+        ticks.map(|tick| tick.load(Ordering::Relaxed)).collect()
     }
 }
 
@@ -72,10 +83,10 @@ fn clear() {
     }
 }
 
-/// Says that this session waits for the chunk of a time.
-pub fn request(table: pg_sys::Oid, tick: i64) -> ChunkRequest {
+/// Says that this session waits for the chunks of some times.
+pub fn request(table: pg_sys::Oid, ticks: &[i64]) -> ChunkRequest {
     process::at_exit_once(clear);
-    let slot = AREA.get().and_then(|requests| requests.add(key(table), tick));
+    let slot = AREA.get().and_then(|requests| requests.add(key(table), ticks));
     MINE.store(slot.map_or(0, |slot| slot + 1), Ordering::Relaxed);
     ChunkRequest(())
 }
@@ -92,11 +103,14 @@ mod unit {
     #[test]
     fn requests_are_known_by_table() {
         let requests = ChunkRequests::default();
-        assert_eq!((requests.add(7, 1), requests.add(8, 2), requests.add(7, -3)), (Some(0), Some(1), Some(2)));
-        assert_eq!((requests.of(7), requests.of(9)), (vec![1, -3], vec![]));
+        assert_eq!(
+            (requests.add(7, &[1, 5]), requests.add(8, &[2]), requests.add(7, &[-3])),
+            (Some(0), Some(1), Some(2))
+        );
+        assert_eq!((requests.of(7), requests.of(9)), (vec![1, 5, -3], vec![]));
         requests.0[0].table.store(0, Ordering::Relaxed);
-        assert_eq!((requests.of(7), requests.add(9, 4)), (vec![-3], Some(0)));
-        assert_eq!((3..SLOTS).filter_map(|_| requests.add(1, 1)).count(), SLOTS - 3);
-        assert_eq!(requests.add(1, 1), None);
+        assert_eq!((requests.of(7), requests.add(9, &[4])), (vec![-3], Some(0)));
+        assert_eq!((3..SLOTS).filter_map(|_| requests.add(1, &[1])).count(), SLOTS - 3);
+        assert_eq!(requests.add(1, &[1]), None);
     }
 }

@@ -7,6 +7,7 @@ use super::definition::Definition;
 use super::guard::gate::Gate;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::partition::Routing;
+use crate::pg::row_queue::RowQueue;
 use crate::pg::server;
 
 /// Executes a COPY that fills a hypertable, and returns the number of rows. `None` if it is left to PostgreSQL: so are all errors about rights and
@@ -29,16 +30,49 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     // SAFETY: both live until the end.
     let mut load = unsafe { Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults()) };
     let mut gate = Gate::by(load.routing(), column);
+    let mut queue = load.queue();
     input.in_context(|input| {
-        while load.read(input) {
+        let mut has_more = true;
+        while has_more && load.read(input) {
             pgrx::check_for_interrupts!();
-            gate.store(&mut load, input);
+            // SAFETY: a value of the time column.
+            let looks_ahead = load.value(gate.column()).is_some_and(|time| unsafe { gate.looks_ahead(time) });
+            match queue.as_mut().filter(|_| looks_ahead) {
+                Some(queue) => has_more = store_with_next(&mut gate, &mut load, input, queue),
+                None => gate.store(&mut load, input),
+            }
         }
         load.forget_batches(input);
     });
+    queue.into_iter().for_each(RowQueue::end);
     let rows = load.end(gate.routing);
     input.end();
     Some(rows)
+}
+
+/// Stores the row that was read last and some more, whose chunks are made together; false if the input has ended.
+fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queue: &mut RowQueue) -> bool {
+    load.forget_batches(input);
+    let mut lines = Vec::new();
+    let has_more = loop {
+        pgrx::check_for_interrupts!();
+        load.put_off(queue);
+        lines.push(input.place().0);
+        // SAFETY: a value of the time column.
+        if !unsafe { gate.foresee(load.value(gate.column()), lines.len()) } {
+            break true;
+        }
+        if !load.read(input) {
+            break false;
+        }
+    };
+    input.at_line(lines[0], |_| gate.provide_foreseen());
+    for line in lines {
+        pgrx::check_for_interrupts!();
+        load.take_up(queue);
+        input.at_line(line, |input| gate.store(load, input));
+    }
+    has_more
 }
 
 /// What finds the partitions for the rows of a load into any partitioned table.

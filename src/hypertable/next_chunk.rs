@@ -96,7 +96,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
             let Some(definition) = Definition::of(table.rel()) else { return false };
             let Some(tick) = due(table.rel(), &definition, PART) else { return false };
             // Never here: what PostgreSQL evaluates meanwhile is the owner's, and this process works for others, too.
-            chunk::order(table.rel(), definition.column, tick)
+            chunk::order(table.rel(), definition.column, &[tick])
         });
         report.work_done += u64::from(made == Some(true));
         context.progress();

@@ -8,6 +8,10 @@ use pgrx::{Spi, spi};
 
 /// Gives a partition, which has its indexes, the replica identity of its table: without one the changes of its rows could not be published.
 pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
+    // Planning the query takes as long as making a small table.
+    if [table, part].into_iter().all(|oid| OpenRel::table(oid, pg_sys::AccessShareLock).rel().has_default_identity()) {
+        return Ok(());
+    }
     let query = "SELECT CASE h.relreplident WHEN c.relreplident THEN CASE WHEN h.relreplident = 'i' THEN 'USING INDEX ' || i.name END
             WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING' WHEN 'd' THEN 'DEFAULT' ELSE 'USING INDEX ' || i.name END
         FROM pg_catalog.pg_class h, pg_catalog.pg_class c LEFT JOIN LATERAL (SELECT pg_catalog.quote_ident(n.relname) AS name

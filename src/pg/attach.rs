@@ -91,6 +91,10 @@ impl Drop for Hidden {
 
 /// The foreign keys of a table, without those that belong to another one because the table that it names is partitioned.
 fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
+    // SAFETY: the table is open; the list is the relation cache's own. Planning the query takes as long as making a small table.
+    if unsafe { pg_sys::RelationGetFKeyList(OpenRel::table(table, pg_sys::NoLock).rel().raw()) }.is_null() {
+        return Ok(Vec::new());
+    }
     let query = "SELECT c.oid, c.conname::text, c.condeferrable, c.condeferred, c.convalidated, c.confrelid, c.conindid,
             ascii(c.confupdtype::text), ascii(c.confdeltype::text), ascii(c.confmatchtype::text),
             c.conkey, c.confkey, c.conpfeqop, c.conppeqop, c.conffeqop, c.confdelsetcols,

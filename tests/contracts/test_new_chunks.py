@@ -479,3 +479,36 @@ def test_end_in_the_midst(server, database, db):
     lock.close()
     ok(db, "INSERT INTO m VALUES (1, 1)")
     assert ok(db, "SELECT count(*) FROM m") == [("1",)]
+
+
+@pytest.mark.parametrize("way", ["INSERT", "COPY"])
+def test_a_history_gets_its_chunks_together(db, way):
+    """Rows wait for that, also in a file; they are stored in their order, and an error names its own line."""
+    ok(db, "CREATE TABLE h (n serial, at int NOT NULL, s text CHECK (s <> 'wrong')); SELECT orochi.create_hypertable('h', 'at', 10); SET work_mem = '64kB'")
+    rows = [(number * 37 % 900, f"{number:0200}") for number in range(2000)]
+
+    def load(rows):
+        with db.cursor() as cursor:
+            if way == "COPY":
+                cursor.copy_expert("COPY h (at, s) FROM STDIN", io.StringIO("".join(f"{at}\t{s}\n" for at, s in rows)))
+            else:
+                cursor.execute("INSERT INTO h (at, s) SELECT * FROM unnest(%s, %s)", tuple(map(list, zip(*rows, strict=True))))
+            return cursor.rowcount
+
+    assert load(rows) == len(rows)
+    assert ok(db, "SELECT at, s FROM h ORDER BY n") == [(str(at), s) for at, s in rows]
+    assert ok(db, "SELECT count(*) FROM (SELECT n < lag(n) OVER (PARTITION BY tableoid ORDER BY ctid) AS early FROM h) o WHERE early") == [("0",)]
+    (chunks, transactions), = ok(db, "SELECT count(*), count(DISTINCT xmin::text) FROM pg_inherits WHERE inhparent = 'h'::regclass")
+    assert int(chunks) == 90 and int(transactions) < 15
+    with pytest.raises(psycopg2.errors.CheckViolation) as caught:
+        load([(1000 + 10 * number, "wrong" if number == 6 else "right") for number in range(12)])
+    assert way != "COPY" or "line 7" in caught.value.diag.context
+    assert ok(db, "SELECT count(*) FROM h") == [(str(len(rows)),)]
+
+
+def test_functions_see_the_rows_before(db):
+    """So rows are not computed ahead of their turn."""
+    ok(db, """CREATE TABLE h (at int NOT NULL, seen bigint); SELECT orochi.create_hypertable('h', 'at', 10);
+        CREATE FUNCTION seen() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM h); END'""")
+    ok(db, "INSERT INTO h SELECT i * 10, seen() FROM generate_series(0, 7) i")
+    assert ok(db, "SELECT count(*) FROM h WHERE seen * 10 = at") == [("8",)]

@@ -1,11 +1,16 @@
 //! Sees to it that there is a chunk for each row that a running statement sends to a hypertable.
 
-use crate::hypertable::chunk;
-use crate::hypertable::definition::TimeColumn;
+use crate::hypertable::definition::{Definition, TimeColumn};
 use crate::hypertable::span::{Place, Span};
+use crate::hypertable::{chunk, chunk_requests};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::Routing;
 use pgrx::pg_sys::Datum;
+
+/// Chunks that a statement has made one by one, before it looks ahead for further ones.
+const ONE_BY_ONE: i64 = 2;
+/// Rows that it looks ahead at most.
+const AHEAD: usize = 8192;
 
 /// Where the rows of a statement go, and what is known of it.
 pub struct Gate {
@@ -15,6 +20,8 @@ pub struct Gate {
     known: Span,
     /// Chunks that were not there for the statement when a row came.
     pub missing: i64,
+    /// Chunks that rows ahead need, each with the time of such a row.
+    wanted: Vec<(Span, i64)>,
 }
 
 impl Gate {
@@ -25,7 +32,7 @@ impl Gate {
 
     /// Of a statement whose table has this time column.
     pub fn by(routing: Routing, column: TimeColumn) -> Self {
-        Self { routing, column, known: Span::NONE, missing: 0 }
+        Self { routing, column, known: Span::NONE, missing: 0, wanted: Vec::new() }
     }
 
     /// Whether the chunk of a time is that of the last row. Raises nothing.
@@ -82,7 +89,7 @@ impl Gate {
             }
             .raise();
         }
-        chunk::provide(table, column, tick);
+        chunk::provide(table, column, &[tick]);
         self.routing.renew();
         self.missing += 1;
         match self.place(tick) {
@@ -101,6 +108,46 @@ impl Gate {
             if !self.knows(value) && self.misses(value) {
                 self.provide(value);
             }
+        }
+    }
+
+    /// Whether to look at further rows before a row with this time is stored, so that their chunks are made together with its own.
+    ///
+    /// # Safety
+    /// As for [`Self::knows`].
+    pub unsafe fn looks_ahead(&mut self, value: Datum) -> bool {
+        // SAFETY: the caller's promise.
+        self.missing >= ONE_BY_ONE && unsafe { !self.knows(value) && self.misses(value) }
+    }
+
+    /// Notes the time of a row ahead, which is the last of so many; false if that is far enough.
+    ///
+    /// # Safety
+    /// As for [`Self::knows`].
+    pub unsafe fn foresee(&mut self, value: Option<Datum>, rows: usize) -> bool {
+        let kind = self.column.kind;
+        // SAFETY: the caller's promise. What is wrong with a time is said when it is its row's turn.
+        let tick = value.and_then(|value| unsafe { kind.has_time(value).then(|| kind.tick(value)) });
+        if let Some(tick) = tick.filter(|tick| kind.limits().has(*tick) && !self.known.has(*tick))
+            && !self.wanted.iter().rev().any(|(span, _)| span.has(tick))
+        {
+            match self.place(tick) {
+                Place::Chunk(span) => self.known = span,
+                Place::Gap(gap) => {
+                    self.wanted.push((Definition::required(self.routing.table()).chunk(tick, gap), tick))
+                }
+            }
+        }
+        rows < AHEAD && self.wanted.len() < chunk_requests::MOST
+    }
+
+    /// Has the chunks made that have been foreseen. The statement then looks for partitions anew.
+    pub fn provide_foreseen(&mut self) {
+        let ticks: Vec<i64> = self.wanted.drain(..).map(|(_, tick)| tick).collect();
+        if !ticks.is_empty() {
+            chunk::provide(self.routing.table(), self.column, &ticks);
+            self.routing.renew();
+            self.missing += ticks.len() as i64;
         }
     }
 

@@ -5,9 +5,11 @@ use super::merge::Actions;
 use super::{triggers, untimed};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, visit_plan_states};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::error_fields;
 use crate::pg::partition::Routing;
-use crate::pg::unguarded;
+use crate::pg::row_queue::RowQueue;
+use crate::pg::{Rel, unguarded};
 use pgrx::pg_sys::*;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
@@ -43,6 +45,12 @@ pub struct State {
     gate: Option<Gate>,
     /// Triggers may still give rows a time.
     triggered: bool,
+    /// Nobody would notice if rows of the child were computed before earlier ones are stored.
+    may_look_ahead: bool,
+    /// Such rows.
+    ahead: Option<RowQueue>,
+    /// The child has said that there are no more, which it need not say twice.
+    is_exhausted: bool,
 }
 
 #[pg_guard]
@@ -50,20 +58,28 @@ unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
     // SAFETY: core makes nodes in the memory of the query, from plans of ours.
     unsafe {
         let place = int_list((*plan).custom_private).first().map_or(0, |place| *place as usize);
-        let state = State { place, actions: None, gate: None, triggered: false };
+        let state = State {
+            place,
+            actions: None,
+            gate: None,
+            triggered: false,
+            may_look_ahead: false,
+            ahead: None,
+            is_exhausted: false,
+        };
         custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast()
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: core's arguments. Rows are handed on in the child's slots.
+    // SAFETY: core's arguments. Rows are handed on in the child's slots, or in that of the queue.
     unsafe {
         let state = &mut (*node).ss.ps;
         let child = ExecInitNode((*state.plan).lefttree, estate, flags);
         state.lefttree = child;
         state.resultops = ExecGetResultSlotOps(child, std::ptr::null_mut());
-        state.resultopsset = true;
+        (state.resultopsset, state.resultopsfixed) = (true, false);
         if (*estate).es_epq_active.is_null() {
             BEGUN.set(true);
         }
@@ -86,6 +102,7 @@ pub unsafe extern "C-unwind" fn bind(query: *mut QueryDesc) {
                 let (state, statement) = (state(guard), node.cast::<ModifyTableState>());
                 state.gate = Gate::new(Routing::new(statement));
                 let Some(column) = state.gate.as_ref().map(|gate| gate.column() as AttrNumber) else { return };
+                state.may_look_ahead = is_unobserved(statement);
                 if (*statement).operation == CmdType::CMD_MERGE {
                     state.actions = Some(Actions::watch(statement, column));
                 }
@@ -97,6 +114,23 @@ pub unsafe extern "C-unwind" fn bind(query: *mut QueryDesc) {
     }
     // SAFETY: the caller's promise.
     unsafe { visit_plan_states((*query).planstate, visit) };
+}
+
+/// Whether a statement inserts rows without anything that could tell when they were computed: functions of users, triggers before them, RETURNING.
+///
+/// # Safety
+/// `statement` must have begun.
+unsafe fn is_unobserved(statement: *mut ModifyTableState) -> bool {
+    // SAFETY: the caller's promise. A plan lists the functions that are not PostgreSQL's own, to be made anew when they change.
+    unsafe {
+        let plan = &*(*(*statement).ps.state).es_plannedstmt;
+        let table = Rel::new((*(*statement).rootResultRelInfo).ri_RelationDesc);
+        (*statement).operation == CmdType::CMD_INSERT
+            && plan.invalItems.is_null()
+            && !plan.hasModifyingCTE
+            && !plan.hasReturning
+            && !table.has_before_row_triggers()
+    }
 }
 
 /// The guard of the statement that a node belongs to: another one if the node makes a row anew that somebody else has changed while the statement waited (EvalPlanQual).
@@ -117,28 +151,125 @@ unsafe fn guard_of(node: *mut CustomScanState) -> *mut CustomScanState {
 
 /// The next row. Not guarded: what the child raises passes over this frame, which owns nothing, as it was raised.
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments; the child has begun, and its rows have as many columns as its target list.
+    // SAFETY: core's arguments.
+    unsafe {
+        let waiting = custom_node::known_state::<State>(node).and_then(|state| state.ahead.as_ref());
+        let is_waiting = waiting.is_some_and(|rows| rows.len() > 0);
+        let mut slot = if is_waiting { take_waiting(node) } else { next_of_child(node) };
+        let Some(&mut State { place: place @ 1.., may_look_ahead, .. }) = custom_node::known_state::<State>(node)
+        else {
+            return slot;
+        };
+        if slot.is_null() {
+            return slot;
+        }
+        let guard = guard_of(node);
+        if may_look_ahead && !is_waiting && time(slot, place).is_some_and(|time| is_far(node, time)) {
+            while !slot.is_null() && foresee(node, slot) {
+                slot = next_of_child(node);
+            }
+            provide_foreseen(node);
+            slot = take_waiting(node);
+        }
+        match time(slot, place) {
+            None => refuse(guard, std::ptr::null_mut(), slot),
+            Some(time) => admit_time(guard, time),
+        }
+        slot
+    }
+}
+
+/// The child's next row, null after the last. The caller must own nothing.
+///
+/// # Safety
+/// `node` must be a guard that has begun.
+#[inline]
+unsafe fn next_of_child(node: *mut CustomScanState) -> *mut TupleTableSlot {
+    // SAFETY: the caller's promise; the child has begun.
     unsafe {
         let child = (*node).ss.ps.lefttree;
         if !(*child).chgParam.is_null() {
             unguarded::ExecReScan(child);
         }
-        let Some(next) = (*child).ExecProcNode else { return std::ptr::null_mut() };
+        let is_exhausted = custom_node::known_state::<State>(node).is_some_and(|state| state.is_exhausted);
+        let Some(next) = (*child).ExecProcNode.filter(|_| !is_exhausted) else { return std::ptr::null_mut() };
         let slot = next(child);
-        if slot.is_null() || u32::from((*slot).tts_flags) & TTS_FLAG_EMPTY != 0 {
+        if !slot.is_null() && u32::from((*slot).tts_flags) & TTS_FLAG_EMPTY == 0 {
             return slot;
         }
-        let Some(State { place: place @ 1.., .. }) = custom_node::known_state::<State>(node) else { return slot };
-        if ((*slot).tts_nvalid as usize) < *place {
-            unguarded::slot_getsomeattrs_int(slot, *place as i32);
+        if let Some(state) = custom_node::known_state::<State>(node) {
+            state.is_exhausted = state.may_look_ahead;
         }
-        let guard = guard_of(node);
-        match *(*slot).tts_isnull.add(*place - 1) {
-            true => refuse(guard, std::ptr::null_mut(), slot),
-            false => admit_time(guard, *(*slot).tts_values.add(*place - 1)),
-        }
-        slot
+        std::ptr::null_mut()
     }
+}
+
+/// The time of a row, in a column that counts from 1. The caller must own nothing.
+///
+/// # Safety
+/// `slot` must hold a row that has the column.
+#[inline]
+unsafe fn time(slot: *mut TupleTableSlot, place: usize) -> Option<Datum> {
+    // SAFETY: the caller's promise.
+    unsafe {
+        if ((*slot).tts_nvalid as usize) < place {
+            unguarded::slot_getsomeattrs_int(slot, place as i32);
+        }
+        (!*(*slot).tts_isnull.add(place - 1)).then(|| *(*slot).tts_values.add(place - 1))
+    }
+}
+
+/// Whether to look at the rows after one with this time first. The caller must own nothing.
+///
+/// # Safety
+/// `node` must be a guard, `value` a time.
+#[inline]
+unsafe fn is_far(node: *mut CustomScanState, value: Datum) -> bool {
+    #[pg_guard]
+    unsafe extern "C-unwind" fn ask(node: *mut CustomScanState, value: Datum) -> bool {
+        // SAFETY: as for the function around this one.
+        unsafe { state(node).gate.as_mut().is_some_and(|gate| gate.looks_ahead(value)) }
+    }
+    // SAFETY: the caller's promise.
+    unsafe {
+        let gate = custom_node::known_state::<State>(node).and_then(|state| state.gate.as_ref());
+        gate.is_some_and(|gate| gate.missing > 0 && !gate.knows(value)) && ask(node, value)
+    }
+}
+
+/// Has a row wait, and notes its chunk; false if there are enough.
+///
+/// # Safety
+/// `node` must be a guard that knows its statement, `slot` hold a row of its child.
+#[pg_guard]
+unsafe extern "C-unwind" fn foresee(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
+    // SAFETY: the caller's promise; the queue lives as long as the query.
+    unsafe {
+        let State { gate: Some(gate), ahead, place, .. } = state(node) else { return false };
+        let ahead = ahead.get_or_insert_with(|| RowQueue::new(slot, (*(*node).ss.ps.state).es_query_cxt));
+        ahead.push(slot);
+        slot_getsomeattrs(slot, *place as i32);
+        gate.foresee(time(slot, *place), ahead.len())
+    }
+}
+
+/// # Safety
+/// `node` must be a guard.
+#[pg_guard]
+unsafe extern "C-unwind" fn provide_foreseen(node: *mut CustomScanState) {
+    // SAFETY: the caller's promise.
+    if let Some(gate) = unsafe { &mut state(node).gate } {
+        gate.provide_foreseen();
+    }
+}
+
+/// # Safety
+/// `node` must be a guard of which rows wait.
+#[pg_guard]
+unsafe extern "C-unwind" fn take_waiting(node: *mut CustomScanState) -> *mut TupleTableSlot {
+    // SAFETY: the caller's promise.
+    let slot = unsafe { state(node) }.ahead.as_mut().and_then(RowQueue::pop);
+    slot.ok_or_else(|| OrochiError::Internal("a row that has waited for its chunk is gone".into())).or_raise()
 }
 
 /// The actions of the MERGE whose guard this is. Raises nothing.
@@ -204,7 +335,12 @@ unsafe extern "C-unwind" fn admit(node: *mut CustomScanState, value: Datum) {
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
     // SAFETY: core's arguments.
-    unsafe { custom_node::rescan_child(node, (*node).ss.ps.lefttree) }
+    unsafe {
+        let state = state(node);
+        state.ahead.iter_mut().for_each(RowQueue::clear);
+        state.is_exhausted = false;
+        custom_node::rescan_child(node, (*node).ss.ps.lefttree);
+    }
 }
 
 #[pg_guard]
@@ -215,6 +351,7 @@ unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
         if let Some(gate) = &mut state.gate {
             gate.routing.end();
         }
+        state.ahead.take().into_iter().for_each(RowQueue::end);
         triggers::forget(node);
         ExecEndNode((*node).ss.ps.lefttree);
         custom_node::drop_state::<State>(node);

@@ -144,6 +144,17 @@ impl CopyInput {
         }
     }
 
+    /// Runs `body` as if an earlier line had been read last.
+    pub fn at_line(&mut self, line: u64, body: impl FnOnce(&mut Self)) {
+        let before = self
+            .known_state()
+            .map(|state| (std::mem::replace(&mut state.cur_lineno, line), std::mem::take(&mut state.line_buf_valid)));
+        body(self);
+        if let (Some(state), Some(before)) = (self.known_state(), before) {
+            (state.cur_lineno, state.line_buf_valid) = before;
+        }
+    }
+
     /// Reads a line; `None` at the end of the input.
     pub fn next_line(&mut self) -> Option<Line<'_>> {
         let (mut fields, mut count): (*mut *mut c_char, c_int) = (std::ptr::null_mut(), 0);

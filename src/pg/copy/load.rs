@@ -5,6 +5,7 @@ use super::statement::ParseState;
 use crate::pg::compat::copy as compat;
 use crate::pg::externs::guarded;
 use crate::pg::partition::Routing;
+use crate::pg::row_queue::RowQueue;
 use crate::pg::{Rel, unwinding};
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary as ffi;
 use pgrx::pg_sys::{self, CmdType, EState, ModifyTableState, ResultRelInfo, TupleTableSlot};
@@ -109,6 +110,29 @@ impl Load {
                 (*self.slot).tts_tableOid = self.table.oid();
             }
             found
+        }
+    }
+
+    /// A queue for rows that are read before their turn, if nobody can tell.
+    pub fn queue(&self) -> Option<RowQueue> {
+        // SAFETY: made in `begin`.
+        self.waits.then(|| unsafe { RowQueue::new(self.slot, (*self.estate).es_query_cxt) })
+    }
+
+    /// Has the row that was read last wait in such a queue.
+    pub fn put_off(&self, queue: &mut RowQueue) {
+        // SAFETY: the slot holds a row of the table.
+        unsafe { queue.push(self.slot) }
+    }
+
+    /// Takes its first row as if that was read now.
+    pub fn take_up(&mut self, queue: &mut RowQueue) {
+        let Some(row) = queue.pop() else { return };
+        // SAFETY: both slots are of the table's row type.
+        unsafe {
+            pg_sys::MemoryContextReset((*(*self.estate).es_per_tuple_exprcontext).ecxt_per_tuple_memory);
+            pg_sys::ExecCopySlot(self.slot, row);
+            (*self.slot).tts_tableOid = self.table.oid();
         }
     }
 
