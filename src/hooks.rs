@@ -116,7 +116,9 @@ unsafe fn plan_here(
             reserve::require();
             hypertable::now::add_constants(query);
         }
-        cluster::read::note_only(query);
+        if !cluster::map::is_absent() {
+            cluster::read::note_only(query);
+        }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let around = note_scans(false);

@@ -62,9 +62,11 @@ class Tables:
         assert found == sorted(ok(self.plain, f"SELECT {columns} FROM {table}"), key=str)
         return found
 
-    def both(self, sql, node=0, parameters=None):
+    def both(self, sql, node=0, parameters=None, is_ordered=True):
         """Executes a statement on a node and on the plain database; both have to do the same."""
         outcome, expected = perform(self.sessions[node], sql, parameters), perform(self.plain, sql, parameters)
+        if not is_ordered:
+            outcome.rows, expected.rows = (sorted(found.rows or [], key=str) for found in (outcome, expected))
         assert outcome == expected, f"{sql}\n{outcome}\nexpected:\n{expected}"
         return outcome
 
@@ -279,7 +281,8 @@ def test_reference_tables_are_equal_everywhere(cluster):
     tables = [ok(session, "SELECT * FROM ref ORDER BY id") for session in cluster.sessions]
     assert len(tables[0]) == NODES * 51
     assert tables[0] == tables[1] == tables[2]
-    assert perform(cluster.sessions[0], "UPDATE ref SET v = random()").error[0] == "0A000"
+    ok(cluster.sessions[0], "UPDATE ref SET v = random() * 1000")
+    assert len({str(ok(session, "SELECT * FROM ref ORDER BY 1")) for session in cluster.sessions}) == 1
 
 
 def test_refused(cluster):
@@ -291,12 +294,8 @@ def test_refused(cluster):
     cluster.both("INSERT INTO whole SELECT i, i FROM generate_series(1, 30) i")
     for statement in (
             "UPDATE whole SET id = whole.id + 1 FROM here WHERE here.id = whole.id RETURNING here.v",
-            "UPDATE whole SET v = length(here::text) FROM here WHERE here.id = whole.id",
-            "DELETE FROM whole USING here LEFT JOIN whole w ON w.id = here.id WHERE here.id = whole.v",
-            "DELETE FROM whole WHERE EXISTS (SELECT FROM here WHERE here.id = whole.id)",
-            "DELETE FROM whole WHERE EXISTS (SELECT FROM whole w WHERE w.v = whole.id)",
             "DELETE FROM whole WHERE ctid = '(0,1)'",
-            "UPDATE whole SET v = nextval('numbers')",
+            "UPDATE whole SET v = 1 RETURNING nextval('numbers')",
             "WITH gone AS (DELETE FROM whole RETURNING *) SELECT count(*) FROM gone, whole",
             "INSERT INTO whole VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET id = 2",
     ):
@@ -397,6 +396,8 @@ def test_rights_hold_on_all_nodes(cluster):
         for node in range(NODES):
             cluster.both("UPDATE guarded SET v = v + 1", node)
             cluster.both("UPDATE guarded SET owner = 'x'", node)
+            cluster.both("UPDATE guarded SET v = (SELECT count(*) FROM guarded g WHERE g.id > guarded.id)", node)
+            cluster.both("DELETE FROM guarded WHERE EXISTS (SELECT FROM guarded g WHERE g.id = guarded.v * 7)", node)
             cluster.both(f"DELETE FROM guarded WHERE id < {node * 10}", node)
             cluster.both(f"INSERT INTO guarded VALUES ({node + 100}, 'clerk', 1)", node)
             assert cluster.both(f"INSERT INTO guarded VALUES ({node + 200}, 'boss', 1)", node).error
@@ -454,6 +455,58 @@ def test_subqueries_and_joins(cluster):
     cluster.both("UPDATE accounts SET v = 10 - l.v FROM local l WHERE l.id = accounts.id - 1", 1)
     cluster.same("accounts")
     cluster.same("bookings")
+
+
+def test_rows_that_are_found_here(cluster):
+    """UPDATE and DELETE by rows of other nodes, and by functions of users."""
+    cluster.everywhere("CREATE TABLE found (gone int, id int PRIMARY KEY, v int, s text, a int[], g int GENERATED ALWAYS AS (v * 2) STORED)"
+                       " PARTITION BY HASH (id)")
+    cluster.everywhere("CREATE TABLE other (id int, v int) PARTITION BY HASH (v)")
+    cluster.everywhere("CREATE TABLE same (k text, n int, v int, PRIMARY KEY (k, n))")
+    cluster.everywhere("ALTER TABLE found DROP gone")
+    cluster.everywhere("CREATE FUNCTION most(int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT max(v) FROM other WHERE id % 50 = $1); END'")
+    cluster.distribute("found")
+    cluster.distribute("other")
+    cluster.reference("same")
+    cluster.both("INSERT INTO found SELECT i, i % 700, 's' || i, ARRAY[i, 1] FROM generate_series(1, 5000) i")
+    cluster.both("INSERT INTO other SELECT i * 3, i % 90 FROM generate_series(1, 300) i")
+    cluster.both("INSERT INTO same SELECT 'k' || i % 5, i, 0 FROM generate_series(1, 60) i")
+    for node, statement in enumerate((
+            "DELETE FROM found WHERE EXISTS (SELECT FROM other o WHERE o.id = found.v AND o.v < 9) RETURNING *",
+            "UPDATE found SET v = v + 1 WHERE NOT EXISTS (SELECT FROM found f WHERE f.id = found.v)",
+            "UPDATE found SET (v, s) = (SELECT o.v, 'v' || o.id FROM other o WHERE o.id > found.id ORDER BY o.id LIMIT 1), a[2] = id WHERE id < 40 RETURNING *",
+            "UPDATE found SET v = most(id) WHERE id BETWEEN 30 AND 60",
+            "UPDATE found f SET s = f::text || o::text FROM other o WHERE o.id = f.id RETURNING f.s, o.v + f.g, (SELECT max(n) FROM same WHERE n < o.v)",
+            "DELETE FROM found USING other o LEFT JOIN found w ON w.id = o.id WHERE o.v = found.id AND w.id IS NULL",
+            "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT n * 2 FROM r WHERE n < 999) DELETE FROM found WHERE id IN (TABLE r)",
+            "UPDATE found SET id = -id WHERE EXISTS (SELECT FROM other o WHERE o.v = found.v % 100)",
+            "UPDATE found SET v = n % 700 FROM (SELECT generate_series(1, 100500)) many (n) WHERE n = id * 20",
+            "UPDATE found SET v = (SELECT o.id FROM other o WHERE o.v = found.id) WHERE id BETWEEN -80 AND 80",
+            "UPDATE same SET v = (SELECT count(*) FROM found WHERE found.v = same.n) RETURNING *",
+            "UPDATE same SET n = n + 100 FROM other o WHERE o.v = n AND most(n) > 60",
+            "DELETE FROM same WHERE EXISTS (SELECT FROM other o WHERE o.id = same.v)",
+    )):
+        cluster.both(statement, node % NODES, is_ordered=False)
+        cluster.same("found")
+    cluster.same("same")
+    session = cluster.sessions[1]
+    ok(session, "CREATE TEMPORARY SEQUENCE counted; UPDATE found SET v = nextval('counted')")
+    assert ok(session, "SELECT count(DISTINCT v), max(v) FROM found") == ok(session, "SELECT count(*), count(*) FROM found")
+
+
+def test_no_update_is_lost_where_rows_are_found_here(cluster):
+    cluster.everywhere("CREATE TABLE counts (id int PRIMARY KEY, v int) PARTITION BY HASH (id)")
+    cluster.everywhere("CREATE FUNCTION one_more(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN $1 + 1; END'")
+    cluster.distribute("counts")
+    ok(cluster.sessions[0], "INSERT INTO counts SELECT i, 0 FROM generate_series(1, 12) i")
+
+    def count(session):
+        return sum(perform(session, "UPDATE counts SET v = one_more(v)").error is None for _ in range(15))
+
+    with ThreadPoolExecutor(NODES) as pool:
+        done = sum(pool.map(count, cluster.sessions))
+    assert done == 15 * NODES
+    assert ok(cluster.sessions[0], "SELECT DISTINCT v FROM counts") == [(str(done),)]
 
 
 def test_triggers_write_to_other_nodes(cluster):

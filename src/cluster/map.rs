@@ -3,6 +3,7 @@
 //! Every node has it in a file, which is replaced as a whole whenever the cluster agrees on a new one.
 
 use crate::pg::error::OrochiError;
+use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, database};
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 /// The number of a node. It stays the same when another server takes over.
@@ -22,6 +24,25 @@ pub const FILE: &str = "orochi_cluster/map.json";
 
 /// So long a statement waits for a map that another node has already.
 const CATCHING_UP: Duration = Duration::from_secs(2);
+
+/// Whether there may be a file. Every statement asks, and most servers belong to no cluster.
+pub static AREA: Area<AtomicU8> = Area::new(c"orochi cluster map");
+const NOT_LOOKED: u8 = 0;
+const ABSENT: u8 = 1;
+const POSSIBLE: u8 = 2;
+
+/// True if the server is known to have had no map since it was started. Raises nothing.
+#[inline]
+pub fn is_absent() -> bool {
+    AREA.get().is_some_and(|known| known.load(Ordering::Acquire) == ABSENT)
+}
+
+/// Has processes look for the file from now on. To be called before it is written.
+pub fn announce() {
+    if let Some(known) = AREA.get() {
+        known.store(POSSIBLE, Ordering::Release);
+    }
+}
 
 /// A node as others reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +137,16 @@ pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
 
 /// The same in whichever database.
 pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    read(Path::new(FILE))
+    if is_absent() {
+        return Ok(None);
+    }
+    let found = read(Path::new(FILE));
+    if let Some(known) = AREA.get().filter(|known| known.load(Ordering::Relaxed) == NOT_LOOKED) {
+        let state = if matches!(found, Ok(None)) { ABSENT } else { POSSIBLE };
+        // It may have been announced meanwhile.
+        let _ = known.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
+    }
+    found
 }
 
 /// The same once it has a version at least, or after [`CATCHING_UP`].

@@ -31,6 +31,7 @@ pub mod write;
 
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {
+    crate::pg::server::shmem::register(&map::AREA);
     transaction::register();
     deadlock::register();
     definition::register();

@@ -28,7 +28,7 @@ class Writes:
         return self.random.choice([
             f"{self.number()}", f"{table}.{column} + 1", f"{table}.{column} * 2", f"coalesce({table}.{column}, 0) - {table}.id", "NULL",
             f"CASE WHEN {table}.id % 3 = 1 THEN {table}.{column} ELSE {self.number()} END", f"length(current_user) + {table}.{column}",
-            f"abs({table}.{column} - {self.number()})"])
+            f"abs({table}.{column} - {self.number()})", f"(SELECT count(*) FROM t o WHERE o.v < {table}.id)"])
 
     def text(self, table):
         """A text, computed from the row."""
@@ -50,6 +50,10 @@ class Writes:
             simple += [f"EXISTS (SELECT FROM r WHERE r.id = {table}.id AND r.w > {self.number()})",
                        f"{table}.id IN (SELECT r.id FROM r WHERE r.w IS NOT NULL)",
                        f"{table}.{column} > (SELECT count(*) FROM r WHERE r.id < {self.number()})"]
+        # By rows that lie on other nodes.
+        other = "u" if table == "t" else "t"
+        simple += [f"EXISTS (SELECT FROM {other} o WHERE o.v = {table}.id)",
+                   f"{table}.{column} >= (SELECT max(o.v) FROM {other} o WHERE o.id % 9 = {table}.id % 9)"]
         if depth == 0 or self.random.random() < 0.5:
             return self.random.choice(simple)
         first, second = self.condition(table, depth - 1), self.condition(table, depth - 1)

@@ -19,6 +19,9 @@ class Nodes:
         self.version = 0
         self.groups = {}
         self.publish()
+        # A server that has not found a map does not look again.
+        for server in servers:
+            server.restart()
 
     def publish(self, only=None, **groups):
         """Gives all servers, or the ones that are named, a new map."""

@@ -125,6 +125,7 @@ impl Directory {
     /// Gives this server's backends a new map, or none if the server takes part no more.
     pub fn publish(&self, map: Option<&ClusterMap>) -> io::Result<()> {
         let name = Path::new(map::FILE).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        map::announce();
         match map {
             Some(map) => self.replace(name, |inode| map::to_bytes(map, inode)),
             None => match fs::remove_file(self.0.join(name)) {

@@ -2,7 +2,7 @@
 
 use super::colocated::{self, Together};
 use super::triggers::does;
-use super::{sent, subquery, with};
+use super::{parts, sent, subquery, with};
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
@@ -50,8 +50,12 @@ pub unsafe fn statement(query: *mut Query, table: Oid, distribution: &Distributi
         if !conflict.is_null() && sets((*conflict).onConflictSet) {
             return Err(key_changes(table));
         }
-        if writes != CmdType::CMD_INSERT && !with::inline(query) {
-            return refuse("cannot be changed by a statement with this WITH", "Use subqueries.");
+        if writes != CmdType::CMD_INSERT {
+            with::inline(query);
+        }
+        let expressions = pointers::<pg_sys::CommonTableExpr>((*query).cteList);
+        if writes == CmdType::CMD_MERGE && expressions.len() > parts::writing(query).len() {
+            return refuse("cannot be merged by a statement with this WITH", "Use subqueries.");
         }
         // Nodes write with the rights of the user, and know nothing of the view.
         if writes_to_view(query) {
@@ -63,8 +67,31 @@ pub unsafe fn statement(query: *mut Query, table: Oid, distribution: &Distributi
                 return refuse(what, "Change the table.");
             }
         }
-        look(query, table, distribution)
+        match look(query, table, distribution)? {
+            // Their rows are found here then.
+            Some(_) if matches!(writes, CmdType::CMD_UPDATE | CmdType::CMD_DELETE) => Ok(()),
+            apart => apart.map_or(Ok(()), Err),
+        }
     }
+}
+
+/// Refuses a statement that needs rows which nodes do not have, unless they can be sent along.
+///
+/// # Safety
+/// As for [`statement`].
+pub unsafe fn rows_are_there(query: *mut Query, table: Oid) -> Result<(), OrochiError> {
+    let Some(distribution) = Distribution::of(table) else { return Ok(()) };
+    // SAFETY: the caller's promise.
+    unsafe { look(query, table, &distribution) }?.map_or(Ok(()), Err)
+}
+
+/// Refuses a statement that nodes cannot execute as it is.
+///
+/// # Safety
+/// As for [`statement`]; its constants must be filled in.
+pub unsafe fn for_nodes(query: *mut Query, table: Oid, is_reference: bool) -> Result<(), OrochiError> {
+    // SAFETY: the caller's promise.
+    unsafe { rows_are_there(query, table).and_then(|()| functions(query.cast(), table, is_reference)) }
 }
 
 /// The distribution column says on which node a row is.
@@ -117,17 +144,20 @@ struct Search {
     group: Option<String>,
     /// Tables of the levels around a query whose rows lie where those of the table do.
     levels: Vec<Together>,
+    /// Why the statement cannot be done at all.
     found: Option<OrochiError>,
+    /// Why nodes cannot do it by themselves.
+    apart: Option<OrochiError>,
 }
 
 /// Looks for rows that nodes do not have where they need them, and for what differs between nodes. An INSERT gets its rows here; what it does and
-/// returns then is done by the nodes.
-unsafe fn look(query: *mut Query, table: Oid, distribution: &Distribution) -> Result<(), OrochiError> {
+/// returns then is done by the nodes. Returns why they cannot do it by themselves, if so.
+unsafe fn look(query: *mut Query, table: Oid, distribution: &Distribution) -> Result<Option<OrochiError>, OrochiError> {
     let group = match distribution {
         Distribution::Hash { group, .. } => Some(group.clone()),
         Distribution::Reference => None,
     };
-    let mut search = Search { table, group, levels: Vec::new(), found: None };
+    let mut search = Search { table, group, levels: Vec::new(), found: None, apart: None };
     // SAFETY: `query` is analysed.
     unsafe {
         if (*query).commandType == CmdType::CMD_INSERT {
@@ -139,7 +169,7 @@ unsafe fn look(query: *mut Query, table: Oid, distribution: &Distribution) -> Re
             visit(query.cast(), (&raw mut search).cast());
         }
     }
-    search.found.map_or(Ok(()), Err)
+    search.found.map_or(Ok(search.apart), Err)
 }
 
 #[pgrx::pg_guard]
@@ -194,13 +224,11 @@ unsafe fn visit_query(query: *mut Query, search: &mut Search) -> bool {
         if is_elsewhere {
             let what = "cannot be changed by a statement that joins it with a table whose rows may be on other nodes";
             let hint = "Compare the distribution columns of both, select from the other table in a subquery that does not depend on the row, or make it a reference table.";
-            search.found = Some(refused(search.table, what, hint));
-            return true;
+            search.apart = Some(refused(search.table, what, hint));
         }
         if !(*query).limitCount.is_null() || !(*query).limitOffset.is_null() {
             let what = "cannot be changed by a statement with LIMIT in a subquery that depends on the row";
-            search.found = Some(refused(search.table, what, "Select the rows first."));
-            return true;
+            search.apart = Some(refused(search.table, what, "Select the rows first."));
         }
         search.levels.push(together);
         let context = (&raw mut *search).cast::<c_void>();
@@ -217,11 +245,11 @@ unsafe fn visit_query(query: *mut Query, search: &mut Search) -> bool {
 /// Refuses functions that would not give on each node what they give here, in a statement whose constants are filled in.
 ///
 /// # Safety
-/// `query` must be what nodes get of a statement that writes to `table`.
-pub unsafe fn functions(query: *mut Query, table: Oid, is_reference: bool) -> Result<(), OrochiError> {
+/// `query` must be what nodes get of a statement that writes to `table`, or a part of that.
+pub unsafe fn functions(query: *mut Node, table: Oid, is_reference: bool) -> Result<(), OrochiError> {
     let mut search = Calls { is_reference, found: None };
     // SAFETY: the caller's promise.
-    unsafe { visit_calls(query.cast(), (&raw mut search).cast()) };
+    unsafe { visit_calls(query, (&raw mut search).cast()) };
     let Some(function) = search.found else { return Ok(()) };
     let hint = "Nodes compute it for themselves: call only immutable functions for values of rows, or compute it first. Texts of dates need DateStyle ISO.";
     Err(refused(table, &format!("cannot be written to with {function}"), hint))

@@ -7,7 +7,8 @@ use super::node::Sender;
 use super::returned::Returned;
 use super::run::{self, Order};
 use super::target::Target;
-use super::{copy, key, text};
+use super::{copy, text};
+use crate::cluster::map::NodeId;
 use crate::pg::Rel;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
@@ -15,12 +16,13 @@ use crate::pg::values::attributes;
 use pgrx::pg_sys::{self, CmdType, Node, NodeTag, Query, TargetEntry, Var};
 use std::ffi::c_void;
 
-/// Does an UPDATE that changes the distribution column, and returns how many rows were written.
+/// Does an UPDATE that changes the distribution column of rows on some nodes, and returns how many rows were written.
 ///
 /// # Safety
 /// `statement` must be an UPDATE of the target with its constants filled in, which returns the columns of `returned`.
 pub unsafe fn update(
     statement: *mut Query,
+    nodes: &[NodeId],
     table: Rel,
     target: &Target,
     returned: Option<&mut Returned>,
@@ -32,7 +34,6 @@ pub unsafe fn update(
         (*insert).returningList = pg_sys::copyObjectImpl((*statement).returningList.cast()).cast();
         pg_sys::ChangeVarNodes((*insert).returningList.cast(), (*statement).resultRelation, 1, 0);
 
-        let nodes = key::nodes(statement, target);
         let delete = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
         (*delete).returningList = new_rows(delete, table);
         (*delete).commandType = CmdType::CMD_DELETE;
@@ -40,7 +41,7 @@ pub unsafe fn update(
         let delete = text::for_part(delete, target.map.version);
         let mut rows = Returned::new(table.desc());
         let order = |node| Order { node, statement: &delete, parameters: &[], rows: rows.all(), is_planned: false };
-        run::on_nodes(target, &nodes.into_iter().map(order).collect::<Vec<_>>(), Some(&rows))?;
+        run::on_nodes(target, &nodes.iter().copied().map(order).collect::<Vec<_>>(), Some(&rows))?;
 
         let mut sender = Sender::new(text::insert(table, insert, target.map.version)?, table, target, returned);
         loop {

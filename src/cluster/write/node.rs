@@ -9,10 +9,10 @@ use super::shipment::{Batch, Shipment};
 use super::target::{self, Target};
 use super::text::Pieces;
 use super::triggers::Triggers;
-use super::{checks, key, merge, moves, sent, text, with};
+use super::{by_rows, checks, key, merge, moves, sent, text, with};
 use crate::cluster::map::NodeId;
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::compat::{int_list, pointers};
+use crate::pg::compat::{int_list, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{Rel, error_fields};
 use pgrx::pg_sys::*;
@@ -160,15 +160,21 @@ unsafe fn write(
         let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
         let table = target::open((*entry).relid);
         let target = Target::of(table.rel())?;
+        let parameters = (*estate).es_param_list_info;
+        let mut for_nodes = Some(statement);
         if !matches!((*statement).commandType, CmdType::CMD_INSERT | CmdType::CMD_MERGE) {
-            sent::along(statement, table.rel().oid(), &target, (*estate).es_param_list_info)?;
-        }
-        if known.is_null() {
-            checks::functions(statement, table.rel().oid(), target.is_reference())?;
+            for_nodes = with_sent_rows(statement, table.rel().oid(), &target, parameters)?;
+        } else if known.is_null() {
+            checks::functions(statement.cast(), table.rel().oid(), target.is_reference())?;
         }
         if target.is_reference() {
             run::lock(table.rel(), target.map.me, &target.nodes())?;
         }
+        let Some(statement) = for_nodes else {
+            let written = by_rows::change(statement, table.rel(), &target, parameters, returned.as_mut())?;
+            MemoryContextSwitchTo(old);
+            return Ok(written);
+        };
         let written = match (*statement).commandType {
             CmdType::CMD_INSERT => {
                 let text = (!known.is_null()).then(|| Pieces::decode(known).text(target.map.version));
@@ -176,17 +182,39 @@ unsafe fn write(
                 insert(node, text, table.rel(), &target, returned.as_mut())?
             }
             CmdType::CMD_MERGE => {
-                let parameters = (*estate).es_param_list_info;
                 let texts = merge::texts(statement, table.rel().oid(), &target, parameters)?;
                 execute_all(&texts, &target, returned.as_ref())?
             }
             CmdType::CMD_UPDATE if target.key().is_some_and(|key| !key::stays(statement, key)) => {
-                moves::update(statement, table.rel(), &target, returned.as_mut())?
+                moves::update(statement, &key::nodes(statement, &target), table.rel(), &target, returned.as_mut())?
             }
             _ => change(statement, &target, returned.as_ref())?,
         };
         MemoryContextSwitchTo(old);
         Ok(written)
+    }
+}
+
+/// A copy of an UPDATE or DELETE that nodes can execute, with the rows that they lack; none if there is no such thing.
+///
+/// # Safety
+/// `statement` must have its constants filled in.
+unsafe fn with_sent_rows(
+    statement: *mut Query,
+    table: Oid,
+    target: &Target,
+    parameters: ParamListInfo,
+) -> Result<Option<*mut Query>, OrochiError> {
+    // SAFETY: the caller's promise.
+    unsafe {
+        if !(*statement).cteList.is_null() || checks::for_nodes(statement, table, target.is_reference()).is_err() {
+            return Ok(None);
+        }
+        let copy = copyObjectImpl(statement.cast()).cast::<Query>();
+        match sent::along(copy, table, target, parameters) {
+            Err(OrochiError::TooMuch { .. }) => Ok(None),
+            sent => sent.map(|()| Some(copy)),
+        }
     }
 }
 
@@ -205,14 +233,18 @@ unsafe fn with_written_rows(
             return Ok(statement);
         }
         let statement = copyObjectImpl(statement.cast()).cast::<Query>();
-        for (expression, place) in pointers::<CommonTableExpr>((*statement).cteList).into_iter().zip(places) {
+        let writes = |expression: &*mut CommonTableExpr| {
+            (*(**expression).ctequery.cast::<Query>()).commandType != CmdType::CMD_SELECT
+        };
+        let (writing, others): (Vec<_>, Vec<_>) = pointers((*statement).cteList).into_iter().partition(writes);
+        for (expression, place) in writing.into_iter().zip(places) {
             if (*expression).cterefcount > 0 {
                 let rows = Rows::of_plan(list_nth((*estate).es_subplanstates, *place).cast())?;
                 let rows = literal::select((*expression).ctecolnames, rows);
                 with::put(statement, (*expression).ctename, rows);
             }
         }
-        (*statement).cteList = std::ptr::null_mut();
+        (*statement).cteList = list(others);
         Ok(statement)
     }
 }
@@ -235,7 +267,7 @@ unsafe fn change(statement: *mut Query, target: &Target, returned: Option<&Retur
 ///
 /// # Safety
 /// The statements must return the columns of `returned`.
-unsafe fn execute_all(
+pub unsafe fn execute_all(
     texts: &[(NodeId, String)],
     target: &Target,
     returned: Option<&Returned>,
@@ -405,6 +437,11 @@ unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, _ancestors: *mut
         if let Some(statement) = pointers::<Query>((*plan).custom_private).first()
             && (**statement).commandType != CmdType::CMD_INSERT
         {
+            let entry = list_nth((**statement).rtable, (**statement).resultRelation - 1).cast::<RangeTblEntry>();
+            if checks::rows_are_there(*statement, (*entry).relid).is_err() {
+                let why = c"here, for the statement needs rows of other nodes";
+                return ExplainPropertyText(c"Rows Are Found".as_ptr(), why.as_ptr(), out);
+            }
             let text = text::for_part(copyObjectImpl((*statement).cast()).cast(), 0);
             let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
             let line = CString::new(line).unwrap_or_default();

@@ -81,10 +81,19 @@ struct Used {
 /// # Safety
 /// `statement` must be analysed.
 unsafe fn columns(statement: *mut Query, entry: i32) -> Option<BTreeMap<i16, *mut Var>> {
+    // SAFETY: the caller's promise.
+    Some(unsafe { used_columns(statement, entry) }).filter(|used| used.keys().all(|number| *number > 0))
+}
+
+/// The same with whole rows and system columns.
+///
+/// # Safety
+/// `statement` must be analysed.
+pub unsafe fn used_columns(statement: *mut Query, entry: i32) -> BTreeMap<i16, *mut Var> {
     let mut used = Used { entry, depth: 0, columns: BTreeMap::new(), others: false, subqueries: false };
     // SAFETY: the caller's promise.
     unsafe { pg_sys::query_tree_walker(statement, Some(find_columns), (&raw mut used).cast(), 0) };
-    used.columns.keys().all(|number| *number > 0).then_some(used.columns)
+    used.columns
 }
 
 /// Whether a statement uses nothing of an entry but its columns.
@@ -169,7 +178,8 @@ unsafe fn replace(
 ) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        let Rows { mut values, nulls } = read(statement, number, entry, conditions(statement, number), parameters)?;
+        let Rows { mut values, nulls } =
+            read(statement, number, entry, conditions(statement, number, |_| true), parameters)?;
         if values.is_empty() {
             // Nothing is written then; VALUES needs a row.
             (*(*statement).jointree).quals = pg_sys::makeBoolConst(false, false);
@@ -217,11 +227,11 @@ pub unsafe fn read(
     }
 }
 
-/// The conditions that are about this entry alone.
+/// The conditions that are about this entry alone and are `wanted`, for it as the first of a query.
 ///
 /// # Safety
-/// As for [`replace`].
-unsafe fn conditions(statement: *mut Query, number: i32) -> *mut Node {
+/// `statement` must be analysed.
+pub unsafe fn conditions(statement: *mut Query, number: i32, wanted: impl Fn(*mut Node) -> bool) -> *mut Node {
     // SAFETY: the caller's promise.
     unsafe {
         let mut all = Vec::new();
@@ -233,6 +243,7 @@ unsafe fn conditions(statement: *mut Query, number: i32) -> *mut Node {
                 && !used.others
                 && !used.subqueries
                 && !pg_sys::contain_volatile_functions(*condition)
+                && wanted(*condition)
         });
         let own = own.map(|condition| {
             let condition = pg_sys::copyObjectImpl(condition.cast()).cast::<Node>();

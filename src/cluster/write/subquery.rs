@@ -130,20 +130,56 @@ unsafe fn value(link: *mut SubLink, parameters: ParamListInfo) -> *mut Const {
 /// # Safety
 /// `query` must be analysed, `parameters` those of the statement, or null.
 pub unsafe fn rows(query: *mut Query, parameters: ParamListInfo) -> Result<Rows, OrochiError> {
+    // SAFETY: the caller's promise.
+    unsafe { execute(query, parameters, std::ptr::null_mut(), |plan| Rows::of_plan(plan)) }
+}
+
+/// Executes a query, which may read relations of an `environment`, and hands out its rows.
+///
+/// # Safety
+/// As for [`rows`].
+pub unsafe fn each_row(
+    query: *mut Query,
+    parameters: ParamListInfo,
+    environment: *mut pg_sys::QueryEnvironment,
+    mut each: impl FnMut(*mut pg_sys::TupleTableSlot),
+) {
+    // SAFETY: the caller's promise; the plan has begun.
+    unsafe {
+        execute(query, parameters, environment, |plan| {
+            let rows = std::iter::repeat_with(|| pg_sys::ExecProcNode(plan));
+            for slot in
+                rows.take_while(|slot| !slot.is_null() && u32::from((**slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0)
+            {
+                pgrx::check_for_interrupts!();
+                each(slot);
+            }
+        })
+    }
+}
+
+/// # Safety
+/// As for [`rows`].
+unsafe fn execute<T>(
+    query: *mut Query,
+    parameters: ParamListInfo,
+    environment: *mut pg_sys::QueryEnvironment,
+    read: impl FnOnce(*mut pg_sys::PlanState) -> T,
+) -> T {
     // SAFETY: the caller's promise; the query is copied before it is planned, and its tables are locked.
     unsafe {
         let query = pg_sys::copyObjectImpl(query.cast()).cast::<Query>();
         pg_sys::AcquireRewriteLocks(query, true, false);
-        let (text, none) = (c"".as_ptr(), std::ptr::null_mut::<c_void>());
+        let (text, none) = (c"".as_ptr(), std::ptr::null_mut());
         let plan = pg_sys::pg_plan_query(query, text, 0, parameters);
         let receiver = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestNone);
         let snapshot = pg_sys::GetActiveSnapshot();
-        let running = pg_sys::CreateQueryDesc(plan, text, snapshot, none.cast(), receiver, parameters, none.cast(), 0);
+        let running = pg_sys::CreateQueryDesc(plan, text, snapshot, none, receiver, parameters, environment, 0);
         pg_sys::ExecutorStart(running, 0);
-        let found = Rows::of_plan((*running).planstate)?;
+        let found = read((*running).planstate);
         pg_sys::ExecutorFinish(running);
         pg_sys::ExecutorEnd(running);
         pg_sys::FreeQueryDesc(running);
-        Ok(found)
+        found
     }
 }

@@ -25,8 +25,9 @@ enum Place {
 }
 
 /// Whether this server belongs to no cluster. Raises nothing: whoever goes on then meets what is wrong with the map.
+#[inline]
 pub fn is_alone() -> bool {
-    matches!(map::current(), Ok(None))
+    map::is_absent() || matches!(map::current(), Ok(None))
 }
 
 /// Whether a statement for a table concerns other nodes.

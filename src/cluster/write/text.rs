@@ -13,13 +13,24 @@ use std::ffi::{CStr, CString, c_void};
 /// # Safety
 /// `query` must be an analysed INSERT, UPDATE or DELETE with its constants filled in.
 pub unsafe fn for_part(query: *mut Query, version: u64) -> String {
-    let mut names = Names { version, next: 1 };
     // SAFETY: the caller's promise.
     unsafe {
         let target = pg_sys::list_nth((*query).rtable, (*query).resultRelation - 1).cast::<RangeTblEntry>();
         rename(target, &part::alias(version, 0));
         // Where it was reached through a view, it seems to be among the tables that it is joined with.
         (*target).inFromCl = false;
+        of_parts(query, version)
+    }
+}
+
+/// The same for a statement that writes to nothing, or whose target has its name.
+///
+/// # Safety
+/// `query` must be analysed, with its constants filled in.
+pub unsafe fn of_parts(query: *mut Query, version: u64) -> String {
+    let mut names = Names { version, next: 1 };
+    // SAFETY: the caller's promise.
+    unsafe {
         name_parts(query.cast(), (&raw mut names).cast());
         server::with_portable_settings(|| {
             CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned()

@@ -22,28 +22,24 @@ unsafe fn may_move(expression: *mut CommonTableExpr) -> bool {
     }
 }
 
-/// Puts all queries of WITH in place, but for those that write; false if that would change what the statement does.
+/// Puts all queries of WITH in place, but for those that write, and those with which that would change what the statement does.
 ///
 /// # Safety
 /// `statement` must be analysed, and its parts not shared.
-pub unsafe fn inline(statement: *mut Query) -> bool {
+pub unsafe fn inline(statement: *mut Query) {
     // SAFETY: the caller's promise.
     unsafe {
         let mut kept = Vec::new();
         for expression in pointers::<CommonTableExpr>((*statement).cteList) {
             let query = (*expression).ctequery.cast::<Query>();
-            if (*query).commandType != CmdType::CMD_SELECT {
+            if (*query).commandType != CmdType::CMD_SELECT || !may_move(expression) {
                 kept.push(expression);
                 continue;
-            }
-            if !may_move(expression) {
-                return false;
             }
             let mut named = Named { name: (*expression).ctename, query, level: -1, found: 0 };
             visit(statement.cast(), (&raw mut named).cast());
         }
         (*statement).cteList = list(kept);
-        true
     }
 }
 
