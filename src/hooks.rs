@@ -88,7 +88,11 @@ unsafe extern "C-unwind" fn plan(
         reserve::hold();
         reserve::require();
         let statement = write::take(query, text);
+        let is_narrowed = write::one_shard::narrow(query);
         let plan = plan_here(query, text, options, parameters);
+        if is_narrowed {
+            write::one_shard::finish(plan);
+        }
         if !statement.is_null() {
             write::place(plan, statement);
         }

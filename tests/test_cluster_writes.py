@@ -143,6 +143,43 @@ def test_prepared_statements_for_one_key(cluster):
     assert len(cluster.same("singles")) > 36
 
 
+@pytest.mark.parametrize("name, dropped", [("alike", False), ("unlike", True)])
+def test_statements_for_one_shard(cluster, name, dropped):
+    """They lock that shard alone if it has the columns of its table; rights, checks, generated columns and foreign keys are the table's in any case."""
+    cluster.everywhere(f"""CREATE TABLE {name} (gone int, id int PRIMARY KEY, v int CHECK (v < 100), w int, twice int GENERATED ALWAYS AS (v * 2) STORED)
+        PARTITION BY HASH (id); CREATE TABLE {name}_lines (id int REFERENCES {name} ON DELETE CASCADE) PARTITION BY HASH (id)""")
+    if dropped:
+        cluster.everywhere(f"ALTER TABLE {name} DROP COLUMN gone")
+    for table in (name, f"{name}_lines"):
+        cluster.distribute(table)
+        cluster.both(f"INSERT INTO {table} (id) SELECT generate_series(1, 40)")
+    for session in (*cluster.sessions, cluster.plain):
+        perform(session, "CREATE ROLE teller LOGIN")
+    cluster.everywhere(f"GRANT USAGE ON SCHEMA writes TO teller; GRANT SELECT (id, v), UPDATE (v) ON {name} TO teller")
+    cluster.everywhere(f"PREPARE {name}(int, int) AS UPDATE {name} SET v = $2 WHERE id = $1")
+    for key in list(range(1, 13)) * 7:
+        cluster.both(f"EXECUTE {name}({key}, {key})")
+    locked = f"SELECT count(DISTINCT relation) FROM pg_locks JOIN pg_inherits ON inhrelid = relation WHERE inhparent = '{name}'::regclass"
+    for key in range(1, 13):
+        node = key % NODES
+        ok(cluster.sessions[0], f"BEGIN; EXECUTE {name}({key}, 1)")
+        shards_locked = sum(int(ok(session, locked)[0][0]) for session in cluster.sessions[1:])
+        ok(cluster.sessions[0], "ROLLBACK")
+        assert dropped or shards_locked <= 1
+        assert cluster.both(f"EXECUTE {name}({key}, 100)", node).error
+        cluster.both(f"UPDATE {name} t SET w = length(t::text) WHERE id = {key} RETURNING t, twice", node)
+        cluster.both(f"DELETE FROM {name} WHERE id = {key + 20} RETURNING *", node)
+        cluster.everywhere("SET ROLE teller")
+        try:
+            assert not cluster.both(f"UPDATE {name} SET v = v + 1 WHERE id = {key} RETURNING v", node).error
+            assert cluster.both(f"UPDATE {name} SET w = 1 WHERE id = {key}", node).error
+            # Whoever names a shard needs the rights on its table.
+            assert perform(cluster.sessions[0], f"DELETE FROM {name} AS orochi_part_2_0_0_8").error[0] == "42501"
+        finally:
+            cluster.everywhere("RESET ROLE")
+    assert len(cluster.same(name)) == len(cluster.same(f"{name}_lines")) == 28
+
+
 def test_tables_that_change_beneath_planned_statements(cluster):
     """Nodes keep the plans of statements, whose table may be another one by the next time, or have other types."""
     for _ in range(2):
@@ -199,7 +236,7 @@ def test_update_and_delete(cluster):
         cluster.both("SET datestyle = 'ISO, DMY'", node)
         cluster.both("UPDATE stock SET at = ('02.03.20' || id % 10 + 10)::date, t = at::text WHERE id < 60", node)
         cluster.both("SET datestyle = 'German'", node)
-        assert perform(cluster.sessions[node], "UPDATE stock SET t = at::text").error[0] == "0A000"
+        cluster.both("UPDATE stock SET t = at::text", node)
         cluster.both("RESET datestyle", node)
     cluster.same("stock")
 
@@ -488,7 +525,8 @@ def test_rows_that_are_found_here(cluster):
     )):
         cluster.both(statement, node % NODES, is_ordered=False)
         cluster.same("found")
-    cluster.same("same")
+    for node in range(NODES):
+        cluster.both("SELECT * FROM same ORDER BY k, n", node)
     session = cluster.sessions[1]
     ok(session, "CREATE TEMPORARY SEQUENCE counted; UPDATE found SET v = nextval('counted')")
     assert ok(session, "SELECT count(DISTINCT v), max(v) FROM found") == ok(session, "SELECT count(*), count(*) FROM found")

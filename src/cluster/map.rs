@@ -7,13 +7,13 @@ use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, database};
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The number of a node. It stays the same when another server takes over.
@@ -25,8 +25,20 @@ pub const FILE: &str = "orochi_cluster/map.json";
 /// So long a statement waits for a map that another node has already.
 const CATCHING_UP: Duration = Duration::from_secs(2);
 
-/// Whether there may be a file. Every statement asks, and most servers belong to no cluster.
-pub static AREA: Area<AtomicU8> = Area::new(c"orochi cluster map");
+/// A file that somebody else than this server has changed or removed goes unnoticed for so long.
+const TRUSTED: Duration = Duration::from_millis(50);
+
+/// What the server's processes know of the file. Every statement asks, several times.
+#[derive(Default)]
+pub struct Shared {
+    /// Whether there may be one: most servers belong to no cluster.
+    state: AtomicU8,
+    /// How many changes of it the server has begun, and how many it has ended.
+    begun: AtomicU64,
+    ended: AtomicU64,
+}
+
+pub static AREA: Area<Shared> = Area::new(c"orochi cluster map");
 const NOT_LOOKED: u8 = 0;
 const ABSENT: u8 = 1;
 const POSSIBLE: u8 = 2;
@@ -34,14 +46,17 @@ const POSSIBLE: u8 = 2;
 /// True if the server is known to have had no map since it was started. Raises nothing.
 #[inline]
 pub fn is_absent() -> bool {
-    AREA.get().is_some_and(|known| known.load(Ordering::Acquire) == ABSENT)
+    AREA.get().is_some_and(|known| known.state.load(Ordering::Acquire) == ABSENT)
 }
 
-/// Has processes look for the file from now on. To be called before it is written.
-pub fn announce() {
-    if let Some(known) = AREA.get() {
-        known.store(POSSIBLE, Ordering::Release);
-    }
+/// Writes or removes the file by `change`, and has processes look at it anew.
+pub fn change<T>(change: impl FnOnce() -> T) -> T {
+    let Some(shared) = AREA.get() else { return change() };
+    shared.state.store(POSSIBLE, Ordering::Release);
+    shared.begun.fetch_add(1, Ordering::SeqCst);
+    let outcome = change();
+    shared.ended.fetch_add(1, Ordering::SeqCst);
+    outcome
 }
 
 /// A node as others reach it.
@@ -128,6 +143,8 @@ type Identity = (u64, i64, i64);
 
 thread_local! {
     static KNOWN: RefCell<Option<(Identity, Rc<ClusterMap>)>> = const { RefCell::new(None) };
+    /// When the file was last found to be the known one, and after how many changes.
+    static CONFIRMED: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
 }
 
 /// The map of the cluster that this database belongs to; `None` if the server is alone, and in all of its databases but the distributed one.
@@ -140,11 +157,18 @@ pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     if is_absent() {
         return Ok(None);
     }
+    let Some(shared) = AREA.get() else { return read(Path::new(FILE)) };
+    let (now, changes) = (Instant::now(), shared.begun.load(Ordering::SeqCst));
+    if CONFIRMED.get().is_some_and(|(then, before)| before == changes && now - then < TRUSTED) {
+        return Ok(KNOWN.with_borrow(|known| known.as_ref().map(|(_, map)| map.clone())));
+    }
+    let is_at_rest = shared.ended.load(Ordering::SeqCst) == changes;
     let found = read(Path::new(FILE));
-    if let Some(known) = AREA.get().filter(|known| known.load(Ordering::Relaxed) == NOT_LOOKED) {
+    CONFIRMED.set((is_at_rest && matches!(found, Ok(Some(_)))).then_some((now, changes)));
+    if shared.state.load(Ordering::Relaxed) == NOT_LOOKED {
         let state = if matches!(found, Ok(None)) { ABSENT } else { POSSIBLE };
-        // It may have been announced meanwhile.
-        let _ = known.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
+        // It may have been written meanwhile.
+        let _ = shared.state.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
     }
     found
 }

@@ -28,7 +28,18 @@ pub fn alias_by_snapshot(version: u64, number: usize) -> String {
     alias(version, number) + BY_SNAPSHOT
 }
 
-/// Whether an alias is such a one.
+/// The alias for the only table of a statement that concerns one shard, of so many.
+pub fn alias_of_shard(version: u64, shard: u32, shards: usize) -> String {
+    format!("{}_{shard}_{shards}", alias(version, 0))
+}
+
+/// The shard that an alias names, and of how many.
+pub fn shard(alias: &str) -> Option<(u32, u32)> {
+    let mut numbers = alias.strip_prefix(PREFIX)?.splitn(4, '_').skip(2).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+/// Whether an alias is one of [`alias_by_snapshot`].
 pub fn is_by_snapshot(alias: &[u8]) -> bool {
     alias.starts_with(PREFIX.as_bytes()) && alias.ends_with(BY_SNAPSHOT.as_bytes())
 }
@@ -36,8 +47,8 @@ pub fn is_by_snapshot(alias: &[u8]) -> bool {
 /// The version of the map that an alias names; `None` if it asks for the whole table.
 pub fn version(alias: &str) -> Option<u64> {
     let (version, number) = alias.strip_prefix(PREFIX)?.split_once('_')?;
-    number.strip_suffix(BY_SNAPSHOT).unwrap_or(number).parse::<usize>().ok()?;
-    version.parse().ok()
+    let is_ours = number.strip_suffix(BY_SNAPSHOT).unwrap_or(number).parse::<usize>().is_ok() || shard(alias).is_some();
+    version.parse().ok().filter(|_| is_ours)
 }
 
 /// Refuses a plan that asks for parts by another map than the present one: it may have been kept since.
@@ -64,6 +75,8 @@ mod unit {
         assert_eq!(version(&alias(12, 3)), Some(12));
         assert_eq!(version(&alias_by_snapshot(12, 3)), Some(12));
         assert!(is_by_snapshot(alias_by_snapshot(12, 3).as_bytes()) && !is_by_snapshot(alias(12, 3).as_bytes()));
+        assert_eq!((version(&alias_of_shard(12, 7, 32)), shard(&alias_of_shard(12, 7, 32))), (Some(12), Some((7, 32))));
+        assert_eq!(shard(&alias(12, 3)), None);
         assert!(alias_by_snapshot(u64::MAX, 9999).len() < 64);
         for name in ["orders", "orochi_part_", "orochi_part_1", "orochi_part_a_1", "orochi_part_1_x", ""] {
             assert_eq!(version(name), None, "{name}");

@@ -242,6 +242,19 @@ unsafe fn described(table: Rel) -> pg_sys::PartitionDesc {
     unsafe { pg_sys::RelationGetPartitionDesc(table.raw(), true) }
 }
 
+/// The partition of a table that has the rows with this remainder, if it is partitioned by hash with this modulus.
+pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::Oid> {
+    HashKey::of(table)?;
+    // SAFETY: the table is open and partitioned by hash: there is an index for each remainder of the greatest modulus, negative without a partition.
+    unsafe {
+        let partitions = described(table);
+        let bounds = (*partitions).boundinfo.as_ref()?;
+        let is_there = u32::try_from(bounds.nindexes) == Ok(modulus) && remainder < modulus;
+        let index = usize::try_from(is_there.then(|| *bounds.indexes.add(remainder as usize))?).ok()?;
+        Some(*(*partitions).oids.add(index))
+    }
+}
+
 /// The partitions of a table in the order of their values, but for a default one. The table has to stay open while they are used.
 pub fn ranges(table: Rel) -> Vec<Range> {
     // SAFETY: the table is open and partitioned by ranges of one column; see `find_among` for how its partitions are described.

@@ -20,7 +20,7 @@ guarded! {
 }
 
 /// A session keeps so many plans.
-const MOST_PLANS: usize = 100;
+const MOST_PLANS: usize = 400;
 
 thread_local! {
     /// Plans of statements, by their texts and how many parameters they have.

@@ -96,7 +96,12 @@ class Writes:
     def delete(self):
         """DELETE of a part of the rows."""
         table = self.random.choice(["t", "u", "r"])
-        return f"DELETE FROM {table} WHERE {table}.id % 4 = {self.random.randrange(4)} AND {self.condition(table)}{self.returning(table)}"
+        joined = "WHERE"
+        if self.random.random() < 0.25:
+            first, second = self.random.choice("tur"), self.random.choice("tur")
+            joined = (f"USING {first} a {self.random.choice(['LEFT', 'FULL', 'INNER'])} JOIN {second} b ON b.id = a.id + {self.random.randrange(2)} "
+                      f"WHERE a.id = {table}.id AND (b.id IS NULL OR b.id > {self.number()}) AND")
+        return f"DELETE FROM {table} {joined} {table}.id % 4 = {self.random.randrange(4)} AND {self.condition(table)}{self.returning(table)}"
 
     def source(self):
         """Rows with a key each, and a value."""

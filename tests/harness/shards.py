@@ -1,6 +1,7 @@
 """Distributed tables made by hand on servers that know each other by a map: each has the tables, and the partitions of its shards."""
 
 import json
+import time
 
 from . import process
 from .session import ok
@@ -39,6 +40,8 @@ class Nodes:
             new.write_text(json.dumps(found))
             process.give_away(new)
             new.rename(folder / "map.json")
+        # So long a session believes in the map that it knows, unless its own server has written another.
+        time.sleep(0.05)
 
     def connect(self, number, **options):
         """A connection to a node, by its number."""

@@ -97,6 +97,7 @@ fn ready(id: NodeId, follow: impl Fn(&Link) -> Result<(), OrochiError>) -> Resul
     budget::take(users as u32 + 1)?;
     let link = Rc::new(Link::open(id)?);
     finish(&link, user)?;
+    link.tell_session()?;
     LINKS.with_borrow_mut(|links| links.insert((id, user), link.clone()));
     follow(&link)?;
     Ok(link)
@@ -243,6 +244,15 @@ impl Link {
             self.unsent.borrow_mut().extend(script);
             self.followed.replace(followed);
         }
+        Ok(())
+    }
+
+    /// Gives a new session at the other end the settings of this one, which most transactions then need not repeat.
+    fn tell_session(&self) -> Result<(), OrochiError> {
+        let script = self.followed.borrow_mut().follow_alone();
+        self.start_reading(&script.join(";"))?;
+        self.end()?;
+        self.followed.borrow_mut().is_told();
         Ok(())
     }
 

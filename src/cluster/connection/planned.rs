@@ -11,8 +11,8 @@ use std::ffi::CString;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-/// A session has so many statements planned on a node.
-const MOST: usize = 100;
+/// A session has so many statements planned on a node. Those that write count once for each shard.
+const MOST: usize = 400;
 
 thread_local! {
     /// That of the next one.

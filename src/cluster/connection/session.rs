@@ -1,6 +1,6 @@
 //! What the transaction at the other end of a link has of the session's.
 
-use crate::pg::session_settings;
+use crate::pg::{compat, session_settings};
 use pgrx::{pg_sys, spi};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -130,14 +130,31 @@ pub fn savepoint(level: i32) -> String {
     format!("orochi_{level}")
 }
 
+/// What the settings that follow are made of. Equal states mean equal settings.
+#[derive(Default, PartialEq)]
+struct State {
+    settings: Vec<u8>,
+    time_zone: String,
+    date_order: u32,
+}
+
 thread_local! {
     /// The settings that were found last, and the session's state then.
-    static KNOWN: RefCell<(Vec<u8>, Settings)> = RefCell::default();
+    static KNOWN: RefCell<(State, Settings)> = RefCell::default();
+}
+
+fn is_followed(name: &str) -> bool {
+    name.contains('.') && name != CONSISTENT_READS || FOLLOWED.contains(&name)
 }
 
 /// The settings that other nodes are told. They are looked for only if any of the session's has changed.
 fn settings() -> Settings {
-    let state = session_settings::state();
+    let state = State {
+        settings: if compat::may_have_own_setting(is_followed) { session_settings::state() } else { Vec::new() },
+        time_zone: session_settings::get(c"timezone"),
+        // SAFETY: a variable of this process.
+        date_order: unsafe { pg_sys::DateOrder } as u32,
+    };
     let known = KNOWN.with_borrow(|(before, settings)| (*before == state).then(|| settings.clone()));
     known.unwrap_or_else(|| {
         let settings = Rc::new(found(&state));
@@ -146,18 +163,17 @@ fn settings() -> Settings {
     })
 }
 
-fn found(state: &[u8]) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::from([("TimeZone".to_owned(), session_settings::get(c"timezone"))]);
+fn found(state: &State) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::from([("TimeZone".to_owned(), state.time_zone.clone())]);
     // Dates are written in one way there, and read in the session's.
-    // SAFETY: a variable of this process.
-    let order = match unsafe { pg_sys::DateOrder } as u32 {
+    let order = match state.date_order {
         pg_sys::DATEORDER_YMD => "YMD",
         pg_sys::DATEORDER_DMY => "DMY",
         _ => "MDY",
     };
     found.insert("DateStyle".to_owned(), format!("ISO, {order}"));
-    session_settings::visit(state, |name, value| {
-        if name.contains('.') && name != CONSISTENT_READS || FOLLOWED.contains(&name) {
+    session_settings::visit(&state.settings, |name, value| {
+        if is_followed(name) {
             found.insert(name.to_owned(), value.to_owned());
         }
     });

@@ -125,14 +125,13 @@ impl Directory {
     /// Gives this server's backends a new map, or none if the server takes part no more.
     pub fn publish(&self, map: Option<&ClusterMap>) -> io::Result<()> {
         let name = Path::new(map::FILE).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        map::announce();
-        match map {
+        map::change(|| match map {
             Some(map) => self.replace(name, |inode| map::to_bytes(map, inode)),
             None => match fs::remove_file(self.0.join(name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             },
-        }
+        })
     }
 
     /// Makes this server one that belongs to no cluster.
@@ -144,7 +143,7 @@ impl Directory {
                 _ => {}
             }
         }
-        match fs::remove_dir_all(&self.0) {
+        match map::change(|| fs::remove_dir_all(&self.0)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }

@@ -109,7 +109,10 @@ impl Direct {
             let wanted = Wanted::by_value(OpenRel::table(table, NoLock).rel(), (!null).then_some(value), shards);
             let Some(holder) = place::holders(&map, &self.group, wanted).into_iter().next() else { return Ok(0) };
             let parameters = parameters::written(&prepared.collect::<Vec<_>>(), context);
-            let text = self.pieces.text(map.version);
+            let text = match wanted {
+                Wanted::Shard(shard) => self.pieces.text_for_shard(map.version, shard, shards),
+                _ => self.pieces.text(map.version),
+            };
             let rows = returned.map_or(std::ptr::null_mut(), Returned::all);
             if holder == map.me {
                 return server::with_standard_literals(|| statement::execute_planned(&text, &parameters, rows));

@@ -5,7 +5,7 @@
 //!
 //! - INSERT: rows are computed here, once, and sent in batches to the node that has their shard ([`shipment`]).
 //! - MERGE: each node gets the rows that its own may match ([`merge`]).
-//! - UPDATE and DELETE: the same text for all nodes, with values that only this session knows filled in ([`text`]). Those that concern one value of the distribution column are planned once ([`direct`]). Rows whose distribution column changes move ([`moves`]).
+//! - UPDATE and DELETE: the same text for all nodes, with values that only this session knows filled in ([`text`]). Those that concern one value of the distribution column are planned once ([`direct`], [`one_shard`]). Rows whose distribution column changes move ([`moves`]).
 //! - Other UPDATE and DELETE: the rows and their new values are found here ([`by_rows`]).
 //!
 //! What cannot be done so is refused when the statement is planned ([`checks`]): no statement changes only what this node has.
@@ -21,6 +21,7 @@ mod literal;
 mod merge;
 mod moves;
 mod node;
+pub mod one_shard;
 mod parcels;
 mod parts;
 mod plan;

@@ -165,6 +165,11 @@ unsafe fn whole(query: *mut Query) -> *mut Query {
         (*query).returningList = described((*query).returningList);
         (*query).withCheckOptions = std::ptr::null_mut();
         (*query).hasSubLinks = false;
+        // The planner would look for the outer joins that these stand for.
+        let joins = pointers::<RangeTblEntry>((*query).rtable).into_iter();
+        joins
+            .filter(|entry| (**entry).rtekind == RTEKind::RTE_JOIN)
+            .for_each(|join| (*join).jointype = JoinType::JOIN_INNER);
         copy
     }
 }

@@ -53,6 +53,11 @@ impl Pieces {
         self.0.join(&part::alias(version, 0))
     }
 
+    /// The same for one shard, of so many.
+    pub fn text_for_shard(&self, version: u64, shard: u32, shards: usize) -> String {
+        self.0.join(&part::alias_of_shard(version, shard, shards))
+    }
+
     /// Writes them for a plan, in the current memory context.
     pub fn encode(&self) -> *mut List {
         // SAFETY: texts are nodes.

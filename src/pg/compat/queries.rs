@@ -67,6 +67,50 @@ pub unsafe fn copy_permissions(from: *mut pg_sys::Query, entry: *mut pg_sys::Ran
     }
 }
 
+/// Before a table of a query is replaced by a partition with the same columns: the rights that it needs stay with a copy that nothing refers to.
+///
+/// # Safety
+/// `entry` must be a table of the analysed query.
+pub unsafe fn leave_permissions(query: *mut pg_sys::Query, entry: *mut pg_sys::RangeTblEntry, partition: pg_sys::Oid) {
+    // SAFETY: the caller's promise; from 16 on such a table has an entry in the list of rights.
+    unsafe {
+        let table = pg_sys::copyObjectImpl(entry.cast()).cast::<pg_sys::RangeTblEntry>();
+        (*table).inh = false;
+        (*query).rtable = pg_sys::lappend((*query).rtable, table.cast());
+        #[cfg(feature = "pg15")]
+        let _ = partition;
+        // Which columns are written is noted in the same place, and the executor asks for that.
+        #[cfg(not(feature = "pg15"))]
+        {
+            let known = pg_sys::list_nth((*query).rteperminfos, (*entry).perminfoindex as i32 - 1);
+            let own = pg_sys::copyObjectImpl(known).cast::<pg_sys::RTEPermissionInfo>();
+            ((*own).relid, (*own).inh) = (partition, false);
+            (*query).rteperminfos = pg_sys::lappend((*query).rteperminfos, own.cast());
+            (*entry).perminfoindex = (*(*query).rteperminfos).length as pg_sys::Index;
+        }
+    }
+}
+
+/// Has no rights asked for on a table of a plan.
+///
+/// # Safety
+/// `entry` must be a table of the plan for which rights are noted.
+pub unsafe fn waive_permissions(plan: *mut pg_sys::PlannedStmt, entry: *mut pg_sys::RangeTblEntry) {
+    // SAFETY: the caller's promise. From 16 on something has to be required, so that is done of who has all rights.
+    unsafe {
+        #[cfg(feature = "pg15")]
+        {
+            let _ = plan;
+            (*entry).requiredPerms = 0;
+        }
+        #[cfg(not(feature = "pg15"))]
+        {
+            let known = (*(*(*plan).permInfos).elements.add((*entry).perminfoindex as usize - 1)).ptr_value;
+            (*known.cast::<pg_sys::RTEPermissionInfo>()).checkAsUser = pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID);
+        }
+    }
+}
+
 /// Whose rights a table of a query needs: those of the owner of the view that names it. Invalid for the current user's.
 ///
 /// # Safety

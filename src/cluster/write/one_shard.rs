@@ -1,0 +1,80 @@
+//! UPDATE and DELETE for which the asking node has named the shard ([`part::alias_of_shard`]) are planned for that alone.
+//!
+//! A plan that is kept would have all shards of the node otherwise: each execution would lock and open them, and PREPARE TRANSACTION write down those locks.
+
+use super::target::has_triggers;
+use crate::cluster::part;
+use crate::pg::compat::{self, pointers};
+use crate::pg::{OpenRel, Rel, partition, values};
+use pgrx::pg_sys::*;
+use std::ffi::CStr;
+
+/// Puts the shard in the place of its table, where the statement does the same then. If so, its plan is for [`finish`].
+///
+/// # Safety
+/// `query` must be what the planner is called with.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn narrow(query: *mut Query) -> bool {
+    // SAFETY: the caller's promise: the statement's table is locked, and the shard is before it is opened.
+    unsafe {
+        let &[entry] = pointers::<RangeTblEntry>((*query).rtable).as_slice() else { return false };
+        let alias = (*entry).alias.as_ref().and_then(|alias| CStr::from_ptr(alias.aliasname).to_str().ok());
+        let Some((number, shards)) = alias.and_then(part::shard) else { return false };
+        let is_plain = matches!((*query).commandType, CmdType::CMD_UPDATE | CmdType::CMD_DELETE)
+            && (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE
+            && (*entry).inh
+            && (*entry).securityQuals.is_null()
+            && (*query).withCheckOptions.is_null()
+            && (*query).cteList.is_null()
+            && !(*query).hasSubLinks
+            && !names_whole_row(query);
+        if !is_plain {
+            return false;
+        }
+        let table = OpenRel::table((*entry).relid, NoLock);
+        let Some(oid) = partition::by_remainder(table.rel(), number, shards) else { return false };
+        let shard = OpenRel::table(oid, (*entry).rellockmode as u32);
+        if [table.rel(), shard.rel()].into_iter().any(has_triggers)
+            || shard.rel().is_partitioned()
+            || !has_same_columns(table.rel(), shard.rel())
+        {
+            return false;
+        }
+        compat::leave_permissions(query, entry, oid);
+        (*entry).relid = oid;
+        (*entry).relkind = (*(*shard.rel().raw()).rd_rel).relkind;
+        (*entry).inh = false;
+        true
+    }
+}
+
+/// Has only the rights on the table checked. Not before planning, which would show the shard's statistics to functions of who has none.
+///
+/// # Safety
+/// `plan` must be that of a statement that was narrowed.
+pub unsafe fn finish(plan: *mut PlannedStmt) {
+    // SAFETY: the caller's promise; the tables of the statement itself come first.
+    unsafe { compat::waive_permissions(plan, (*(*(*plan).rtable).elements).ptr_value.cast()) };
+}
+
+/// A shard's rows are of another type.
+///
+/// # Safety
+/// `query` must be analysed, and have one table.
+unsafe fn names_whole_row(query: *mut Query) -> bool {
+    let mut columns = std::ptr::null_mut();
+    // SAFETY: the caller's promise.
+    unsafe {
+        for part in [(*query).targetList.cast(), (*query).returningList.cast(), (*(*query).jointree).quals] {
+            pull_varattnos(part, 1, &mut columns);
+        }
+        bms_is_member(-FirstLowInvalidHeapAttributeNumber, columns)
+    }
+}
+
+/// Numbers differ if the shard was made after a column had been dropped.
+fn has_same_columns(table: Rel, shard: Rel) -> bool {
+    let name = |column: &FormData_pg_attribute| (!column.attisdropped).then_some(column.attname.data);
+    // SAFETY: both are open.
+    unsafe { values::attributes(table.desc()).iter().map(name).eq(values::attributes(shard.desc()).iter().map(name)) }
+}
