@@ -236,6 +236,16 @@ def test_every_row_can_be_reached(db):
 
 
 @METHOD
+def test_no_scan_without_an_order(db, kind):
+    """The index cannot give all rows, whatever else is switched off."""
+    ok(db, "CREATE TABLE items (id int, v vector(3)); INSERT INTO items VALUES (1, '[1,2,3]'), (2, NULL)")
+    index(db, kind)
+    ok(db, "VACUUM items")
+    ok(db, BY_INDEX)
+    assert ok(db, "SELECT count(*) FROM items") == [("2",)]
+
+
+@METHOD
 def test_crash_and_replica(make_server, copies, kind):
     """After signal 9 in the middle of writes the index has what the table has, and a replica finds the same rows."""
     server = make_server(config={"checkpoint_timeout": "1h"}, name="vectors")

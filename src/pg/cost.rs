@@ -22,7 +22,7 @@ pub struct OrderedIndex {
     space: pg_sys::Oid,
 }
 
-/// The index of a path; `None` if no order is asked of it.
+/// The index of a path; `None` if no order is asked of it, and then the path is not to be taken.
 ///
 /// # Safety
 /// `path` must be what core passes to `amcostestimate`.
@@ -30,6 +30,7 @@ pub unsafe fn ordered_index(path: *mut IndexPath) -> Option<OrderedIndex> {
     // SAFETY: the caller's promise; the planner holds a lock on the index.
     unsafe {
         if (*path).indexorderbys.is_null() {
+            super::compat::disable(&mut (*path).path);
             return None;
         }
         let info = &*(*path).indexinfo;

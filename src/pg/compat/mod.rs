@@ -627,6 +627,16 @@ pub unsafe fn disabled_nodes(plan: *mut pg_sys::Plan) -> i32 {
     }
 }
 
+/// Has a path lose against those that settings have switched off. Before 18 its cost is enough for that.
+pub fn disable(path: &mut pg_sys::Path) {
+    #[cfg(not(feature = "pg18"))]
+    let _ = path;
+    #[cfg(feature = "pg18")]
+    {
+        path.disabled_nodes = 1_000;
+    }
+}
+
 /// Calls a function with each node of a query's plan.
 ///
 /// # Safety
