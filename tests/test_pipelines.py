@@ -435,6 +435,7 @@ def test_stuck(server, database, db, folder, broker):
     write(folder / "a.json", '{"id": 1}\n')
     broker.produce("silent", ['{"id": 1}'])
     wait_for(db, "SELECT count(*) FROM hung, silent, locked", [("1",)])
+    wait_for(db, "SELECT status FROM orochi.pipelines WHERE name = 'folder'", [("failing",)])
     pid = int(ok(db, "SELECT pid FROM orochi.pipelines WHERE name = 'hung'")[0][0])
     other = server.connect(database, autocommit=False)
     stopped = (pid, broker.program.pid)

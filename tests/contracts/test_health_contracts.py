@@ -73,7 +73,8 @@ def database_with_many_tables(shared_server):
     ok(connection, "INSERT INTO t1 VALUES (1)")
     ok(connection, "CREATE TABLE m (at timestamptz NOT NULL)")
     ok(connection, "SELECT orochi.create_hypertable('m', 'at')")
-    ok(connection, "INSERT INTO m SELECT now() - i * interval '1 day' FROM generate_series(0, 50) i")
+    # With the next chunk, which would be missed in the last hours of a week.
+    ok(connection, "INSERT INTO m SELECT now() - i * interval '1 day' FROM generate_series(-7, 50) i")
     ok(connection, "SELECT orochi.add_compression_policy('m', compress_after => interval '10 years')")
     ok(connection, "CREATE PUBLICATION everything FOR ALL TABLES")
     connection.close()
