@@ -30,7 +30,8 @@ pub struct Places {
 pub unsafe fn may_lock(statement: *mut Query, table: Rel) -> bool {
     // SAFETY: the caller's promise.
     unsafe {
-        let allowed = || pg_sys::pg_class_aclcheck(table.oid(), pg_sys::GetUserId(), pg_sys::ACL_UPDATE.into());
+        let allowed =
+            || pg_sys::pg_class_aclcheck(table.oid(), pg_sys::GetUserId(), pg_sys::ACL_UPDATE as pg_sys::AclMode);
         (*statement).commandType == CmdType::CMD_UPDATE
             || (!table.has_policies() && allowed() == pg_sys::AclResult::ACLCHECK_OK)
     }
