@@ -125,6 +125,19 @@ def test_small_tables_are_fetched_once(sessions):
     ok(sessions[1], "DROP TABLE few")
 
 
+def test_compiled_expressions(sessions):
+    """With JIT, where the server has it: columns that are NOT NULL and were not fetched stand before those that were."""
+    ok(sessions[1], "CREATE TABLE full_rows (id int PRIMARY KEY, s text NOT NULL, u uuid NOT NULL, v int, w text)")
+    ok(sessions[1], "SELECT orochi.create_distributed_table('full_rows', 'id', 12)")
+    ok(sessions[1], "INSERT INTO full_rows SELECT i, 's', gen_random_uuid(), 300 + i, 'w' || i FROM generate_series(1, 40) i")
+    for session in sessions[1:]:
+        ok(session, "BEGIN; SET LOCAL jit = on; SET LOCAL jit_above_cost = 0")
+        found = ok(session, "SELECT v + 1, w FROM full_rows WHERE v < 400 + random()")
+        ok(session, "COMMIT")
+        assert sorted(found) == [(str(301 + i), f"w{i}") for i in range(1, 41)]
+    ok(sessions[1], "DROP TABLE full_rows")
+
+
 def test_generic_plans(sessions):
     """Parameters in what is grouped by; a key that is NULL."""
     found = []

@@ -85,6 +85,21 @@ impl Input {
     }
 }
 
+/// What stands in a column that was not asked for, unless it may be null: expressions that JIT has compiled find later columns by trusting NOT NULL.
+///
+/// # Safety
+/// Within a transaction; the value is in the current memory context.
+unsafe fn filler(column: &pg_sys::FormData_pg_attribute) -> Option<Datum> {
+    // SAFETY: the caller's promise.
+    column.attnotnull.then(|| unsafe {
+        match column.attlen {
+            _ if column.attbyval => Datum::null(),
+            -1 => Datum::from(pg_sys::cstring_to_text(c"".as_ptr())),
+            length => Datum::from(pg_sys::palloc0(length.max(1) as usize)),
+        }
+    })
+}
+
 /// What nodes are asked.
 pub struct Question<'a> {
     pub statement: &'a str,
@@ -108,7 +123,7 @@ pub struct Question<'a> {
 /// A table and who reads it, and the node and place of each row.
 type Places = ((Oid, Oid), Vec<(u32, ItemPointerData)>);
 
-/// Rows as the table has them; columns that were not asked for are null. More than `work_mem` of them go into a file.
+/// Rows as the table has them; columns that were not asked for are null, or [`filler`]. More than `work_mem` of them go into a file.
 pub struct Answers {
     rows: *mut Tuplestorestate,
     desc: TupleDesc,
@@ -160,10 +175,10 @@ impl Answers {
             });
             let inputs = inputs.collect::<Result<_, _>>()?;
             let rows = pg_sys::tuplestore_begin_heap(true, false, pg_sys::work_mem);
-            let width = attributes.len();
             let places =
                 request.locking.is_some_and(Locking::is_late).then(|| ((request.table, request.reader), Vec::new()));
-            let (values, nulls) = (vec![Datum::from(0); width], vec![true; width]);
+            let fillers = attributes.iter().map(|column| filler(column));
+            let (values, nulls) = fillers.map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
             Ok(Self { rows, desc, inputs, values, nulls, places, given: 0, most: 0, explained: Vec::new() })
         }
     }
