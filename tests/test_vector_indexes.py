@@ -235,6 +235,22 @@ def test_every_row_can_be_reached(db):
             assert found == ok(db, "SELECT count(*), count(*) FROM items"), change
 
 
+def test_vacuum_that_was_cancelled(db):
+    """The next one finds nodes that are marked already, among those of rows with the same vector, and keeps each row once."""
+    fill(db, rows=1500)
+    index(db, "hnsw")
+    query = f"SELECT count(*), count(DISTINCT id) FROM (SELECT id FROM items ORDER BY v <-> '{[0] * 12}') s"
+    ok(db, BY_INDEX)
+    for turn, milliseconds in enumerate((2, 4, 8, 16, 32, 64, 128)):
+        ok(db, f"DELETE FROM items WHERE id % 500 = {turn * 50} OR id % 100 = {turn + 1}")
+        ok(db, f"SET vacuum_cost_delay = 0.01; SET vacuum_cost_limit = 1; SET statement_timeout = {milliseconds}")
+        perform(db, "VACUUM (INDEX_CLEANUP on) items")
+        while perform(db, "RESET statement_timeout; RESET vacuum_cost_delay").error:
+            pass
+        ok(db, "VACUUM (INDEX_CLEANUP on) items")
+        assert ok(db, query) == ok(db, "SELECT count(v), count(v) FROM items"), milliseconds
+
+
 @METHOD
 def test_no_scan_without_an_order(db, kind):
     """The index cannot give all rows, whatever else is switched off."""

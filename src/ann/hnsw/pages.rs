@@ -2,7 +2,7 @@
 
 use super::graph::{Graph, Id, NONE, admit, relinked, room};
 use super::layout::{Layout, Meta, State};
-use super::memory::Node;
+use super::memory::{Node, Tid};
 use super::options::Options;
 use crate::ann::indexed::{refuse_pages, space_of};
 use crate::ann::space::Space;
@@ -120,6 +120,27 @@ impl Pages {
             links.extend(since);
             links.truncate(room(before.level, self.m));
             node.links = links;
+        });
+    }
+
+    /// Gives the row of a node to another one, and marks the first. In one step, or a crash would leave the row there twice.
+    pub fn hand_over(&self, from: Id, to: Id, tid: Tid) {
+        let ((from_page, from_at), (to_page, to_at)) = (self.layout.node(from), self.layout.node(to));
+        let mark = |page: &mut [u8]| self.layout.set_state(page, from_at, State::Dead);
+        let give = |page: &mut [u8]| {
+            let node = Node { tid, ..self.layout.read(page, to_at) };
+            self.layout.write(page, to_at, &node);
+        };
+        if from_page == to_page {
+            return change(self.index, [to_page], |[page]| {
+                give(page);
+                mark(page);
+            });
+        }
+        change(self.index, [from_page.min(to_page), from_page.max(to_page)], |[first, second]| {
+            let (from, to) = if from_page < to_page { (first, second) } else { (second, first) };
+            give(to);
+            mark(from);
         });
     }
 

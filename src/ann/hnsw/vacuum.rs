@@ -120,10 +120,15 @@ impl Vacuum<'_> {
                     self.gone.insert(id);
                 } else if node.level > 0 {
                     self.above.push((node.level, id, node.below));
+                } else if self.gone.contains(&id) {
+                    // Its row has been given to an earlier node, and stays.
+                    self.lowest.insert(id);
+                    self.live += 1;
                 } else if state == State::Dead || is_gone(&node) {
                     rows += 1;
                     self.lowest.insert(id);
-                    if !self.inherit(id, &node, &is_gone) {
+                    // What an earlier VACUUM has marked stays so: a row that was given to it would be lost.
+                    if state == State::Dead || !self.inherit(id, &node, &is_gone) {
                         self.gone.insert(id);
                     }
                 } else {
@@ -151,8 +156,8 @@ impl Vacuum<'_> {
         // A node that others have the same vector as is linked; those behind it have no links of their own.
         while next != NONE {
             let heir = self.pages.node(next);
-            if !self.gone.contains(&next) && !is_gone(&heir) {
-                self.pages.edit(id, |node| node.tid = heir.tid);
+            if !self.gone.contains(&next) && self.pages.is_live(next) && !is_gone(&heir) {
+                self.pages.hand_over(next, id, heir.tid);
                 self.gone.insert(next);
                 return true;
             }
