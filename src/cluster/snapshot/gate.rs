@@ -109,6 +109,11 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
     }
 }
 
+/// Whether this session is one of the readers.
+pub fn is_asking() -> bool {
+    ASKS.get()
+}
+
 /// The session has its snapshots, or has given up.
 pub fn leave() {
     if let Some(gate) = AREA.get().filter(|_| ASKS.replace(false)) {

@@ -88,8 +88,15 @@ pub fn register(reader: Reader) {
     unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
 }
 
-#[pg_guard]
+/// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    if !super::map::is_absent() || HAS_READ.get() || held::is_any() || gate::is_asking() {
+        end_transaction(event);
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
     use pg_sys::XactEvent::*;
     match event {
         XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE => held::forget(false),
