@@ -325,6 +325,8 @@ impl Link {
         self.sent.take();
         self.running.take();
         if self.connection.transaction() == TransactionState::Active {
+            // What is cancelled may be the preparation of a statement.
+            self.plans.forget();
             let patience = Patience::Until(deadline);
             let mut is_calm = self.connection.cancel();
             while is_calm {
