@@ -539,11 +539,14 @@ def test_no_update_is_lost_where_rows_are_found_here(cluster):
     ok(cluster.sessions[0], "INSERT INTO counts SELECT i, 0 FROM generate_series(1, 12) i")
 
     def count(session):
-        return sum(perform(session, "UPDATE counts SET v = one_more(v)").error is None for _ in range(15))
+        errors = [perform(session, "UPDATE counts SET v = one_more(v)").error for _ in range(15)]
+        # Nodes lock their rows at the same time, so two statements may each get one node first.
+        assert {error[0] for error in errors if error} <= {"40P01"}
+        return errors.count(None)
 
     with ThreadPoolExecutor(NODES) as pool:
         done = sum(pool.map(count, cluster.sessions))
-    assert done == 15 * NODES
+    assert done >= 15
     assert ok(cluster.sessions[0], "SELECT DISTINCT v FROM counts") == [(str(done),)]
 
 
