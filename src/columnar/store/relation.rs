@@ -415,8 +415,8 @@ mod tests {
         Spi::run(
             "CREATE TABLE places (i int, t text) USING columnar; INSERT INTO places SELECT i, 'a' FROM generate_series(1, 60000) i;
              SET orochi.row_store_rows = 1000000;
-             INSERT INTO places SELECT i, 'b' FROM generate_series(1, 40000) i; DELETE FROM places WHERE i % 3 = 0; SET orochi.row_store_rows = 1000;
-             DELETE FROM places WHERE i % 3 = 1 AND i > 20;
+             INSERT INTO places SELECT i, 'b' FROM generate_series(1, 40000) i; UPDATE places SET t = 'c' WHERE i % 3 = 0; SET orochi.row_store_rows = 1000;
+             DELETE FROM places WHERE i % 3 = 1 AND i > 20; CREATE INDEX ON places (i); SET enable_seqscan = off;
              DO 'BEGIN FOR n IN 1..300 LOOP PERFORM * FROM places WHERE i < 20 FOR UPDATE; UPDATE places SET t = n WHERE i < 20; END LOOP; END'",
         )
         .expect("a table");
