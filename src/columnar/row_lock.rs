@@ -218,16 +218,10 @@ fn visible_successor(
     failure: &mut TM_FailureData,
     request: LockRequest,
 ) -> Step {
-    // SAFETY: a pure test; HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
-    unsafe {
-        if pg_sys::TransactionIdIsCurrentTransactionId(prior) {
-            let cmin = pg_sys::HeapTupleHeaderGetCmin(crate::pg::compat::header_ptr(stored.pinned.header()));
-            if cmin >= request.cid {
-                failure.xmax = prior;
-                failure.cmax = cmin;
-                return Step::Stop(TM_Result::TM_SelfModified);
-            }
-        }
+    if let Some(cmin) = stored.pinned.own_command().filter(|cmin| *cmin >= request.cid) {
+        failure.xmax = prior;
+        failure.cmax = cmin;
+        return Step::Stop(TM_Result::TM_SelfModified);
     }
     Step::Next(row)
 }

@@ -8,7 +8,6 @@ use super::store::{Probe, Store, Stored, row, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::snapshot::{DirtySnapshot, Snap};
-use crate::pg::{compat, heap};
 use pgrx::pg_sys;
 
 /// The storage tuple that stands for a row in locks, updates and deletions.
@@ -93,11 +92,7 @@ impl Holders {
 fn ending(store: &Store, tombstone: &Stored, row: RowNumber) -> Option<Ending> {
     let xid = tombstone.pinned.xmin();
     let by = match tombstone.visible() {
-        // SAFETY: HeapTupleHeaderGetCmin is asked only for tuples of our own transaction.
-        true if heap::is_current(xid) => unsafe {
-            By::Us(pg_sys::HeapTupleHeaderGetCmin(compat::header_ptr(tombstone.pinned.header())))
-        },
-        true => By::Committed,
+        true => tombstone.pinned.own_command().map_or(By::Committed, By::Us),
         false => {
             let mut dirty = DirtySnapshot::new();
             store.fetch(tombstone.pinned.tid(), dirty.snap()).filter(Stored::visible)?;

@@ -96,8 +96,7 @@ impl Rel {
 
     /// True if its replica identity is the primary key, if it has one.
     pub fn has_default_identity(self) -> bool {
-        // SAFETY: an open relation has its row of pg_class.
-        unsafe { (*(*self.raw()).rd_rel).relreplident as u8 == pg_sys::REPLICA_IDENTITY_DEFAULT }
+        self.form().relreplident as u8 == pg_sys::REPLICA_IDENTITY_DEFAULT
     }
 
     /// True of a table that is partitioned.

@@ -179,6 +179,13 @@ impl Pinned {
         rolled_back || at(header.t_ctid) != at(self.tid())
     }
 
+    /// The command that has inserted the tuple, if that was this transaction.
+    pub fn own_command(&self) -> Option<pg_sys::CommandId> {
+        // SAFETY: asked only for a tuple of our own transaction.
+        let command = || unsafe { pg_sys::HeapTupleHeaderGetCmin(super::compat::header_ptr(self.header())) };
+        heap::is_current(self.xmin()).then(command)
+    }
+
     /// Who has replaced the tuple by another one, or tried to; with the command, if that was this transaction.
     pub fn updater(&self) -> Option<(pg_sys::TransactionId, Option<pg_sys::CommandId>)> {
         let at = pgrx::itemptr::item_pointer_get_both;
@@ -195,8 +202,7 @@ impl Pinned {
     pub fn is_ours(&self) -> bool {
         let header = self.header();
         let xids = [self.xmin(), heap::update_xid(header)];
-        // SAFETY: a pure test.
-        xids.into_iter().any(|xid| unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xid) })
+        xids.into_iter().any(heap::is_current)
     }
 
     /// True if the tuple is certainly dead to every snapshot of this server; false if that would take a closer look.

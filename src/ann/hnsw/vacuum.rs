@@ -112,6 +112,9 @@ impl Vacuum<'_> {
         let mut rows = 0;
         for ids in self.each(nodes) {
             for (id, state, node) in self.on_page(ids) {
+                if node.level == 0 {
+                    self.lowest.insert(id);
+                }
                 if node.same != NONE {
                     self.chained.insert(node.same);
                 }
@@ -122,17 +125,14 @@ impl Vacuum<'_> {
                     self.above.push((node.level, id, node.below));
                 } else if self.gone.contains(&id) {
                     // Its row has been given to an earlier node, and stays.
-                    self.lowest.insert(id);
                     self.live += 1;
                 } else if state == State::Dead || is_gone(&node) {
                     rows += 1;
-                    self.lowest.insert(id);
                     // What an earlier VACUUM has marked stays so: a row that was given to it would be lost.
                     if state == State::Dead || !self.inherit(id, &node, &is_gone) {
                         self.gone.insert(id);
                     }
                 } else {
-                    self.lowest.insert(id);
                     self.live += 1;
                 }
             }
