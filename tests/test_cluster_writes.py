@@ -540,7 +540,7 @@ def test_no_update_is_lost_where_rows_are_found_here(cluster):
 
     def count(session):
         errors = [perform(session, "UPDATE counts SET v = one_more(v)").error for _ in range(15)]
-        # Nodes lock their rows at the same time, so two statements may each get one node first.
+        # A statement that tries again keeps the locks that it has, which may be on later rows.
         assert {error[0] for error in errors if error} <= {"40P01"}
         return errors.count(None)
 

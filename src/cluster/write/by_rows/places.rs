@@ -71,7 +71,7 @@ impl Places {
         self.select(table, target, "")
     }
 
-    /// Node by node and in their order, so that two such statements do not wait for each other.
+    /// Node by node and in their order, so that two such statements seldom wait for each other. They can when one tries again with locks on later rows.
     fn select(&self, table: Rel, target: &Target, end: &str) -> Result<u64, OrochiError> {
         let (name, alias) = (table.sql_name(), part::alias(target.map.version, 0));
         let statement = &format!(
