@@ -8,7 +8,7 @@ import psycopg2
 import pytest
 
 from harness import settings
-from harness.session import ok, perform
+from harness.session import ok, perform, vacuum
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.once]
 ROWS = settings.size(1500, 100_000)
@@ -95,7 +95,7 @@ def test_churn(db, kind, method):
     sizes = []
     for turn in range(6):
         ok(db, f"DELETE FROM items WHERE id % 3 = {turn % 3} OR id = 1")
-        ok(db, "VACUUM items")
+        vacuum(db, "items")
         ok(db, f"""INSERT INTO items SELECT i + {(turn + 1) * 1_000_000}, i % 100, ARRAY(SELECT random() + {least} + 0 * i FROM generate_series(1, 12))::vector
             FROM generate_series(1, {ROWS // 3}) i""")
         sizes.append(int(ok(db, "SELECT pg_relation_size('items_v')")[0][0]))

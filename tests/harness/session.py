@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 import psycopg2
 import psycopg2.extensions as ext
 
+from . import process
+
 # psycopg2 would turn numbers, dates and arrays into Python values; text is what two tables are compared by.
 _RAW = ext.new_type(tuple(ext.string_types), "RAW", lambda value, _cursor: value)
 
@@ -67,6 +69,14 @@ def perform_within(connection, milliseconds, sql):
         # This statement has no more time than the one before, which may be too little where others are busy.
         while perform(connection, "RESET statement_timeout").error:
             pass
+
+
+def vacuum(connection, table):
+    """VACUUM that removes all rows that are dead now. A worker or autovacuum may just have an older snapshot, so it waits for them."""
+    now = ok(connection, "SELECT pg_current_xact_id()::xid")[0][0]
+    older = f"SELECT FROM pg_stat_activity WHERE datname = current_database() AND age(backend_xmin) >= age('{now}'::xid)"
+    process.wait_until(lambda: not ok(connection, older), 120, "older snapshots end")
+    ok(connection, f"VACUUM {table}")
 
 
 def blocks(connection, sql):
