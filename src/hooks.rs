@@ -527,6 +527,9 @@ unsafe extern "C-unwind" fn set_rel_pathlist(
 /// # Safety
 /// `relation` must be the OID of a relation on which a lock is held. No caller may own anything.
 unsafe fn uses_columnar(relation: Oid) -> bool {
+    if !am::is_in_use() {
+        return false;
+    }
     // SAFETY: the caller's promise; the reference is given back.
     unsafe {
         let relation = unguarded::RelationIdGetRelation(relation);

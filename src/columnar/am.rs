@@ -31,15 +31,20 @@ unsafe impl Sync for Routine {}
 
 static ROUTINE: OnceLock<Routine> = OnceLock::new();
 
-/// The callbacks.
+/// The callbacks. PostgreSQL asks for them when it opens a columnar table.
 pub fn routine() -> *const TableAmRoutine {
     &raw const ROUTINE.get_or_init(|| Routine(make())).0
+}
+
+/// False as long as this process has opened no columnar table.
+pub fn is_in_use() -> bool {
+    ROUTINE.get().is_some()
 }
 
 /// True if a relation is a columnar table.
 pub fn is_columnar(relation: Relation) -> bool {
     // SAFETY: callers pass an open relation.
-    unsafe { !relation.is_null() && (*relation).rd_tableam == routine() }
+    unsafe { !relation.is_null() && is_in_use() && (*relation).rd_tableam == routine() }
 }
 
 fn make() -> TableAmRoutine {

@@ -49,7 +49,11 @@ pub fn listed(table: Oid) -> Option<Rc<[Described]>> {
 
 /// A query has been planned. Raises nothing.
 pub fn forget_lists() {
-    KNOWN.with_borrow_mut(|known| known.lists = HashMap::new());
+    KNOWN.with_borrow_mut(|known| {
+        if !known.lists.is_empty() {
+            known.lists = HashMap::new();
+        }
+    });
 }
 
 /// Notes the stripes that a table has now.
