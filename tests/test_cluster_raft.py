@@ -71,6 +71,9 @@ def test_a_server_alone(make_server):
     assert server.query("SELECT node, role, leader, quorum, reachable FROM orochi.cluster_health()") == [("1", "leader", "1", "t", "t")]
     assert server.query("SELECT node, is_here FROM orochi.nodes") == [("1", "t")]
     assert not health(server)
+    session = server.connect()
+    assert perform(session, "SELECT orochi.raft_step_down()").error[0] == "55000"
+    session.close()
     assert not (server.data / "orochi_cluster").exists()
     assert not [title for title in server.processes().values() if "orochi cluster" in title]
 
@@ -155,6 +158,18 @@ def leads(server):
     return server.scalar("SELECT role FROM orochi.raft_node_status()") == "leader"
 
 
+def test_the_leader_steps_down(cluster):
+    """Another one leads then."""
+    before = agree(cluster.servers)
+    own = before.scalar("SELECT node FROM orochi.nodes WHERE is_here")
+    session = before.connect()
+    # On a busy machine the others may take longer than it waits.
+    named = process.wait_until(lambda: perform(session, "SELECT orochi.raft_step_down()").rows, PATIENCE, "it steps down")[0][0]
+    session.close()
+    assert named != own and named in [node for node, *_ in nodes(before)] and not leads(before)
+    process.wait_until(lambda: place(before, "after_stepping_down"), PATIENCE, "the nodes agree", 0.2)
+
+
 def test_killed_nodes(cluster):
     """Nodes are killed, most often the leader: the others agree on what is asked of them, and all have it in the end."""
     acknowledged, times = set(), []
@@ -176,6 +191,8 @@ def test_killed_nodes(cluster):
         victim.start()
         agree(cluster.servers)
     print(f"{len(times)} leaders killed; the next one leads after {statistics.median(times):.2f} s, {max(times):.2f} s at most")
+    if settings.SIZE == "full":
+        assert statistics.median(times) <= 1.5 and max(times) <= 3, sorted(times)
     one, two, three = cluster.servers
     process.wait_until(lambda: agreed(one) == agreed(two) == agreed(three), PATIENCE, "all have the same map", 0.2)
     assert acknowledged <= set(agreed(one)["groups"])

@@ -93,6 +93,18 @@ pub fn leave(within: Duration) -> Result<(), OrochiError> {
     ask(Request::Leave, within).map(drop)
 }
 
+/// Has another member lead if this server's does, and returns what that knows then.
+pub fn step_down(within: Duration) -> Result<Status, OrochiError> {
+    match ask(Request::StepDown, within)? {
+        Reply::Status(status) if status.beat.leader.is_some_and(|leader| leader != status.member) => Ok(*status),
+        Reply::Status(_) => Err(not_done(
+            "no other node leads",
+            "Most nodes have to answer, and one of them to have all of the log.".into(),
+        )),
+        _ => Err(OrochiError::Internal("the cluster's worker gives a strange answer".into())),
+    }
+}
+
 /// Has the cluster agree on a command. An error of no answer says nothing about whether it was carried out; it can be repeated.
 pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiError> {
     let milliseconds = within.as_millis() as u64;

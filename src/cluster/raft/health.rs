@@ -1,6 +1,7 @@
 //! The health check of the cluster.
 
 use super::directory::Directory;
+use super::message::{Beat, Other};
 use super::view;
 use crate::monitor::health::{HealthRow, Status};
 use std::time::Duration;
@@ -8,6 +9,8 @@ use std::time::Duration;
 const CHECK: &str = "cluster";
 /// How long the worker may take to say what it knows.
 const QUESTION: Duration = Duration::from_secs(1);
+/// A node that is behind and applies nothing for so long is named.
+const STUCK_MS: u64 = 5_000;
 
 /// Checks that this server takes part, that most nodes can be reached, and which cannot.
 pub fn check(rows: &mut Vec<HealthRow>) {
@@ -48,4 +51,63 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         let row = HealthRow::new(CHECK, Status::Warn, node.detail.clone()).object(format!("node {}", node.node));
         row.hint("Start its server, or look at pg_hba.conf and the network between the nodes.")
     }));
+    for other in status.others.iter().filter(|other| nodes.iter().any(|node| node.node == other.node && node.reachable))
+    {
+        let row = |(detail, hint)| {
+            HealthRow::new(CHECK, Status::Warn, detail).object(format!("node {}", other.node)).hint(hint)
+        };
+        rows.extend(troubles(other, &status.beat).into_iter().map(row));
+    }
+}
+
+/// What is wrong with a node that answers, and what to do.
+fn troubles(other: &Other, own: &Beat) -> Vec<(String, &'static str)> {
+    let Some((beat, _)) = &other.heard else { return Vec::new() };
+    let release = (beat.release != own.release).then(|| {
+        let theirs = if beat.release.is_empty() { "an older one" } else { &beat.release };
+        (
+            format!("This node runs Orochi {}, that one {theirs}.", own.release),
+            "Install the same version on all servers, and restart them.",
+        )
+    });
+    let lag = own.applied.saturating_sub(beat.applied);
+    let lag = (lag > 0 && other.stuck >= STUCK_MS).then(|| {
+        let detail = format!(
+            "It lags behind the log by {lag} entries, and has applied none for {} seconds.",
+            other.stuck / 1000
+        );
+        (detail, "Look at its disk, and whether the leader can reach it.")
+    });
+    release.into_iter().chain(lag).collect()
+}
+
+#[cfg(test)]
+mod unit {
+    use super::super::message::Role;
+    use super::super::types::Address;
+    use super::*;
+
+    #[test]
+    fn other_versions_and_lasting_lag_are_named() {
+        let beat = |applied, release: &str| Beat {
+            role: Role::Follower,
+            term: 1,
+            leader: None,
+            last_entry: 9,
+            applied,
+            version: 1,
+            release: release.into(),
+        };
+        let found = |applied, release, stuck| {
+            let (address, heard) = (Address { host: "db2".into(), port: 5432 }, Some((beat(applied, release), 0)));
+            let other = Other { member: 2, node: 2, address, heard, stuck, trouble: None };
+            troubles(&other, &beat(9, "0.2.0")).into_iter().map(|(detail, _)| detail).collect::<Vec<_>>()
+        };
+        assert!(found(9, "0.2.0", 0).is_empty() && found(7, "0.2.0", 1000).is_empty());
+        assert_eq!(found(9, "0.3.0", 0), ["This node runs Orochi 0.2.0, that one 0.3.0."]);
+        assert_eq!(
+            found(7, "0.2.0", 6000),
+            ["It lags behind the log by 2 entries, and has applied none for 6 seconds."]
+        );
+    }
 }

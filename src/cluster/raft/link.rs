@@ -61,13 +61,16 @@ impl Link {
         // In a thread of its own, which goes on though nobody may wait any more: a connection that was begun is of use for the next message.
         let exchange = move || {
             let until = Instant::now() + PATIENCE;
-            let connected = match remote.take().filter(Remote::is_usable) {
-                Some(connected) => connected,
-                None => link.connect(until)?,
-            };
-            let rows = connected.query(STATEMENT, &[&to_hex(&message)], until);
-            *remote = Some(connected);
-            rows
+            let message = to_hex(&message);
+            if let Some(kept) = remote.as_ref().filter(|kept| kept.is_usable()) {
+                let rows = kept.query(STATEMENT, &[&message], until);
+                // Followers do not talk between elections, and the other may have restarted since the last: a vote would be lost. Messages may come twice.
+                if rows.is_ok() || kept.is_usable() || Instant::now() >= until {
+                    return rows;
+                }
+            }
+            *remote = None;
+            remote.insert(link.connect(until)?).query(STATEMENT, &[&message], until)
         };
         let rows = tokio::task::spawn_blocking(exchange).await.map_err(io::Error::other)?;
         let rows = rows.map_err(|failure| io::Error::other(failure.message))?;

@@ -36,7 +36,7 @@ impl Default for Pace {
         let milliseconds = Duration::from_millis;
         // Short enough that a dead leader is replaced within two seconds, and long enough for a leader whose disk takes a second to sync: elections do no
         // harm, but nobody can agree on anything meanwhile.
-        let election = (milliseconds(600), milliseconds(800));
+        let election = (milliseconds(400), milliseconds(800));
         Self {
             heartbeat: milliseconds(250),
             election,
@@ -57,6 +57,8 @@ const STARTS: &str = "starts";
 #[derive(Clone, Default)]
 struct Heard {
     beat: Option<(Beat, Instant)>,
+    /// Since when it has applied nothing, though this member is further.
+    stuck: Option<Instant>,
     trouble: Option<String>,
 }
 
@@ -212,7 +214,16 @@ impl<C: Channels> Member<C> {
                 *lock(&self.removed) = true;
                 Reply::Removed
             }
-            Request::Leave => Reply::Misdirected("only a session of the same server can say that".into()),
+            Request::StepDown if is_session => {
+                let metrics = self.metrics();
+                if metrics.state == ServerState::Leader {
+                    self.make_way(&metrics).await;
+                }
+                Reply::Status(Box::new(self.status()))
+            }
+            Request::Leave | Request::StepDown => {
+                Reply::Misdirected("only a session of the same server can say that".into())
+            }
         }
     }
 
@@ -309,6 +320,7 @@ impl<C: Channels> Member<C> {
             last_entry: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.map_or(0, |entry| entry.index),
             version: self.machine.applied().state.version,
+            release: env!("CARGO_PKG_VERSION").into(),
         }
     }
 
@@ -316,9 +328,10 @@ impl<C: Channels> Member<C> {
         let metrics = self.metrics();
         let (heard, nodes) = (lock(&self.heard).clone(), self.machine.applied().state.nodes);
         let other = |node: &NodeState| {
-            let Heard { beat, trouble } = heard.get(&node.member).cloned().unwrap_or_default();
+            let Heard { beat, stuck, trouble } = heard.get(&node.member).cloned().unwrap_or_default();
             let heard = beat.map(|(beat, at)| (beat, at.elapsed().as_millis() as u64));
-            Other { member: node.member, node: node.node.id, address: address(node), heard, trouble }
+            let stuck = stuck.map_or(0, |since| since.elapsed().as_millis() as u64);
+            Other { member: node.member, node: node.node.id, address: address(node), heard, stuck, trouble }
         };
         let is_me = |node: &&NodeState| node.member == self.identity.member;
         Status {
@@ -361,8 +374,13 @@ impl<C: Channels> Member<C> {
             let answer = timeout(3 * self.pace.beat, way.ask(Request::Beat)).await;
             let trouble = match answer {
                 Ok(Ok(Reply::Beat(beat))) => {
-                    let heard = Heard { beat: Some((beat, Instant::now())), trouble: None };
-                    lock(&self.heard).insert(way.target, heard);
+                    let (is_behind, now) = (beat.applied < self.beat().applied, Instant::now());
+                    let mut all = lock(&self.heard);
+                    let heard = all.entry(way.target).or_default();
+                    let is_same = heard.trouble.is_none()
+                        && heard.beat.as_ref().is_some_and(|(last, _)| last.applied == beat.applied);
+                    let stuck = is_behind.then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
+                    *heard = Heard { beat: Some((beat, now)), stuck, trouble: None };
                     None
                 }
                 Ok(Ok(Reply::Removed)) => {
@@ -399,6 +417,8 @@ impl<C: Channels> Member<C> {
             return;
         }
         if state.has_removed(self.identity.member) && voters.len() > 1 {
+            // The next one removes it. A leader that removed itself and failed on the way could keep the others from having one: they
+            // might need its vote, which it does not give to those who have not heard of its end.
             return self.make_way(&metrics).await;
         }
         let unwanted = |member: &MemberId| state.has_removed(*member);
@@ -422,8 +442,7 @@ impl<C: Channels> Member<C> {
         }
     }
 
-    /// Has another member lead, which then removes this one. A leader that removed itself and failed on the way could keep the others from having one: they
-    /// might need its vote, which it does not give to those who have not heard of its end.
+    /// Has another member lead: openraft hands nothing over, so this one falls silent until the others have elected one.
     async fn make_way(&self, metrics: &Metrics) {
         let membership = metrics.membership_config.membership();
         if membership.voter_ids().any(|voter| voter != self.identity.member && has_log(metrics, voter)) {
@@ -431,7 +450,11 @@ impl<C: Channels> Member<C> {
             config.heartbeat(false);
             config.elect(false);
             self.makes_way.store(true, Ordering::Relaxed);
-            sleep(3 * self.pace.election.1).await;
+            let until = Instant::now() + 4 * self.pace.election.1;
+            let is_replaced = || self.metrics().current_leader.is_some_and(|leader| leader != self.identity.member);
+            while Instant::now() < until && !is_replaced() {
+                sleep(self.pace.look / 4).await;
+            }
             self.makes_way.store(false, Ordering::Relaxed);
             config.heartbeat(true);
             config.elect(true);

@@ -40,6 +40,8 @@ pub enum Request {
     Status,
     /// The cluster does without this member, which may not have heard of it. Only sessions of its server say so.
     Leave,
+    /// Another member is to lead, if this one does. Only sessions of its server say so.
+    StepDown,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,6 +74,9 @@ pub struct Beat {
     pub applied: u64,
     /// Of the map that its backends have.
     pub version: u64,
+    /// The version of Orochi that it runs.
+    #[serde(default)]
+    pub release: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +120,9 @@ pub struct Other {
     pub address: Address,
     /// What it has said last, and how many milliseconds ago.
     pub heard: Option<(Beat, u64)>,
+    /// For how many milliseconds it has applied nothing, though there is something.
+    #[serde(default)]
+    pub stuck: u64,
     /// Why it does not answer.
     pub trouble: Option<String>,
 }

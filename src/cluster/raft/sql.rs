@@ -59,6 +59,23 @@ fn remove_node(node: i32) {
     membership::remove(node).or_raise();
 }
 
+/// Has another node lead if this one does, and says which leads then.
+#[pg_extern(volatile, parallel_unsafe)]
+fn raft_step_down() -> Option<i32> {
+    membership::require_superuser().or_raise();
+    if map().nodes.len() == 1 {
+        OrochiError::NotDone {
+            what: "no other node can lead".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: "This server is alone.".into(),
+            hint: None,
+        }
+        .raise();
+    }
+    let status = client::step_down(MESSAGE).or_raise();
+    status.others.iter().find(|other| Some(other.member) == status.beat.leader).map(|other| other.node as i32)
+}
+
 fn map() -> Rc<ClusterMap> {
     map::of_server().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
 }
@@ -130,7 +147,7 @@ fn raft_node_status() -> TableIterator<
     let row = match view::status(QUESTION).or_raise() {
         None => (Some(1), 1, "leader", 0, Some(1), 0, 0, None, vec![1], 0),
         Some(Status { member, node, beat, snapshot, voters, .. }) => {
-            let Beat { role, term, leader, last_entry, applied, version } = beat;
+            let Beat { role, term, leader, last_entry, applied, version, .. } = beat;
             let voters = voters.into_iter().map(|voter| voter as i64).collect();
             let (node, leader) = (node.map(|node| node as i32), leader.map(|leader| leader as i64));
             let numbers = (last_entry as i64, applied as i64, snapshot.map(|entry| entry as i64));
@@ -154,7 +171,7 @@ fn raft_node_status() -> TableIterator<
 extension_sql!(
     r#"
 REVOKE EXECUTE ON FUNCTION orochi_internal.cluster_message(bytea), orochi_internal.cluster_candidate(int), orochi_internal.cluster_join(text) FROM PUBLIC;
-REVOKE EXECUTE ON FUNCTION @extschema@.add_node(text, int), @extschema@.remove_node(int) FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION @extschema@.add_node(text, int), @extschema@.remove_node(int), @extschema@.raft_step_down() FROM PUBLIC;
 CREATE VIEW @extschema@.nodes AS SELECT node, host, port, is_here, shards FROM orochi_internal.nodes();
 GRANT SELECT ON @extschema@.nodes TO PUBLIC;
 COMMENT ON VIEW @extschema@.nodes IS 'the servers of this cluster, and how many shards each holds; a server alone is the only one';
@@ -162,6 +179,7 @@ COMMENT ON FUNCTION @extschema@.add_node(text, int) IS 'makes the server at an a
 COMMENT ON FUNCTION @extschema@.remove_node(int) IS 'lets a node go that holds no shards';
 COMMENT ON FUNCTION @extschema@.cluster_health() IS 'who leads, which nodes can be reached, and whether most of them can';
 COMMENT ON FUNCTION @extschema@.raft_node_status() IS 'the consensus as this node sees it';
+COMMENT ON FUNCTION @extschema@.raft_step_down() IS 'has another node lead if this one does';
 "#,
     name = "cluster_nodes",
     requires = [
@@ -172,6 +190,7 @@ COMMENT ON FUNCTION @extschema@.raft_node_status() IS 'the consensus as this nod
         add_node,
         remove_node,
         cluster_health,
-        raft_node_status
+        raft_node_status,
+        raft_step_down
     ]
 );
