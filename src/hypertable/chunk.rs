@@ -4,11 +4,12 @@
 //! to the chunk. So a process of its own makes the chunk, and commits at once (docs/hypertables.md).
 
 use super::definition::{Definition, TimeColumn};
-use super::span::Place;
+use super::span::{Place, Span};
 use super::{chunk_requests, created};
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
 use crate::pg::error::OrochiError;
+use crate::pg::frozen_partitions::FrozenPartitions;
 use crate::pg::memory::ScratchContext;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::{OpenRel, Rel, relation, rights};
@@ -31,9 +32,7 @@ pub extern "C-unwind" fn orochi_chunk_main(_argument: pg_sys::Datum) {
     background_task::serve(|[table, tick], _| {
         let table = Oid::from(table as u32);
         let wanted = wanted.get_or_insert_with(|| std::iter::once(tick).chain(chunk_requests::of(table)).collect());
-        for tick in wanted.drain(..wanted.len().min(IN_ONE_TRANSACTION)) {
-            make(table, tick);
-        }
+        make(table, wanted.drain(..wanted.len().min(IN_ONE_TRANSACTION)).as_slice());
         !wanted.is_empty()
     });
 }
@@ -53,7 +52,7 @@ fn is_changed_by_me(table: Rel) -> bool {
 pub fn provide(table: Rel, column: TimeColumn, ticks: &[i64]) {
     // Others who need a new chunk wait for the end of a transaction that has made one itself.
     if is_changed_by_me(table) || !order(table, column, ticks) {
-        ticks.iter().for_each(|tick| make(table.oid(), *tick));
+        make(table.oid(), ticks);
     }
     // Somebody has to make the next one in time.
     workers::ask();
@@ -71,23 +70,36 @@ pub fn order(table: Rel, column: TimeColumn, ticks: &[i64]) -> bool {
     is_there.unwrap_or_else(|failure| failure.raise_as(not_made(table)))
 }
 
-/// Makes the chunk of a tick in this transaction, one in each shard, unless it is there already. Statements may be using the hypertable.
-fn make(table: Oid, tick: i64) {
+/// Makes the chunks of some ticks in this transaction, in each shard, unless they are there already. Statements may be using the hypertable.
+fn make(table: Oid, ticks: &[i64]) {
     // As ATTACH PARTITION does it, so that nobody else makes a chunk meanwhile.
     let lock = pg_sys::ShareUpdateExclusiveLock;
     // PostgreSQL leaves over a kilobyte behind for each chunk that there is.
     let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, lock);
     let definition = Definition::required(open.rel());
-    definition.column.for_each_parent(open.rel(), lock, |parent| make_in(open.rel(), &definition, parent, tick));
+    definition.column.for_each_parent(open.rel(), lock, |parent| make_in(open.rel(), &definition, parent, ticks));
 }
 
-/// Makes it in the hypertable itself or in one of its shards, which are locked that way.
-pub fn make_in(table: Rel, definition: &Definition, parent: Rel, tick: i64) {
+/// Makes them in the hypertable itself or in one of its shards, which are locked that way.
+pub fn make_in(table: Rel, definition: &Definition, parent: Rel, ticks: &[i64]) {
     let column = TimeColumn { in_shards: false, ..definition.column };
-    let Place::Gap(gap) = column.place_in(parent, tick) else { return };
-    let (kind, limits) = (column.kind, column.kind.limits());
-    let span = definition.chunk(tick, gap);
+    // Chunks of one definition are the same or have nothing in common.
+    let mut spans: Vec<Span> = Vec::new();
+    for tick in ticks {
+        if let Place::Gap(gap) = column.place_in(parent, *tick)
+            && !spans.iter().any(|span| span.has(*tick))
+        {
+            spans.push(definition.chunk(*tick, gap));
+        }
+    }
+    let _frozen = (!spans.is_empty()).then(|| FrozenPartitions::new(parent));
+    spans.into_iter().for_each(|span| add(table, definition, parent, span));
+}
+
+fn add(table: Rel, definition: &Definition, parent: Rel, span: Span) {
+    let _scratch = ScratchContext::enter();
+    let (kind, limits) = (definition.column.kind, definition.column.kind.limits());
     let first = if span.first > limits.first { kind.literal(span.first) } else { "MINVALUE".into() };
     let next = if span.last < limits.last { kind.literal(span.last + 1) } else { "MAXVALUE".into() };
     let chunk = part::create(table, &parent.c_name(), &kind.suffix(span.first), definition.options.method.as_deref());

@@ -140,7 +140,7 @@ impl Parts for Chunks {
         // What PostgreSQL leaves behind for each chunk grows with their number.
         let _scratch = ScratchContext::enter();
         let [table, open] = [self.hypertable, self.parent].map(|table| OpenRel::table(table, pg_sys::NoLock));
-        chunk::make_in(table.rel(), &Definition::required(table.rel()), open.rel(), tick);
+        chunk::make_in(table.rel(), &Definition::required(table.rel()), open.rel(), &[tick]);
         drop(table);
         let ranges = partition::ranges(open.rel()).into_iter();
         let mut spans = ranges.map(|range| (self.column.span(range.first, range.next), range.partition));

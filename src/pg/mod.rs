@@ -25,6 +25,7 @@ pub mod exact;
 pub mod executor;
 pub mod externs;
 pub mod frame;
+pub mod frozen_partitions;
 pub mod hashed;
 pub mod heap;
 pub mod horizon;
