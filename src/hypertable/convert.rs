@@ -125,6 +125,10 @@ struct Chunks {
 }
 
 impl Parts for Chunks {
+    fn table(&self) -> Oid {
+        self.hypertable
+    }
+
     fn column(&self) -> pg_sys::AttrNumber {
         self.column.number
     }

@@ -6,6 +6,7 @@
 use crate::columnar::am::is_columnar;
 use crate::columnar::successor::{self, Successor};
 use crate::pg::memory::ScratchContext;
+use crate::pg::progress::{Phase, Progress};
 use crate::pg::transfer::{Row, Source, Target};
 use crate::pg::{OpenRel, Rel, compat, server};
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -13,6 +14,8 @@ use std::collections::BTreeMap;
 
 /// The partitions of a table that is being filled. Each takes a range of numbers.
 pub trait Parts {
+    /// The table.
+    fn table(&self) -> Oid;
     /// The column that decides.
     fn column(&self) -> pg_sys::AttrNumber;
     /// The number of a row with this value there, `None` for NULL; and none if there can be no partition for it.
@@ -68,6 +71,7 @@ struct Part {
 
 struct Mover<'a, P> {
     wanted: &'a P,
+    progress: &'a Progress,
     source: &'a Source,
     /// By their first numbers.
     parts: BTreeMap<i64, Part>,
@@ -99,13 +103,17 @@ pub fn has_rows(table: Oid) -> bool {
 
 /// Puts the rows of a table into the partitions of another one with the same columns, which belongs to `owner`.
 pub fn move_rows(table: OpenRel, owner: Oid, wanted: &impl Parts) {
+    let progress = &Progress::begin(wanted.table(), Phase::Reading);
     let source = Source::new(table);
     // SAFETY: a setting of this process.
     let memory = unsafe { pg_sys::maintenance_work_mem };
     let room = (memory / KILOBYTES).clamp(16, 1000) as usize;
-    let mut mover = Mover { wanted, source: &source, parts: BTreeMap::new(), room, filled: 0, rows: 0, before: 0 };
+    let mut mover =
+        Mover { wanted, progress, source: &source, parts: BTreeMap::new(), room, filled: 0, rows: 0, before: 0 };
     while mover.round() {}
     wanted.settle();
+    progress.read(mover.rows);
+    progress.phase(Phase::Indexing);
     // Indexes are built as REINDEX does it: their functions run with the owner's rights, and know no other names than the system's.
     server::as_user(owner, || {
         for part in mover.parts.values() {
@@ -153,6 +161,9 @@ impl<P: Parts> Mover<'_, P> {
             self.wanted.refuse(row.is_none_or(|row| row.is_alive))
         };
         self.rows += 1;
+        if self.rows.is_multiple_of(1000) {
+            self.progress.read(self.rows);
+        }
         let first = self.find(number);
         let Some(part) = self.parts.get(&first) else { return };
         if part.turn != Turn::Now || (part.writer.is_none() && !self.open(first)) {

@@ -49,6 +49,7 @@ pub mod partition;
 pub mod partition_index;
 pub mod plan_tree;
 pub mod prewarm;
+pub mod progress;
 pub mod query_snapshot;
 pub mod random;
 pub mod ranks;

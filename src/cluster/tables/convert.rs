@@ -64,6 +64,7 @@ pub fn convert(
 
 /// The shards of a table by their remainders.
 struct Shards<'a> {
+    table: Oid,
     key: HashKey<'a>,
     parts: &'a [Oid],
 }
@@ -71,11 +72,15 @@ struct Shards<'a> {
 impl<'a> Shards<'a> {
     fn new(table: Rel, parts: &'a [Oid]) -> Self {
         let missing = || OrochiError::Internal("the table has no hash key".into());
-        Self { key: HashKey::of(table).ok_or_else(missing).or_raise(), parts }
+        Self { table: table.oid(), key: HashKey::of(table).ok_or_else(missing).or_raise(), parts }
     }
 }
 
 impl Parts for Shards<'_> {
+    fn table(&self) -> Oid {
+        self.table
+    }
+
     fn column(&self) -> pg_sys::AttrNumber {
         self.key.column()
     }

@@ -2,6 +2,7 @@
 
 use crate::cluster::connection::{Link, copy_row};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::progress::{Phase, Progress};
 use crate::pg::{OpenRel, server};
 use pgrx::Spi;
 use pgrx::pg_sys::{self, Oid};
@@ -22,14 +23,16 @@ pub fn send(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), spi::Error> {
     let (Some(names), Some(values)) = (names, values) else { return Ok(()) };
     let source = OpenRel::table(from, pg_sys::AccessShareLock).rel().sql_name();
     let copy = format!("COPY {to} ({names}) FROM STDIN");
+    let progress = Progress::begin(from, Phase::Writing);
     // With all rights, for policies would hide rows from the owner. Only functions that write values run, which are no code of users.
     let read = || {
         Spi::connect(|client| {
             let mut cursor = client.try_open_cursor(&format!("SELECT {values} FROM ONLY {source}"), &[])?;
-            let mut batch = Vec::new();
+            let (mut batch, mut sent) = (Vec::new(), 0);
             loop {
                 let rows = cursor.fetch(FETCH)?;
                 let is_last = rows.is_empty();
+                sent += rows.len() as u64;
                 for row in rows {
                     let count = row.columns();
                     let values: Result<Vec<Option<String>>, spi::Error> =
@@ -39,6 +42,7 @@ pub fn send(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), spi::Error> {
                 if batch.len() >= BATCH || (is_last && !batch.is_empty()) {
                     links.iter().try_for_each(|link| send_batch(link, &copy, &batch)).or_raise();
                     batch.clear();
+                    progress.written(sent);
                 }
                 if is_last {
                     return Ok(());

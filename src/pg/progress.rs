@@ -1,0 +1,51 @@
+//! How far a table is that is stored anew, where CLUSTER shows it: in `pg_stat_progress_cluster`.
+
+use pgrx::pg_sys;
+
+/// What is being done, by the numbers that the view has names for.
+#[derive(Clone, Copy)]
+pub enum Phase {
+    Reading = 1,
+    Writing = 4,
+    Indexing = 6,
+}
+
+/// The table is in the view until this is dropped.
+pub struct Progress(());
+
+impl Progress {
+    pub fn begin(table: pg_sys::Oid, phase: Phase) -> Self {
+        // SAFETY: writes to this process's own entry.
+        unsafe { pg_sys::pgstat_progress_start_command(pg_sys::ProgressCommandType::PROGRESS_COMMAND_CLUSTER, table) };
+        set(pg_sys::PROGRESS_CLUSTER_COMMAND, pg_sys::PROGRESS_CLUSTER_COMMAND_CLUSTER.into());
+        let begun = Self(());
+        begun.phase(phase);
+        begun
+    }
+
+    pub fn phase(&self, phase: Phase) {
+        set(pg_sys::PROGRESS_CLUSTER_PHASE, phase as u64);
+    }
+
+    /// So many rows have been read.
+    pub fn read(&self, rows: u64) {
+        set(pg_sys::PROGRESS_CLUSTER_HEAP_TUPLES_SCANNED, rows);
+    }
+
+    /// So many have been written.
+    pub fn written(&self, rows: u64) {
+        set(pg_sys::PROGRESS_CLUSTER_HEAP_TUPLES_WRITTEN, rows);
+    }
+}
+
+fn set(column: u32, value: u64) {
+    // SAFETY: as above; the view has this column.
+    unsafe { pg_sys::pgstat_progress_update_param(column as i32, value as i64) };
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        // SAFETY: as above; raises nothing.
+        unsafe { pg_sys::pgstat_progress_end_command() };
+    }
+}
