@@ -1059,6 +1059,20 @@ CREATE FUNCTION orochi_internal.take_snapshot(number bigint, others bigint[]) RE
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'take_snapshot_wrapper';
 CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'use_snapshot_wrapper';
+CREATE FUNCTION orochi_internal.changed_rows() RETURNS SETOF text
+    LANGUAGE c AS 'MODULE_PATHNAME', 'changed_rows_wrapper';
+CREATE FUNCTION orochi_internal.exchange_writes(writes text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'exchange_writes_wrapper';
+
+-- Nodes call it for each row that is written through a view WITH CHECK OPTION.
+CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name) RETURNS boolean
+    LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_shown THEN
+        RETURN true;
+    END IF;
+    RAISE with_check_option_violation USING MESSAGE = pg_catalog.format('new row violates check option for view "%s"', view_name);
+END $$;
 
 -- What this node has decided about transactions that wrote on others. The worker of the database deletes what every participant has done.
 CREATE TABLE orochi_internal.distributed_transaction (
@@ -1485,8 +1499,10 @@ CREATE FUNCTION orochi.cluster_health() RETURNS TABLE (node int, role text, lead
 CREATE FUNCTION orochi.raft_node_status() RETURNS TABLE (node int, member bigint, role text, term bigint, leader bigint, last_entry bigint, applied bigint,
     snapshot bigint, voters bigint[], map_version bigint)
     LANGUAGE c STRICT PARALLEL RESTRICTED AS 'MODULE_PATHNAME', 'raft_node_status_wrapper';
+CREATE FUNCTION orochi.raft_step_down() RETURNS int
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'raft_step_down_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.cluster_message(bytea), orochi_internal.cluster_candidate(int), orochi_internal.cluster_join(text) FROM PUBLIC;
-REVOKE EXECUTE ON FUNCTION orochi.add_node(text, int), orochi.remove_node(int) FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION orochi.add_node(text, int), orochi.remove_node(int), orochi.raft_step_down() FROM PUBLIC;
 CREATE VIEW orochi.nodes AS SELECT node, host, port, is_here, shards FROM orochi_internal.nodes();
 GRANT SELECT ON orochi.nodes TO PUBLIC;
 COMMENT ON VIEW orochi.nodes IS 'the servers of this cluster, and how many shards each holds; a server alone is the only one';
@@ -1494,6 +1510,7 @@ COMMENT ON FUNCTION orochi.add_node(text, int) IS 'makes the server at an addres
 COMMENT ON FUNCTION orochi.remove_node(int) IS 'lets a node go that holds no shards';
 COMMENT ON FUNCTION orochi.cluster_health() IS 'who leads, which nodes can be reached, and whether most of them can';
 COMMENT ON FUNCTION orochi.raft_node_status() IS 'the consensus as this node sees it';
+COMMENT ON FUNCTION orochi.raft_step_down() IS 'has another node lead if this one does';
 
 -- A table that refers to a distributed one, and is on one node alone: other nodes could delete what its rows refer to. So it has no rows until it is distributed, too.
 CREATE FUNCTION orochi_internal.wait_for_distribution() RETURNS trigger

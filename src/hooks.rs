@@ -5,7 +5,7 @@
 
 use crate::ann;
 use crate::cluster::read::analyzed;
-use crate::cluster::tables::{indexes, statements};
+use crate::cluster::tables::{indexes, statements, storage};
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::columnar::write::write_buffer;
@@ -82,6 +82,11 @@ unsafe extern "C-unwind" fn plan(
 ) -> *mut PlannedStmt {
     // SAFETY: core's arguments.
     unsafe {
+        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !(*query).rowMarks.is_null() && !write::is_alone() {
+            reserve::hold();
+            reserve::require();
+            write::cursors::add_keys(query);
+        }
         if !write::may_concern(query) {
             return plan_here(query, text, options, parameters);
         }
@@ -181,6 +186,10 @@ unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
         if !write_buffer::is_empty() {
             before_start(query);
         }
+        if !cluster::map::is_absent() && cluster::unseen::is_any() {
+            reserve::require();
+            cluster::unseen::check_query(query);
+        }
         let snapshots = cluster::snapshot::may_concern(flags).then(|| {
             reserve::require();
             cluster::snapshot::before_start(query)
@@ -205,6 +214,13 @@ unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
         if (*query).operation != CmdType::CMD_SELECT && !write::is_alone() {
             reserve::require();
             write::leave_out(query);
+        }
+        if (*query).operation == CmdType::CMD_SELECT
+            && !(*(*query).plannedstmt).rowMarks.is_null()
+            && !write::is_alone()
+        {
+            reserve::require();
+            write::cursors::watch(query);
         }
         if guard::begun() {
             guard::bind(query);
@@ -336,7 +352,14 @@ unsafe extern "C-unwind" fn process_utility(
                     }
                 }
             }),
-            NodeTag::T_ConstraintsSetStmt => guard::names::translated(execute),
+            NodeTag::T_ConstraintsSetStmt => {
+                guard::names::translated(execute);
+                if !write::is_alone() {
+                    reserve::require();
+                    cluster::connection::constraints::after(node.cast());
+                }
+            }
+            NodeTag::T_AlterTableStmt if storage::may_concern(node.cast()) && storage::pass_on(statement, text) => {}
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
             _ => execute(),

@@ -1,7 +1,10 @@
 """Distributed tables on a server that is alone: plain tables partitioned by hash, which answer as the table did that they were."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
+from harness import process
 from harness.session import ok, perform
 
 DIFFERENCE = "(TABLE {0} EXCEPT ALL TABLE {1}) UNION ALL (TABLE {1} EXCEPT ALL TABLE {0})"
@@ -214,6 +217,24 @@ def connection_to_a_node(cluster):
     opened.close()
 
 
+def test_progress(cluster, node):
+    """Others see how many rows have been read. A function that waits for a lock holds it up at the first index."""
+    ok(node, """CREATE FUNCTION waits(k int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN k; END';
+        CREATE TABLE t (k int); INSERT INTO t SELECT generate_series(1, 2500); CREATE INDEX ON t (waits(k))""")
+    watcher = cluster.connect(2)
+    ok(watcher, "SELECT pg_advisory_lock(7)")
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(ok, node, "SELECT orochi.create_distributed_table('t', 'k', 6)")
+        try:
+            shown = "SELECT relid = 't'::regclass, heap_tuples_scanned FROM pg_stat_progress_cluster WHERE phase = 'rebuilding index'"
+            assert process.wait_until(lambda: ok(watcher, shown), 60, "indexes are built") == [("t", "2500")]
+        finally:
+            watcher.close()
+        done.result()
+    assert not ok(node, "TABLE pg_stat_progress_cluster")
+    ok(node, "DROP TABLE t; DROP FUNCTION waits")
+
+
 def test_on_every_node(cluster, node):
     """A table with rows and all that belongs to it is made on every node, and its rows are where the map says."""
     ok(node, "CREATE ROLE all_reader LOGIN")
@@ -301,7 +322,8 @@ CHANGES = [
     "ALTER TABLE t ADD COLUMN added text DEFAULT 'new'", "ALTER TABLE t RENAME COLUMN v TO w", "CREATE INDEX ON t (w)", "ALTER TABLE t ADD CHECK (w > 0)",
     "ALTER TABLE t ALTER w SET NOT NULL, ALTER w SET DEFAULT 5", "ALTER TABLE t ADD PRIMARY KEY (k)", "GRANT SELECT ON t TO PUBLIC",
     "CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW WHEN (OLD.w > 3) EXECUTE FUNCTION suppress_redundant_updates_trigger()",
-    "ALTER TABLE t DISABLE TRIGGER g", "DROP TRIGGER g ON t", "DROP INDEX t_w_idx", "COMMENT ON COLUMN t.w IS 'seen'",
+    "ALTER TABLE t DISABLE TRIGGER ALL", "ALTER TABLE t ENABLE TRIGGER ALL", "ALTER TABLE t ADD twice int GENERATED ALWAYS AS (k * 2) STORED",
+    "ALTER TABLE t ALTER twice DROP EXPRESSION", "ALTER TABLE t DISABLE TRIGGER g", "DROP TRIGGER g ON t", "DROP INDEX t_w_idx", "COMMENT ON COLUMN t.w IS 'seen'",
     "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
 ]
 NOT_YET = [
@@ -386,7 +408,9 @@ def test_sequences(cluster, node):
         cluster.query("INSERT INTO t (k) SELECT generate_series(1, 50)", node=number)
     assert same(cluster, "SELECT count(*), count(DISTINCT id), count(DISTINCT big), min(id) FROM t") == [("250", "250", "250", "1")]
     assert perform(node, "ALTER TABLE t ADD COLUMN other serial").error[0] == "0A000"
-    ok(node, "TRUNCATE t RESTART IDENTITY; DROP TABLE t")
+    ok(node, "TRUNCATE t RESTART IDENTITY; ALTER TABLE t ALTER big DROP IDENTITY")
+    assert same(cluster, "SELECT count(*) FROM pg_attribute WHERE attrelid = 't'::regclass AND attidentity <> ''") == [("0",)]
+    ok(node, "DROP TABLE t")
     assert same(cluster, "SELECT to_regclass('t_id_seq')") == [(None,)]
 
 

@@ -8,7 +8,7 @@ import psycopg2
 import pytest
 
 from harness import settings, shards
-from harness.randomwrites import KEYS, TABLES, Writes
+from harness.randomwrites import KEYS, TABLES, VIEWS, Writes
 from harness.server import Server
 from harness.session import ok, perform
 from harness.shards import Nodes
@@ -364,6 +364,7 @@ def test_random_statements_do_what_one_server_does(cluster):
         key = KEYS.get(name)
         cluster.everywhere(definition + (f" PARTITION BY HASH ({key})" if key else ""))
         cluster.distribute(name) if key else cluster.reference(name)
+    cluster.everywhere(VIEWS)
     source = Writes(random)
     for number in range(STATEMENTS):
         statement = source.statement()
@@ -371,7 +372,7 @@ def test_random_statements_do_what_one_server_does(cluster):
         expected = perform(cluster.plain, statement)
         shown = f"statement {number}: {statement}\n{found}\nexpected:\n{expected}"
         # Of several rows that violate constraints, each node reports the first that it gets.
-        kinds = [outcome.error and ("constraint" if outcome.error[0].startswith("23") else outcome.error[0]) for outcome in (found, expected)]
+        kinds = [outcome.error and ("constraint" if outcome.error[0].startswith(("23", "44")) else outcome.error[0]) for outcome in (found, expected)]
         assert (found.status, kinds[0]) == (expected.status, kinds[1]), shown
         assert sorted(found.rows or [], key=str) == sorted(expected.rows or [], key=str), shown
         if number % 50 == 0 or number == STATEMENTS - 1:
@@ -539,15 +540,12 @@ def test_no_update_is_lost_where_rows_are_found_here(cluster):
     ok(cluster.sessions[0], "INSERT INTO counts SELECT i, 0 FROM generate_series(1, 12) i")
 
     def count(session):
-        errors = [perform(session, "UPDATE counts SET v = one_more(v)").error for _ in range(15)]
-        # A statement that tries again keeps the locks that it has, which may be on later rows.
-        assert {error[0] for error in errors if error} <= {"40P01"}
-        return errors.count(None)
+        for _ in range(15):
+            ok(session, "UPDATE counts SET v = one_more(v)")
 
     with ThreadPoolExecutor(NODES) as pool:
-        done = sum(pool.map(count, cluster.sessions))
-    assert done >= 15
-    assert ok(cluster.sessions[0], "SELECT DISTINCT v FROM counts") == [(str(done),)]
+        list(pool.map(count, cluster.sessions))
+    assert ok(cluster.sessions[0], "SELECT DISTINCT v FROM counts") == [("45",)]
 
 
 def test_triggers_write_to_other_nodes(cluster):

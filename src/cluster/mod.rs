@@ -26,6 +26,7 @@ pub mod read;
 pub mod snapshot;
 pub mod tables;
 pub mod transaction;
+pub mod unseen;
 pub mod waits;
 pub mod write;
 

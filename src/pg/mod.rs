@@ -11,6 +11,7 @@ pub mod build_scan;
 pub mod collation;
 pub mod columns;
 pub mod compat;
+pub mod constraints;
 pub mod copy;
 pub mod cost;
 pub mod counts;

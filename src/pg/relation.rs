@@ -144,6 +144,19 @@ impl Rel {
         self.form().relrowsecurity
     }
 
+    /// Numbers of the columns of its primary key, in their order in the table; none without one, or if it is deferrable.
+    pub fn primary_key(self) -> Vec<pg_sys::AttrNumber> {
+        // SAFETY: the relation is open; the bitmap is a copy.
+        unsafe {
+            let kind = pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_PRIMARY_KEY;
+            let key = pg_sys::RelationGetIndexAttrBitmap(self.raw(), kind);
+            let has = |number: &i16| {
+                pg_sys::bms_is_member(i32::from(*number) - pg_sys::FirstLowInvalidHeapAttributeNumber, key)
+            };
+            (1..=(*self.desc()).natts as i16).filter(has).collect()
+        }
+    }
+
     /// What CREATE TABLE has to say for a table to be stored where, and as, a partitioned one says for its partitions, but for another access method if one is
     /// given; with a space before it.
     pub fn storage_clauses(self, method: Option<&str>) -> String {

@@ -1,10 +1,14 @@
 """Random statements that write to tables t and u, which are distributed by id and tenant, and r, which is whole on every node."""
 
+import re
+
 TABLES = {
     "t": "CREATE TABLE t (id int PRIMARY KEY, v int, n numeric(10, 2) DEFAULT 1.5, s text, at timestamptz, CHECK (v < 1000))",
     "u": "CREATE TABLE u (tenant int, id int, v int NOT NULL, s varchar(20), PRIMARY KEY (tenant, id))",
     "r": "CREATE TABLE r (id int PRIMARY KEY, name text, w int)",
 }
+VIEWS = """CREATE VIEW checked AS SELECT * FROM t WHERE v < 500 WITH CHECK OPTION;
+    CREATE VIEW screened WITH (security_barrier) AS SELECT * FROM t WHERE id % 7 <> 0"""
 KEYS = {"t": "id", "u": "tenant"}
 
 
@@ -16,7 +20,8 @@ class Writes:
 
     def statement(self):
         """The next statement."""
-        return self.random.choice([self.insert, self.insert, self.insert, self.update, self.update, self.delete, self.merge, self.within, self.move])()
+        return self.random.choice([self.insert, self.insert, self.insert, self.update, self.update, self.delete, self.merge, self.within, self.move,
+                                   self.by_view, self.by_cursor])()
 
     def number(self):
         """A key that often exists."""
@@ -134,6 +139,18 @@ class Writes:
                                    "UPDATE u SET v = c.id FROM c WHERE c.id = u.id AND u.tenant = 3", "DELETE FROM u USING c WHERE u.id = c.id", "SELECT 1",
                                    "MERGE INTO r USING c ON c.id = r.id WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (c.id, 'c', c.v)"])
         return f"WITH c AS ({change}) {rest}"
+
+    def by_view(self):
+        """A statement for t through a view."""
+        statement = self.random.choice([self.insert, self.update, self.delete])()
+        return re.sub(r"^(INSERT INTO|UPDATE|DELETE FROM) t ", rf"\1 {self.random.choice(['checked', 'screened'])} AS t ", statement)
+
+    def by_cursor(self):
+        """Rows one by one, where a cursor stands."""
+        table = self.random.choice(["t", "u", "r"])
+        change = self.random.choice([f"DELETE FROM {table}", f"UPDATE {table} SET {'name' if table == 'r' else 's'} = {self.text(table)}"])
+        return f"""DO $do$ DECLARE c CURSOR FOR SELECT FROM {table} WHERE id % 9 = {self.random.randrange(9)} AND id < {self.number()} FOR UPDATE;
+            BEGIN FOR each IN c LOOP {change} WHERE CURRENT OF c; END LOOP; END $do$"""
 
     def move(self):
         """Other keys, which nothing has yet or one row at most."""

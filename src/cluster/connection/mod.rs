@@ -2,9 +2,10 @@
 //!
 //! - [`link`]: a connection. [`reply`]: what comes of a statement. [`planned`]: statements that are sent again and again.
 //! - [`session`]: what the other end has of the session's settings. [`budget`]: how many connections there are in all.
-//! - [`control`], [`events`]: savepoints. `cluster::transaction` ends transactions.
+//! - [`control`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. `cluster::transaction` ends transactions.
 
 pub mod budget;
+pub mod constraints;
 mod control;
 mod events;
 mod link;

@@ -33,6 +33,8 @@ type Settings = Rc<BTreeMap<String, String>>;
 struct Told {
     settings: Settings,
     is_read_only: bool,
+    /// The number of the last SET CONSTRAINTS.
+    constraints: u64,
 }
 
 /// What the other end has been told.
@@ -51,7 +53,7 @@ impl Followed {
     pub fn follow(&mut self, from: i32, to: i32) -> Vec<String> {
         let mut script = Vec::new();
         if from == 0 {
-            self.levels = vec![Told { settings: self.session.clone(), is_read_only: false }];
+            self.levels = vec![Told { settings: self.session.clone(), ..Told::default() }];
             script.push(begin());
         }
         for level in from.max(1) + 1..=to {
@@ -62,6 +64,7 @@ impl Followed {
         let settings = settings();
         change(&told.settings, &settings, "LOCAL", &mut script);
         told.settings = settings;
+        super::constraints::follow(&mut told.constraints, &mut script);
         // SAFETY: a variable of this process.
         if unsafe { pg_sys::XactReadOnly } && !told.is_read_only {
             script.push("SET LOCAL transaction_read_only = on".into());
@@ -94,7 +97,7 @@ impl Followed {
     pub fn leave(&mut self, is_rolled_back: bool) {
         let left = self.levels.pop();
         if let (Some(left), Some(told), false) = (left, self.levels.last_mut(), is_rolled_back) {
-            told.settings = left.settings;
+            (told.settings, told.constraints) = (left.settings, left.constraints);
         }
     }
 }

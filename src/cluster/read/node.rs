@@ -12,6 +12,7 @@ use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::parameters;
 use crate::cluster::place::{self, Wanted};
 use crate::cluster::snapshot::{self, Isolation, Point};
+use crate::cluster::unseen;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -240,6 +241,12 @@ unsafe fn fetch(node: *mut CustomScanState, state: &State) -> Result<Answers, Or
             let is_join = (*(*node).ss.ps.plan.cast::<Scan>()).scanrelid == 0;
             let may_write =
                 is_join || request.locking.is_some() || OpenRel::table(request.table, NoLock).rel().has_policies();
+            for other in nodes.iter().filter(|_| unseen::is_any()) {
+                match is_join {
+                    true => unseen::require_all_seen((*(*node).ss.ps.state).es_plannedstmt, *other)?,
+                    false => unseen::require_seen(request.table, *other)?,
+                }
+            }
             let instruments = (*(*node).ss.ps.state).es_instrument;
             let question = Question {
                 statement: &request.text(map.version, point.is_some()),

@@ -35,6 +35,7 @@ mod shard;
 mod sql;
 pub mod statements;
 mod status;
+pub mod storage;
 mod teach;
 mod undistribute;
 mod value;

@@ -15,9 +15,8 @@ const OBSTACLES: [Obstacle; 8] = [
         hint: "ALTER SEQUENCE ... OWNED BY the column.",
     },
     Obstacle {
-        query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND NOT tgisinternal AND tgparentid = 0
-            AND (tgtype & 32 <> 0 OR tgoldtable IS NOT NULL OR tgnewtable IS NOT NULL) ORDER BY 1",
-        problem: "is a trigger for TRUNCATE or with transition tables, which tables of a cluster cannot have",
+        query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND NOT tgisinternal AND tgparentid = 0 AND tgtype & 32 <> 0 ORDER BY 1",
+        problem: "is a trigger for TRUNCATE, which tables of a cluster cannot have",
         hint: "Drop the trigger first.",
     },
     // Each node would run it for the same rows.

@@ -248,7 +248,7 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             }
             NodeTag::T_CreateStmt => refuse("CREATE TABLE with a partition or child", None),
             NodeTag::T_AlterTableStmt => {
-                const KNOWN: [Type; 28] = [
+                const KNOWN: [Type; 34] = [
                     AT_AddColumn,
                     AT_ColumnDefault,
                     AT_DropNotNull,
@@ -277,6 +277,12 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     AT_DisableTrig,
                     AT_EnableTrigUser,
                     AT_DisableTrigUser,
+                    AT_EnableTrigAll,
+                    AT_DisableTrigAll,
+                    AT_AlterConstraint,
+                    AT_DropIdentity,
+                    AT_DropExpression,
+                    AT_SetAccessMethod,
                 ];
                 for command in pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds) {
                     let command = &*command;

@@ -21,7 +21,7 @@ use crate::pg::error_fields;
 use crate::pg::libpq::TransactionState;
 use crate::pg::server;
 use pgrx::{PgSqlErrorCode, pg_sys};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, c_void};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -39,6 +39,8 @@ struct Prepared {
 
 thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
+    /// The last PREPARE TRANSACTION was that of another node.
+    static IS_PART: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Registers the callbacks of this process. Once, in `_PG_init`, before those of whoever writes at the end of a transaction: the last to be registered is
@@ -58,7 +60,9 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     if !connection::is_unused() {
         end_transaction(event);
     }
-    if [pg_sys::XactEvent::XACT_EVENT_COMMIT, pg_sys::XactEvent::XACT_EVENT_ABORT].contains(&event) {
+    use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};
+    if [XACT_EVENT_COMMIT, XACT_EVENT_ABORT, XACT_EVENT_PREPARE].contains(&event) {
+        super::unseen::forget();
         connection::budget::at_end_of_transaction();
     }
 }
@@ -68,6 +72,7 @@ extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
     use pg_sys::XactEvent::*;
     error_fields::keep(|| match event {
         XACT_EVENT_PRE_COMMIT => prepare_to_commit(connection::in_transaction()).or_raise(),
+        XACT_EVENT_PRE_PREPARE if IS_PART.take() => end_reading(connection::in_transaction()).or_raise(),
         XACT_EVENT_PRE_PREPARE if !connection::in_transaction().is_empty() => OrochiError::Unsupported {
             what: "cannot PREPARE a transaction that uses distributed tables".into(),
             hint: Some("COMMIT is atomic on all nodes."),
@@ -131,8 +136,28 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
 pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::TransactionStmt) {
     // SAFETY: the caller's promise; PREPARE TRANSACTION has a name.
     let is_ours = unsafe { CStr::from_ptr((*statement).gid).to_str().is_ok_and(|name| name::decides(name).is_some()) };
+    IS_PART.set(is_ours);
     if is_ours && server::in_transaction() {
         snapshot::mark();
+    }
+}
+
+/// Ends what triggers of a node's part have begun on further nodes. They may have read only: the node that decides knows nothing of them.
+fn end_reading(mut links: Links) -> Result<(), OrochiError> {
+    links.retain(|link| !link.forget_unbegun());
+    links.iter().try_for_each(|link| link.require_open())?;
+    let (writers, readers) = writers(links)?;
+    match writers.first() {
+        None => commit(&readers),
+        Some(link) => Err(OrochiError::Unsupported {
+            what: format!(
+                "a trigger has changed or locked rows on node {}, in a transaction that writes on several nodes",
+                link.node().id
+            ),
+            hint: Some(
+                "Have triggers for each row write rows with the same value of the distribution column, or use a trigger for statements.",
+            ),
+        }),
     }
 }
 

@@ -1,8 +1,8 @@
 //! What is refused.
 
+use super::calls::{self, Allowed};
 use super::colocated::{self, Together};
-use super::triggers::does;
-use super::{parts, sent, subquery, with};
+use super::{parts, sent, subquery, transition, views, with};
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
@@ -37,12 +37,9 @@ pub unsafe fn statement(query: *mut Query, table: Oid, distribution: &Distributi
         if !(*open.rel().raw()).rd_rules.is_null() {
             return refuse("cannot be written to, for it has rules", "Use triggers for each row.");
         }
-        triggers(open.rel(), query, distribution)?;
-        if pointers::<pg_sys::WithCheckOption>((*query).withCheckOptions)
-            .iter()
-            .any(|option| (**option).kind == pg_sys::WCOKind::WCO_VIEW_CHECK)
-        {
-            return refuse("cannot be written to through a view WITH CHECK OPTION", "Write to the table.");
+        triggers(open.rel(), distribution)?;
+        if writes == CmdType::CMD_MERGE && !views::options(query).is_null() {
+            return refuse("cannot be merged through a view WITH CHECK OPTION", "Write to the table.");
         }
         let key = HashKey::of(open.rel()).map(|key| key.column());
         let sets = |entries| pointers::<TargetEntry>(entries).iter().any(|entry| Some((**entry).resno) == key);
@@ -62,9 +59,19 @@ pub unsafe fn statement(query: *mut Query, table: Oid, distribution: &Distributi
             let entry = pg_sys::list_nth((*query).rtable, (*query).resultRelation - 1).cast::<RangeTblEntry>();
             let owner = compat::rights_of(query, entry);
             let is_same = owner == pg_sys::InvalidOid || owner == pg_sys::GetUserId();
-            if !(*entry).securityQuals.is_null() || !is_same && (*(*open.rel().raw()).rd_rel).relrowsecurity {
-                let what = "cannot be changed through a view with security_barrier, or through one of another role while it has policies";
-                return refuse(what, "Change the table.");
+            let (has_policies, has_barriers) =
+                ((*(*open.rel().raw()).rd_rel).relrowsecurity, !(*entry).securityQuals.is_null());
+            if has_policies && (has_barriers || !is_same) {
+                return refuse(
+                    "cannot be changed through a view by a role that its policies apply to",
+                    "Change the table.",
+                );
+            }
+            if has_barriers && writes == CmdType::CMD_MERGE {
+                return refuse("cannot be merged through a view with security_barrier", "Write to the table.");
+            }
+            if has_barriers {
+                views::add_barriers(query, entry);
             }
         }
         match look(query, table, distribution)? {
@@ -89,9 +96,9 @@ pub unsafe fn rows_are_there(query: *mut Query, table: Oid) -> Result<(), Orochi
 ///
 /// # Safety
 /// As for [`statement`]; its constants must be filled in.
-pub unsafe fn for_nodes(query: *mut Query, table: Oid, is_reference: bool) -> Result<(), OrochiError> {
+pub unsafe fn for_nodes(query: *mut Query, table: Oid, allowed: Allowed) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise.
-    unsafe { rows_are_there(query, table).and_then(|()| functions(query.cast(), table, is_reference)) }
+    unsafe { rows_are_there(query, table).and_then(|()| calls::check(query.cast(), table, allowed)) }
 }
 
 /// The distribution column says on which node a row is.
@@ -99,20 +106,14 @@ pub fn key_changes(table: Oid) -> OrochiError {
     refused(table, "cannot have its distribution column changed", "Delete the row and insert it anew.")
 }
 
-/// Triggers for each row run where the row is, and those for statements on the node that was asked, which does not have all rows to show them. What changes rows of a
-/// reference table has to do the same everywhere.
-unsafe fn triggers(table: Rel, query: *const Query, distribution: &Distribution) -> Result<(), OrochiError> {
+/// Triggers for each row run where the row is, and those for statements on the node that was asked. What changes rows of a reference table has to do the same everywhere.
+unsafe fn triggers(table: Rel, distribution: &Distribution) -> Result<(), OrochiError> {
     // SAFETY: the table is open.
     unsafe {
         let Some(triggers) = (*table.raw()).trigdesc.as_ref() else { return Ok(()) };
-        let does = |what| does(query, what);
-        let updates = does(CmdType::CMD_UPDATE) || !(*query).onConflict.is_null();
-        let shows_rows = does(CmdType::CMD_INSERT) && triggers.trig_insert_new_table
-            || does(CmdType::CMD_DELETE) && triggers.trig_delete_old_table
-            || updates && (triggers.trig_update_old_table || triggers.trig_update_new_table);
-        if shows_rows {
-            let hint = "Use triggers for each row, or without REFERENCING.";
-            return Err(refused(table.oid(), "cannot be written to, for it has triggers with transition tables", hint));
+        if transition::has_any(table) && !transition::may_see_all(table.oid()) {
+            let what = "has triggers with transition tables, and cannot be written to by who may not read all its rows";
+            return Err(refused(table.oid(), what, "Grant SELECT on all its rows, or use triggers for each row."));
         }
         let is_for_rows = |number| {
             let trigger = &*triggers.triggers.add(number);
@@ -144,6 +145,8 @@ struct Search {
     group: Option<String>,
     /// Tables of the levels around a query whose rows lie where those of the table do.
     levels: Vec<Together>,
+    /// Where RETURNING names xmin and xmax of the table.
+    returned: Vec<*mut Node>,
     /// Why the statement cannot be done at all.
     found: Option<OrochiError>,
     /// Why nodes cannot do it by themselves.
@@ -157,14 +160,20 @@ unsafe fn look(query: *mut Query, table: Oid, distribution: &Distribution) -> Re
         Distribution::Hash { group, .. } => Some(group.clone()),
         Distribution::Reference => None,
     };
-    let mut search = Search { table, group, levels: Vec::new(), found: None, apart: None };
+    let mut search = Search { table, group, levels: Vec::new(), returned: Vec::new(), found: None, apart: None };
     // SAFETY: `query` is analysed.
     unsafe {
+        let numbers = [pg_sys::MinTransactionIdAttributeNumber, pg_sys::MaxTransactionIdAttributeNumber];
+        let is_number =
+            |var: &*mut Var| (**var).varno == (*query).resultRelation && numbers.contains(&(**var).varattno.into());
+        let returned = pointers::<Var>(pg_sys::pull_vars_of_level((*query).returningList.cast(), 0));
+        search.returned = returned.into_iter().filter(is_number).map(|var| var.cast()).collect();
         if (*query).commandType == CmdType::CMD_INSERT {
             search.levels.push(vec![((*query).resultRelation, table)]);
             let context = (&raw mut search).cast::<c_void>();
             visit((*query).onConflict.cast(), context);
             visit((*query).returningList.cast(), context);
+            visit(views::options(query).cast(), context);
         } else {
             visit(query.cast(), (&raw mut search).cast());
         }
@@ -191,10 +200,11 @@ unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool
             NodeTag::T_SubLink if subquery::is_independent(node.cast()) => {
                 visit((*node.cast::<pg_sys::SubLink>()).testexpr, context)
             }
+            // `RETURNING xmax = 0` tells whether ON CONFLICT has inserted the row. Numbers of transactions are those of the row's node.
+            NodeTag::T_Var if search.returned.contains(&node) => false,
             NodeTag::T_Var if (*node.cast::<Var>()).varattno < 0 => {
                 refuse("has no system columns that mean the same on all nodes", "Use its key.")
             }
-            NodeTag::T_CurrentOfExpr => refuse("cannot be changed by WHERE CURRENT OF", "Use its key."),
             _ => pg_sys::expression_tree_walker(node, Some(visit), context),
         }
     }
@@ -239,80 +249,5 @@ unsafe fn visit_query(query: *mut Query, search: &mut Search) -> bool {
             });
         search.levels.pop();
         found
-    }
-}
-
-/// Refuses functions that would not give on each node what they give here, in a statement whose constants are filled in.
-///
-/// # Safety
-/// `query` must be what nodes get of a statement that writes to `table`, or a part of that.
-pub unsafe fn functions(query: *mut Node, table: Oid, is_reference: bool) -> Result<(), OrochiError> {
-    let mut search = Calls { is_reference, found: None };
-    // SAFETY: the caller's promise.
-    unsafe { visit_calls(query, (&raw mut search).cast()) };
-    let Some(function) = search.found else { return Ok(()) };
-    let hint = "Nodes compute it for themselves: call only immutable functions for values of rows, or compute it first. Texts of dates need DateStyle ISO.";
-    Err(refused(table, &format!("cannot be written to with {function}"), hint))
-}
-
-/// Whether dates, intervals and numbers become the same text in this session as in those at other nodes.
-fn writes_as_nodes_do() -> bool {
-    // SAFETY: variables of this process.
-    unsafe {
-        pg_sys::DateStyle == pg_sys::USE_ISO_DATES as i32
-            && pg_sys::IntervalStyle == pg_sys::INTSTYLE_POSTGRES as i32
-            && pg_sys::extra_float_digits > 0
-    }
-}
-
-struct Calls {
-    is_reference: bool,
-    found: Option<String>,
-}
-
-/// Functions of PostgreSQL that may differ from row to row, and so from node to node.
-const RANDOM: [&CStr; 5] = [c"random", c"gen_random_uuid", c"uuidv4", c"uuidv7", c"clock_timestamp"];
-
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn visit_calls(node: *mut Node, context: *mut c_void) -> bool {
-    if node.is_null() {
-        return false;
-    }
-    // SAFETY: the walkers pass valid nodes, and the search.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_Query => pg_sys::query_tree_walker(node.cast(), Some(visit_calls), context, 0),
-            NodeTag::T_NextValueExpr => {
-                (*context.cast::<Calls>()).found = Some("a sequence".into());
-                true
-            }
-            _ => {
-                pg_sys::check_functions_in_node(node, Some(is_unsafe), context)
-                    || pg_sys::expression_tree_walker(node, Some(visit_calls), context)
-            }
-        }
-    }
-}
-
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn is_unsafe(function: Oid, context: *mut c_void) -> bool {
-    // SAFETY: the search; a function that is called has a name.
-    unsafe {
-        let search = &mut *context.cast::<Calls>();
-        let volatility = pg_sys::func_volatile(function) as u8;
-        if volatility == pg_sys::PROVOLATILE_IMMUTABLE {
-            return false;
-        }
-        let name = CStr::from_ptr(pg_sys::get_func_name(function));
-        let is_ours = function.to_u32() < pg_sys::FirstNormalObjectId;
-        let harmless = is_ours
-            && match volatility {
-                pg_sys::PROVOLATILE_STABLE => writes_as_nodes_do(),
-                _ => !search.is_reference && RANDOM.contains(&name),
-            };
-        if !harmless {
-            search.found = Some(format!("{}()", name.to_string_lossy()));
-        }
-        !harmless
     }
 }

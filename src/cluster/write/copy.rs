@@ -7,7 +7,7 @@ use super::target::{self, Target};
 use super::text;
 use super::triggers::Triggers;
 use crate::cluster::definition::Distribution;
-use crate::cluster::{map, part};
+use crate::cluster::{map, part, unseen};
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::values::attributes;
@@ -29,16 +29,14 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);
-    let condition = statement.fills_table_by_condition().then(|| parse.condition(statement));
+    let condition = parse.condition(statement);
     // PostgreSQL says what is wrong.
     if !statement.may_read() || !parse.is_permitted() || hides_rows(table) {
         return Ok(None);
     }
-    if !(statement.fills_table() || condition.is_some()) || !statement.reads_rows() {
-        let hint = "Leave out PROGRAM, FREEZE and ON_ERROR, or copy into another table and INSERT from there.";
-        return Err(refused(table.oid(), "cannot be filled by this form of COPY", hint));
+    if !statement.reads_or_skips_rows() {
+        return Err(refused(table.oid(), "cannot be filled by this form of COPY", "Leave out FREEZE."));
     }
-    let condition = condition.unwrap_or(std::ptr::null_mut());
     // SAFETY: the condition is one on the table.
     if unsafe { uses_generated(condition, table) } {
         let what = "cannot be filled by COPY with a condition on a generated column";
@@ -52,18 +50,29 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let target = Target::of(table)?;
     // SAFETY: the table and the parse state live until the end.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
+    if !statement.reads_rows() && !input.has_lines() {
+        return Err(refused(
+            table.oid(),
+            "cannot be filled by COPY with ON_ERROR on this release of PostgreSQL",
+            "Leave it out.",
+        ));
+    }
     // Triggers of users may need the links while rows are on their way.
-    let is_dealt = is_part || condition.is_null() && !target.is_reference() && target.search_path.is_none();
+    let is_dealt = is_part
+        || condition.is_null() && statement.reads_rows() && !target.is_reference() && target.search_path.is_none();
     // SAFETY: as above.
     let rows = input.in_context(|input| unsafe {
         match is_dealt {
             true => {
+                let nodes = if is_part { Vec::new() } else { target.nodes() };
+                nodes.into_iter().try_for_each(|node| unseen::write(table.oid(), node))?;
                 let load = Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults());
                 Ok(deal(input, router(&load), load, table, &target, is_part))
             }
-            false => send(input, insert, condition, table, &target),
+            false => send(input, insert, condition, table, target),
         }
     })?;
+    input.report_skipped();
     input.end();
     Ok(Some(rows))
 }
@@ -139,7 +148,7 @@ unsafe fn send(
     insert: *mut Query,
     condition: *mut List,
     table: Rel,
-    target: &Target,
+    target: Target,
 ) -> Result<u64, OrochiError> {
     // SAFETY: the caller's promise; the slot is for rows of the table, whose values live as long as the memory of the row.
     unsafe {
@@ -148,9 +157,10 @@ unsafe fn send(
         let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
         let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
         let text = text::insert(table, insert, target.map.version)?;
-        let mut sender = Sender::new(text, table, target, None);
         pg_sys::AfterTriggerBeginQuery();
         let triggers = Triggers::of_copy(estate, table);
+        let target = target.with_transition_tables(triggers.tables);
+        let mut sender = Sender::new(text, table, &target, None);
         triggers.before();
         loop {
             pgrx::check_for_interrupts!();
@@ -161,6 +171,9 @@ unsafe fn send(
             pg_sys::MemoryContextSwitchTo(old);
             if !found {
                 break;
+            }
+            if input.skips_row()? {
+                continue;
             }
             pg_sys::ExecStoreVirtualTuple(slot);
             (*context).ecxt_scantuple = slot;
@@ -173,6 +186,8 @@ unsafe fn send(
         triggers.after();
         pg_sys::AfterTriggerEndQuery(estate);
         pg_sys::ExecDropSingleTupleTableSlot(slot);
+        pg_sys::ExecResetTupleTable((*estate).es_tupleTable, false);
+        pg_sys::ExecCloseResultRelations(estate);
         pg_sys::FreeExecutorState(estate);
         Ok(rows)
     }

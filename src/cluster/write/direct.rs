@@ -6,11 +6,11 @@ use super::constants::may_be_constant;
 use super::run;
 use super::target::has_triggers;
 use super::text::{self, Pieces};
-use super::{key, returned::Returned};
+use super::{key, returned::Returned, views};
 use crate::cluster::definition::Distribution;
 use crate::cluster::parameters::{self, is_portable, parameter};
 use crate::cluster::place::{self, Wanted};
-use crate::cluster::{connection, map};
+use crate::cluster::{connection, map, unseen};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::HashKey;
@@ -38,6 +38,7 @@ impl Direct {
             let is_simple = matches!((*statement).commandType, CmdType::CMD_UPDATE | CmdType::CMD_DELETE)
                 && (*statement).cteList.is_null()
                 && !(*statement).hasSubLinks
+                && views::options(statement).is_null()
                 && (*entry).securityQuals.is_null()
                 && !contain_volatile_functions(statement.cast());
             let Some(Distribution::Hash { group, .. }) = is_simple.then(|| Distribution::of((*entry).relid)).flatten()
@@ -108,6 +109,7 @@ impl Direct {
             let shards = place::shards(&map, &self.group);
             let wanted = Wanted::by_value(OpenRel::table(table, NoLock).rel(), (!null).then_some(value), shards);
             let Some(holder) = place::holders(&map, &self.group, wanted).into_iter().next() else { return Ok(0) };
+            unseen::write(table, holder)?;
             let parameters = parameters::written(&prepared.collect::<Vec<_>>(), context);
             let text = match wanted {
                 Wanted::Shard(shard) => self.pieces.text_for_shard(map.version, shard, shards),

@@ -11,10 +11,12 @@
 //! What cannot be done so is refused when the statement is planned ([`checks`]): no statement changes only what this node has.
 
 mod by_rows;
+mod calls;
 mod checks;
 pub mod colocated;
 mod constants;
 pub mod copy;
+pub mod cursors;
 mod direct;
 mod key;
 mod literal;
@@ -32,7 +34,9 @@ mod shipment;
 mod subquery;
 mod target;
 mod text;
+mod transition;
 mod triggers;
+mod views;
 mod with;
 
 pub use node::register;

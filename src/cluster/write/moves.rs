@@ -7,7 +7,7 @@ use super::node::Sender;
 use super::returned::Returned;
 use super::run::{self, Order};
 use super::target::Target;
-use super::{copy, text};
+use super::{copy, text, transition};
 use crate::cluster::map::NodeId;
 use crate::pg::Rel;
 use crate::pg::compat::{self, list, pointers};
@@ -41,7 +41,7 @@ pub unsafe fn update(
         let delete = text::for_part(delete, target.map.version);
         let mut rows = Returned::new(table.desc());
         let order = |node| Order { node, statement: &delete, parameters: &[], rows: rows.all(), is_planned: false };
-        run::on_nodes(target, &nodes.iter().copied().map(order).collect::<Vec<_>>(), Some(&rows))?;
+        run::write(target, &nodes.iter().copied().map(order).collect::<Vec<_>>(), Some(&rows))?;
 
         let mut sender = Sender::new(text::insert(table, insert, target.map.version)?, table, target, returned);
         loop {
@@ -93,6 +93,9 @@ unsafe fn check(statement: *mut Query, table: Rel) -> Result<(), OrochiError> {
         };
         if (*(*table.raw()).rd_rel).relrowsecurity {
             return refuse("while it has policies");
+        }
+        if transition::has_any(table) {
+            return refuse("while it has triggers with transition tables");
         }
         if let Some(triggers) = (*table.raw()).trigdesc.as_ref() {
             let all = std::slice::from_raw_parts(triggers.triggers, usize::try_from(triggers.numtriggers).unwrap_or(0));

@@ -1,5 +1,6 @@
 //! The node at work: it stands where ModifyTable would.
 
+use super::calls::{self, Allowed};
 use super::constants::filled_in;
 use super::direct::Direct;
 use super::literal::{self, Rows};
@@ -9,7 +10,7 @@ use super::shipment::{Batch, Shipment};
 use super::target::{self, Target};
 use super::text::Pieces;
 use super::triggers::Triggers;
-use super::{by_rows, checks, key, merge, moves, sent, text, with};
+use super::{by_rows, checks, cursors, key, merge, moves, sent, text, views, with};
 use crate::cluster::map::NodeId;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, list, pointers};
@@ -119,7 +120,7 @@ unsafe fn perform(node: *mut CustomScanState) {
         let triggers = Triggers::of(estate, relation, statement);
         triggers.before();
         let mut returned = None;
-        let written = write(node, &private, &mut returned).or_raise();
+        let written = write(node, &private, &triggers, &mut returned).or_raise();
         state(node).returned = returned;
         triggers.after();
         if (*statement).canSetTag && (*(*estate).es_plannedstmt).canSetTag {
@@ -135,6 +136,7 @@ unsafe fn perform(node: *mut CustomScanState) {
 unsafe fn write(
     node: *mut CustomScanState,
     &Private { statement, ref places, known, .. }: &Private,
+    triggers: &Triggers,
     returned: &mut Option<Returned>,
 ) -> Result<u64, OrochiError> {
     // SAFETY: the caller's promise.
@@ -153,19 +155,27 @@ unsafe fn write(
             MemoryContextSwitchTo(old);
             return Ok(written);
         }
-        let statement = match known.is_null() {
-            true => filled_in(with_written_rows(estate, statement, places)?, (*estate).es_param_list_info),
-            false => statement,
-        };
         let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
         let table = target::open((*entry).relid);
-        let target = Target::of(table.rel())?;
+        let mut target = Target::of(table.rel())?.with_transition_tables(triggers.tables);
         let parameters = (*estate).es_param_list_info;
+        let statement = match known.is_null() {
+            true => {
+                let statement = cursors::with_key(views::with_checks(statement), table.rel().oid(), parameters)?;
+                filled_in(with_written_rows(estate, statement, places)?, parameters)
+            }
+            false => statement,
+        };
         let mut for_nodes = Some(statement);
-        if !matches!((*statement).commandType, CmdType::CMD_INSERT | CmdType::CMD_MERGE) {
+        let may_be_found_here = !matches!((*statement).commandType, CmdType::CMD_INSERT | CmdType::CMD_MERGE);
+        let computed_there = if may_be_found_here { (*statement).returningList.cast() } else { statement.cast() };
+        if known.is_null() && calls::needs_session(computed_there) {
+            target.run_code_of_users();
+        }
+        if may_be_found_here {
             for_nodes = with_sent_rows(statement, table.rel().oid(), &target, parameters)?;
         } else if known.is_null() {
-            checks::functions(statement.cast(), table.rel().oid(), target.is_reference())?;
+            calls::check(statement.cast(), table.rel().oid(), Allowed::Users.at_most(&target))?;
         }
         if target.is_reference() {
             run::lock(table.rel(), target.map.me, &target.nodes())?;
@@ -207,7 +217,9 @@ unsafe fn with_sent_rows(
 ) -> Result<Option<*mut Query>, OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        if !(*statement).cteList.is_null() || checks::for_nodes(statement, table, target.is_reference()).is_err() {
+        if !(*statement).cteList.is_null()
+            || checks::for_nodes(statement, table, Allowed::Random.at_most(target)).is_err()
+        {
             return Ok(None);
         }
         let copy = copyObjectImpl(statement.cast()).cast::<Query>();
@@ -284,7 +296,7 @@ pub unsafe fn execute_all(
     });
     let orders: Vec<_> = orders.collect();
     // SAFETY: the caller's promise.
-    total(&unsafe { run::on_nodes(target, &orders, returned)? }, target)
+    total(&unsafe { run::write(target, &orders, returned)? }, target)
 }
 
 /// INSERT.
@@ -383,7 +395,7 @@ unsafe fn send(text: &str, batch: Batch, target: &Target, returned: Option<&mut 
             rows: rows(*node),
             is_planned: true,
         });
-        let counts = run::on_nodes(target, &orders.collect::<Vec<_>>(), returned.as_deref())?;
+        let counts = run::write(target, &orders.collect::<Vec<_>>(), returned.as_deref())?;
         if let (Some(sorter), Some(returned)) = (sorter, returned) {
             sorter.finish(&order, returned);
         }

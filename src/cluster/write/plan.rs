@@ -3,7 +3,7 @@
 use super::direct::Direct;
 use super::node::SCAN_METHODS;
 use super::text::{self, Pieces};
-use super::{checks, parts, subquery, target, with};
+use super::{checks, parts, subquery, target, views, with};
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
 use crate::execution::custom_node;
@@ -144,7 +144,7 @@ unsafe fn without_rows(query: *mut Query) -> *mut Query {
         rest.cteList = std::ptr::null_mut();
         rest.jointree = makeFromExpr(std::ptr::null_mut(), std::ptr::null_mut());
         rest.override_ = OverridingKind::OVERRIDING_NOT_SET;
-        rest.withCheckOptions = std::ptr::null_mut();
+        rest.withCheckOptions = views::options(query);
         let rest = copyObjectImpl((&raw const rest).cast()).cast();
         (*query).onConflict = std::ptr::null_mut();
         (*query).returningList = described((*query).returningList);
@@ -220,7 +220,10 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, statements: *mut L
 unsafe fn pieces(statement: *mut Query) -> Option<*mut List> {
     // SAFETY: `statement` is an INSERT without its rows.
     unsafe {
-        if !(*statement).onConflict.is_null() || !(*statement).returningList.is_null() {
+        if !(*statement).onConflict.is_null()
+            || !(*statement).returningList.is_null()
+            || !(*statement).withCheckOptions.is_null()
+        {
             return None;
         }
         let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();

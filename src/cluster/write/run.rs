@@ -4,6 +4,7 @@ use super::returned::Returned;
 use super::target::Target;
 use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::NodeId;
+use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::Status;
 use crate::pg::{Rel, server, statement};
@@ -47,14 +48,20 @@ pub unsafe fn written(
 }
 
 /// Other nodes find names in PostgreSQL's own schema only, which is right for the statements that they get.
-const SET_PATH: &str = "SELECT pg_catalog.set_config('search_path', coalesce($1, 'pg_catalog'), true)";
+const FOR_TRIGGERS: &str = "SELECT orochi_internal.exchange_writes($1), pg_catalog.set_config('search_path', coalesce($2, 'pg_catalog'), true)";
 
-/// Has other nodes find names as this session does, or no more.
-fn set_path(target: &Target, orders: &[Order], path: Option<CString>) -> Result<(), OrochiError> {
-    let others = orders.iter().filter(|order| order.node != target.map.me);
-    others
-        .map(|order| connection::to(order.node)?.execute(SET_PATH, std::slice::from_ref(&path)))
-        .try_for_each(|done| done.map(drop))
+/// Has other nodes find names as this session does, or no more, and exchanges with them what has been written.
+fn tell_triggers(target: &Target, orders: &[Order], path: Option<&CString>) -> Result<(), OrochiError> {
+    for node in orders.iter().map(|order| order.node).filter(|node| *node != target.map.me) {
+        let reply =
+            connection::to(node)?.query(FOR_TRIGGERS, &[CString::new(unseen::for_node(node)).ok(), path.cloned()])?;
+        while let Some(answer) = reply.next()? {
+            if let Some(writes) = (answer.rows() > 0).then(|| answer.value(0, 0)).flatten() {
+                unseen::learn(Some(node), &writes.to_string_lossy())?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Has nodes execute what they are asked for, and returns how many rows each has written.
@@ -68,7 +75,7 @@ pub unsafe fn on_nodes(
 ) -> Result<Vec<u64>, OrochiError> {
     let me = target.map.me;
     if target.search_path.is_some() {
-        set_path(target, orders, target.search_path.clone())?;
+        tell_triggers(target, orders, target.search_path.as_ref())?;
     }
     // Triggers here may use the same links before all has been read.
     let others = orders.iter().filter(|order| order.node != me);
@@ -102,7 +109,31 @@ pub unsafe fn on_nodes(
         counts.push(count);
     }
     if target.search_path.is_some() {
-        set_path(target, orders, None)?;
+        // Those that are deferred run when the transaction ends.
+        tell_triggers(target, orders, target.search_path.as_ref().filter(|_| target.has_deferrable_triggers))?;
+    }
+    Ok(counts)
+}
+
+/// The same for statements that write: triggers get the rows that they have changed.
+///
+/// # Safety
+/// As for [`on_nodes`].
+pub unsafe fn write(target: &Target, orders: &[Order], returned: Option<&Returned>) -> Result<Vec<u64>, OrochiError> {
+    orders.iter().try_for_each(|order| unseen::write(target.table, order.node))?;
+    // SAFETY: the caller's promise.
+    let counts = unsafe { on_nodes(target, orders, returned)? };
+    let Some(tables) = target.transition_tables else { return Ok(counts) };
+    for order in orders {
+        if order.node == target.map.me {
+            tables.add_own()?;
+        } else if target.is_reference() {
+            // They are the same as here.
+            connection::to(order.node)?
+                .execute("SELECT pg_catalog.count(*) FROM orochi_internal.changed_rows()", &[])?;
+        } else {
+            tables.add_of(order.node)?;
+        }
     }
     Ok(counts)
 }

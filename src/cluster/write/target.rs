@@ -1,5 +1,6 @@
 //! The table that a statement writes to.
 
+use super::transition;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::pg::error::OrochiError;
@@ -11,9 +12,13 @@ use std::rc::Rc;
 
 /// How a table lies on the nodes, as the map has it now.
 pub struct Target {
+    pub table: pg_sys::Oid,
     pub map: Rc<ClusterMap>,
-    /// Where triggers of the table look for names; `None` if it has no triggers of users.
+    /// Where triggers and functions look for names; `None` if nodes run none of users.
     pub search_path: Option<CString>,
+    pub has_deferrable_triggers: bool,
+    /// Where changed rows go that its triggers are to see.
+    pub transition_tables: Option<transition::Tables>,
     place: Place,
 }
 
@@ -56,13 +61,24 @@ impl Target {
                 Place::Shards { nodes, key: HashKey::of(table).ok_or_else(missing)? }
             }
         };
+        let triggers = triggers_of_users(table);
         Ok(Self {
+            table: table.oid(),
             map,
-            search_path: has_triggers(table)
-                .then(|| session_settings::get(c"search_path"))
-                .and_then(|path| CString::new(path).ok()),
+            has_deferrable_triggers: triggers.contains(&true),
+            search_path: (!triggers.is_empty()).then(search_path).flatten(),
+            transition_tables: None,
             place,
         })
+    }
+
+    /// Has nodes be ready for functions of users, as they are for triggers.
+    pub fn run_code_of_users(&mut self) {
+        self.search_path = search_path();
+    }
+
+    pub fn with_transition_tables(self, transition_tables: Option<transition::Tables>) -> Self {
+        Self { transition_tables, ..self }
     }
 
     /// The table is whole on every node.
@@ -100,15 +116,53 @@ impl Target {
     }
 }
 
-/// Whether a table has triggers that are not PostgreSQL's own.
+fn search_path() -> Option<CString> {
+    CString::new(session_settings::get(c"search_path")).ok()
+}
+
+/// Whether writing to a table may run triggers that are not PostgreSQL's own.
 pub fn has_triggers(table: Rel) -> bool {
+    !triggers_of_users(table).is_empty()
+}
+
+/// Of each such trigger whether it is deferrable: those of the table, and those of tables whose rows its foreign keys change in turn.
+fn triggers_of_users(table: Rel) -> Vec<bool> {
+    const ONLY_CHECKS: [u32; 6] = [
+        pg_sys::F_RI_FKEY_CHECK_INS,
+        pg_sys::F_RI_FKEY_CHECK_UPD,
+        pg_sys::F_RI_FKEY_NOACTION_DEL,
+        pg_sys::F_RI_FKEY_NOACTION_UPD,
+        pg_sys::F_RI_FKEY_RESTRICT_DEL,
+        pg_sys::F_RI_FKEY_RESTRICT_UPD,
+    ];
+    let mut found = Vec::new();
     // SAFETY: the table is open.
-    unsafe {
-        (*table.raw()).trigdesc.as_ref().is_some_and(|triggers| {
-            let count = usize::try_from(triggers.numtriggers).unwrap_or(0);
-            (0..count).any(|number| !(*triggers.triggers.add(number)).tgisinternal)
-        })
+    if unsafe { (*table.raw()).trigdesc.is_null() } {
+        return found;
     }
+    let (mut tables, mut next) = (vec![table.oid()], 0);
+    while let Some(open) = tables.get(next).map(|table| OpenRel::table(*table, pg_sys::AccessShareLock)) {
+        next += 1;
+        // SAFETY: the table is open, and has as many triggers.
+        let triggers = unsafe {
+            let all = (*open.rel().raw()).trigdesc.as_ref();
+            all.map_or(&[][..], |all| {
+                std::slice::from_raw_parts(all.triggers, usize::try_from(all.numtriggers).unwrap_or(0))
+            })
+        };
+        for trigger in triggers {
+            let other = trigger.tgconstrrelid;
+            if !trigger.tgisinternal {
+                found.push(trigger.tgdeferrable);
+            } else if other != pg_sys::InvalidOid
+                && !ONLY_CHECKS.contains(&trigger.tgfoid.to_u32())
+                && !tables.contains(&other)
+            {
+                tables.push(other);
+            }
+        }
+    }
+    found
 }
 
 /// Opens a table that the running statement has locked.

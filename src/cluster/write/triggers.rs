@@ -1,5 +1,6 @@
 //! Triggers for statements: they run once, on the node that was asked. The nodes that do a part of the statement leave them out.
 
+use super::transition::{self, Tables};
 use crate::cluster::part;
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
@@ -27,6 +28,8 @@ pub struct Triggers {
     inserts: bool,
     updates: bool,
     deletes: bool,
+    /// Where the rows go that they are shown.
+    pub tables: Option<Tables>,
 }
 
 impl Triggers {
@@ -40,14 +43,20 @@ impl Triggers {
             let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
             let table = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
             pg_sys::ExecInitResultRelation(estate, table, relation);
-            pg_sys::MemoryContextSwitchTo(old);
             let conflict = (*statement).onConflict.as_ref().map(|conflict| conflict.action);
+            let does = |what| {
+                does(statement, what)
+                    || what == CmdType::CMD_UPDATE && conflict == Some(OnConflictAction::ONCONFLICT_UPDATE)
+            };
+            let tables = Tables::of(estate, Rel::new((*table).ri_RelationDesc), does);
+            pg_sys::MemoryContextSwitchTo(old);
             Self {
                 estate,
                 table,
-                inserts: does(statement, CmdType::CMD_INSERT),
-                updates: does(statement, CmdType::CMD_UPDATE) || conflict == Some(OnConflictAction::ONCONFLICT_UPDATE),
-                deletes: does(statement, CmdType::CMD_DELETE),
+                inserts: does(CmdType::CMD_INSERT),
+                updates: does(CmdType::CMD_UPDATE),
+                deletes: does(CmdType::CMD_DELETE),
+                tables,
             }
         }
     }
@@ -61,7 +70,8 @@ impl Triggers {
         unsafe {
             let info = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
             pg_sys::InitResultRelInfo(info, table.raw(), 0, std::ptr::null_mut(), 0);
-            Self { estate, table: info, inserts: true, updates: false, deletes: false }
+            let tables = Tables::of(estate, table, |what| what == CmdType::CMD_INSERT);
+            Self { estate, table: info, inserts: true, updates: false, deletes: false, tables }
         }
     }
 
@@ -83,17 +93,19 @@ impl Triggers {
 
     /// Has those run that come after it, when the statement ends.
     pub fn after(&self) {
-        let none = std::ptr::null_mut();
+        let none = [std::ptr::null_mut(); 3];
+        let [inserts, updates, deletes] =
+            self.tables.map_or(none, |tables| [tables.inserts, tables.updates, tables.deletes]);
         // SAFETY: as `of` was promised.
         unsafe {
             if self.deletes {
-                pg_sys::ExecASDeleteTriggers(self.estate, self.table, none);
+                pg_sys::ExecASDeleteTriggers(self.estate, self.table, deletes);
             }
             if self.updates {
-                pg_sys::ExecASUpdateTriggers(self.estate, self.table, none);
+                pg_sys::ExecASUpdateTriggers(self.estate, self.table, updates);
             }
             if self.inserts {
-                pg_sys::ExecASInsertTriggers(self.estate, self.table, none);
+                pg_sys::ExecASInsertTriggers(self.estate, self.table, inserts);
             }
         }
     }
@@ -117,10 +129,13 @@ pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
         let alias = (*entry).alias.as_ref().map(|alias| CStr::from_ptr(alias.aliasname).to_string_lossy());
         if alias.is_some_and(|alias| part::version(&alias).is_some()) {
             triggers.trig_insert_before_statement = false;
-            triggers.trig_insert_after_statement = false;
             triggers.trig_update_before_statement = false;
-            triggers.trig_update_after_statement = false;
             triggers.trig_delete_before_statement = false;
+            if transition::has_any(Rel::new((*table).ri_RelationDesc)) {
+                return transition::keep(table);
+            }
+            triggers.trig_insert_after_statement = false;
+            triggers.trig_update_after_statement = false;
             triggers.trig_delete_after_statement = false;
         }
     }

@@ -36,7 +36,7 @@ pub struct CopyState {
     in_functions: *mut pg_sys::FmgrInfo,
     typioparams: *mut pg_sys::Oid,
     #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-    escontext: *mut c_void,
+    escontext: *mut SoftError,
     #[cfg(not(any(feature = "pg15", feature = "pg16")))]
     num_errors: u64,
     defmap: *mut c_int,
@@ -59,6 +59,14 @@ pub struct CopyState {
     pub line_buf_valid: bool,
 }
 
+/// The front of `struct ErrorSaveContext` (nodes/miscnodes.h).
+#[cfg(not(any(feature = "pg15", feature = "pg16")))]
+#[repr(C)]
+struct SoftError {
+    tag: pg_sys::NodeTag,
+    error_occurred: bool,
+}
+
 impl CopyState {
     /// Whether the structure has the layout that is declared here, so far as what COPY has put there tells. The header is not meant for
     /// extensions, and a minor release may change it.
@@ -70,6 +78,30 @@ impl CopyState {
             && usize::try_from(self.max_fields) == Ok(columns)
             && !self.raw_fields.is_null()
             && !self.line_buf.data.is_null()
+    }
+
+    /// If ON_ERROR leaves out the row last read: how many such rows there have been, and may be.
+    pub fn skip(&mut self) -> Option<(u64, u64)> {
+        #[cfg(any(feature = "pg15", feature = "pg16"))]
+        return None;
+        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+        {
+            // SAFETY: COPY has made the context if it wants one.
+            let context = unsafe { self.escontext.as_mut() }?;
+            #[cfg(feature = "pg17")]
+            let most = u64::MAX;
+            #[cfg(not(feature = "pg17"))]
+            let most = u64::try_from(self.opts.reject_limit).ok().filter(|most| *most > 0).unwrap_or(u64::MAX);
+            std::mem::take(&mut context.error_occurred).then_some((self.num_errors, most))
+        }
+    }
+
+    /// Rows that were left out so, unless COPY is to be silent.
+    pub fn skipped_to_report(&self) -> u64 {
+        #[cfg(any(feature = "pg15", feature = "pg16"))]
+        return 0;
+        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+        return if i64::from(self.opts.log_verbosity) < 0 { 0 } else { self.num_errors };
     }
 }
 

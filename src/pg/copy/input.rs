@@ -5,6 +5,7 @@ use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
 use crate::pg::Rel;
 use crate::pg::compat::copy::CopyState;
+use crate::pg::error::OrochiError;
 use crate::pg::memory::new_context;
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
@@ -108,6 +109,29 @@ impl CopyInput {
     pub unsafe fn next_values(&mut self, context: *mut pg_sys::ExprContext, slot: *mut pg_sys::TupleTableSlot) -> bool {
         // SAFETY: the caller's promise.
         unsafe { pg_sys::NextCopyFrom(self.state, context, (*slot).tts_values, (*slot).tts_isnull) }
+    }
+
+    /// Whether the row last read is a wrong one that ON_ERROR leaves out. It is counted then.
+    pub fn skips_row(&mut self) -> Result<bool, OrochiError> {
+        let Some((skipped, most)) = self.known_state().and_then(CopyState::skip) else { return Ok(false) };
+        if skipped > most {
+            return Err(OrochiError::NotDone {
+                what: format!("skipped more than REJECT_LIMIT ({most}) rows due to data type incompatibility"),
+                sqlstate: pgrx::PgSqlErrorCode::ERRCODE_INVALID_TEXT_REPRESENTATION,
+                detail: "No row has been stored.".into(),
+                hint: None,
+            });
+        }
+        Ok(true)
+    }
+
+    /// Says how many those were, as COPY does.
+    pub fn report_skipped(&mut self) {
+        match self.known_state().map_or(0, |state| state.skipped_to_report()) {
+            0 => {}
+            1 => pgrx::notice!("1 row was skipped due to data type incompatibility"),
+            rows => pgrx::notice!("{rows} rows were skipped due to data type incompatibility"),
+        }
     }
 
     /// Runs `body`, whose errors say where COPY is.

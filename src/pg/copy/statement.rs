@@ -10,6 +10,9 @@ const READING: [&CStr; 7] = [c"format", c"delimiter", c"null", c"header", c"quot
 /// Further options of which the same is true, if rows are read and not lines.
 const READING_ROWS: [&CStr; 3] = [c"force_not_null", c"force_null", c"default"];
 
+/// Options about rows that cannot be read, from PostgreSQL 17 on.
+const SKIPPING: [&CStr; 3] = [c"on_error", c"reject_limit", c"log_verbosity"];
+
 /// A COPY statement with what it came with.
 #[derive(Clone, Copy)]
 #[repr(C)]
@@ -41,12 +44,6 @@ impl Statement {
         raw.is_from && !raw.relation.is_null() && !raw.is_program && raw.whereClause.is_null()
     }
 
-    /// The same, but only with rows that meet a condition.
-    pub fn fills_table_by_condition(&self) -> bool {
-        let raw = self.get();
-        raw.is_from && !raw.relation.is_null() && !raw.is_program && !raw.whereClause.is_null()
-    }
-
     /// Whether it fills a table in any way.
     pub fn reads_into_table(&self) -> bool {
         self.get().is_from && !self.get().relation.is_null()
@@ -65,12 +62,19 @@ impl Statement {
 
     /// Whether the options do nothing but say how rows are read, each of which is to be stored.
     pub fn reads_rows(&self) -> bool {
+        self.has_only(&[&READING, &READING_ROWS])
+    }
+
+    /// The same, but rows may be left out that cannot be read.
+    pub fn reads_or_skips_rows(&self) -> bool {
+        self.has_only(&[&READING, &READING_ROWS, &SKIPPING])
+    }
+
+    fn has_only(&self, names: &[&[&CStr]]) -> bool {
         // SAFETY: the list holds options; a name is terminated.
         unsafe {
-            compat::pointers::<pg_sys::DefElem>(self.get().options).into_iter().all(|option| {
-                let name = CStr::from_ptr((*option).defname);
-                READING.contains(&name) || READING_ROWS.contains(&name)
-            })
+            let mut options = compat::pointers::<pg_sys::DefElem>(self.get().options).into_iter();
+            options.all(|option| names.iter().any(|names| names.contains(&CStr::from_ptr((*option).defname))))
         }
     }
 
@@ -125,13 +129,15 @@ impl Statement {
         }
     }
 
-    /// Whether the current user may read the file, if there is one.
+    /// Whether the current user may read the file or run the program, if there is one.
     pub fn may_read(&self) -> bool {
+        let role = if self.get().is_program {
+            pg_sys::ROLE_PG_EXECUTE_SERVER_PROGRAM
+        } else {
+            pg_sys::ROLE_PG_READ_SERVER_FILES
+        };
         // SAFETY: within a transaction.
-        self.get().filename.is_null()
-            || unsafe {
-                pg_sys::has_privs_of_role(pg_sys::GetUserId(), pg_sys::Oid::from(pg_sys::ROLE_PG_READ_SERVER_FILES))
-            }
+        self.get().filename.is_null() || unsafe { pg_sys::has_privs_of_role(pg_sys::GetUserId(), role.into()) }
     }
 
     /// A parse state that names the table and the columns.

@@ -91,19 +91,13 @@ unsafe fn column_like(value: *mut Node, place: usize, depth: u32) -> *mut Var {
 }
 
 /// Numbers and types of the columns by which nodes know a row of a reference table: it lies in another place on each.
-unsafe fn primary_key(table: Rel) -> Result<Vec<(i16, Oid)>, OrochiError> {
-    // SAFETY: the table is open; the bitmap is a copy.
-    unsafe {
-        let kind = pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_PRIMARY_KEY;
-        let key = pg_sys::RelationGetIndexAttrBitmap(table.raw(), kind);
-        if key.is_null() {
-            let what = "is a reference table without a primary key, which such a statement cannot change";
-            return Err(refused(table.oid(), what, "Add a primary key, or compute the values first."));
-        }
-        let has =
-            |number: i16| pg_sys::bms_is_member(i32::from(number) - pg_sys::FirstLowInvalidHeapAttributeNumber, key);
-        Ok(attributes(table.desc()).iter().filter(|c| has(c.attnum)).map(|c| (c.attnum, c.atttypid)).collect())
+fn primary_key(table: Rel) -> Result<Vec<(i16, Oid)>, OrochiError> {
+    let key = table.primary_key();
+    if key.is_empty() {
+        let what = "is a reference table without a primary key, which such a statement cannot change";
+        return Err(refused(table.oid(), what, "Add a primary key, or compute the values first."));
     }
+    Ok(key.into_iter().map(|number| (number, table.column_type(number))).collect())
 }
 
 /// Which table is written to, and where columns of others go.

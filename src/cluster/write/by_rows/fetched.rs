@@ -1,9 +1,10 @@
 //! The rows of a distributed table with their places, fetched from all nodes, as a relation that stands for the table in a query.
 
+use crate::cluster::write::calls::{self, Allowed};
 use crate::cluster::write::returned::Returned;
 use crate::cluster::write::run::{self, Order};
 use crate::cluster::write::target::Target;
-use crate::cluster::write::{checks, key, literal, sent, text};
+use crate::cluster::write::{key, literal, sent, text};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::values::attributes;
@@ -66,7 +67,7 @@ impl Fetched {
             let entry =
                 pg_sys::copyObjectImpl(pg_sys::list_nth((*statement).rtable, number - 1)).cast::<RangeTblEntry>();
             (*entry).inFromCl = true;
-            let can_check = |condition| checks::functions(condition, table.oid(), true).is_ok();
+            let can_check = |condition| calls::check(condition, table.oid(), Allowed::Same).is_ok();
             let conditions = sent::conditions(statement, number, can_check);
             let asked = literal::new_query();
             (*asked).targetList =

@@ -7,6 +7,7 @@ mod chosen;
 mod fetched;
 mod places;
 
+use super::calls::Allowed;
 use super::node::execute_all;
 use super::returned::Returned;
 use super::target::Target;
@@ -24,7 +25,9 @@ use std::collections::BTreeMap;
 /// Rows that nodes get at a time.
 const BATCH: usize = 2000;
 /// How often the rows are looked for at most.
-const ATTEMPTS: usize = 20;
+const ATTEMPTS: usize = 40;
+/// Of these, how many take no lock behind a row that has changed.
+const CAREFUL_ATTEMPTS: usize = 20;
 
 /// Does the statement, and returns how many rows were written.
 ///
@@ -43,7 +46,7 @@ pub unsafe fn change(
         // What nodes would refuse of it is refused whether there are rows or not.
         let sample = for_rows(statement, &columns, vec![columns.nulls()]);
         (*(*sample).jointree).quals = std::ptr::null_mut();
-        checks::for_nodes(sample, table.oid(), target.is_reference())?;
+        checks::for_nodes(sample, table.oid(), Allowed::Users.at_most(target))?;
         let moves = target.key().is_some_and(|key| !key::stays(statement, key));
         let locks = !target.is_reference() && places::may_lock(statement, table);
         let mut chosen = choose(statement, table, target, &columns, parameters, locks)?;
@@ -83,7 +86,7 @@ unsafe fn choose(
     parameters: ParamListInfo,
     locks: bool,
 ) -> Result<Chosen, OrochiError> {
-    for _ in 0..ATTEMPTS {
+    for attempt in 0..ATTEMPTS {
         // SAFETY: the caller's promise.
         let (chosen, deletes) = unsafe {
             (
@@ -91,7 +94,7 @@ unsafe fn choose(
                 (*statement).commandType == CmdType::CMD_DELETE,
             )
         };
-        if !locks || chosen.places.lock(table, target, deletes)? {
+        if !locks || chosen.places.lock(table, target, deletes, attempt >= CAREFUL_ATTEMPTS)? {
             return Ok(chosen);
         }
         chosen.end();

@@ -60,35 +60,50 @@ impl Places {
         self.all.get(number).map(|(node, ..)| *node)
     }
 
-    /// Locks the rows, or their newer versions; false if there are such, or a row is gone.
-    pub fn lock(&self, table: Rel, target: &Target, deletes: bool) -> Result<bool, OrochiError> {
-        self.select(table, target, if deletes { " FOR UPDATE" } else { " FOR NO KEY UPDATE" })?;
-        Ok(self.count(table, target)? == self.len() as u64)
+    /// Locks the rows; false if one has been changed or is gone. Those behind such a row are locked only if the caller `goes_on`: with them
+    /// it needs fewer attempts, but holds locks out of their order, and may deadlock.
+    pub fn lock(&self, table: Rel, target: &Target, deletes: bool, goes_on: bool) -> Result<bool, OrochiError> {
+        let strength = if deletes { " FOR UPDATE" } else { " FOR NO KEY UPDATE" };
+        let mut are_there = true;
+        for places in batches(&self.sorted()) {
+            select(places, table, target, strength)?;
+            // Some versions of PostgreSQL give the newer version of a row that they have waited for.
+            are_there = are_there && select(places, table, target, "")? == places.len() as u64;
+            if !are_there && !goes_on {
+                break;
+            }
+        }
+        Ok(are_there)
     }
 
     /// How many of the rows are there now.
     pub fn count(&self, table: Rel, target: &Target) -> Result<u64, OrochiError> {
-        self.select(table, target, "")
+        batches(&self.sorted()).map(|places| select(places, table, target, "")).sum()
     }
 
-    /// Node by node and in their order, so that two such statements seldom wait for each other. They can when one tries again with locks on later rows.
-    fn select(&self, table: Rel, target: &Target, end: &str) -> Result<u64, OrochiError> {
-        let (name, alias) = (table.sql_name(), part::alias(target.map.version, 0));
-        let statement = &format!(
-            "SELECT FROM {name} AS {alias} WHERE tableoid OPERATOR(pg_catalog.=) $1::pg_catalog.text::pg_catalog.oid \
-             AND ctid OPERATOR(pg_catalog.=) ANY ($2::pg_catalog.text::pg_catalog.tid[]){end}"
-        );
+    /// Node by node and shard by shard, the order in which all statements lock.
+    fn sorted(&self) -> Vec<Place> {
         let mut sorted = self.all.clone();
         sorted.sort_unstable();
-        let mut found = 0;
-        for places in sorted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)).flat_map(|same| same.chunks(BATCH)) {
-            let tids: Vec<_> = places.iter().map(|(.., (block, offset))| format!("\"({block},{offset})\"")).collect();
-            let (node, partition, _) = places[0];
-            let parameters = &[partition.to_string(), format!("{{{}}}", tids.join(","))].map(|t| CString::new(t).ok());
-            let order = Order { node, statement, parameters, rows: std::ptr::null_mut(), is_planned: false };
-            // SAFETY: nobody wants the rows.
-            found += unsafe { run::on_nodes(target, &[order], None)? }.iter().sum::<u64>();
-        }
-        Ok(found)
+        sorted
     }
+}
+
+fn batches(sorted: &[Place]) -> impl Iterator<Item = &[Place]> {
+    sorted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)).flat_map(|same| same.chunks(BATCH))
+}
+
+/// The number of rows that a query finds at some places of one shard.
+fn select(places: &[Place], table: Rel, target: &Target, end: &str) -> Result<u64, OrochiError> {
+    let (name, alias) = (table.sql_name(), part::alias(target.map.version, 0));
+    let statement = &format!(
+        "SELECT FROM {name} AS {alias} WHERE tableoid OPERATOR(pg_catalog.=) $1::pg_catalog.text::pg_catalog.oid \
+         AND ctid OPERATOR(pg_catalog.=) ANY ($2::pg_catalog.text::pg_catalog.tid[]){end}"
+    );
+    let tids: Vec<_> = places.iter().map(|(.., (block, offset))| format!("\"({block},{offset})\"")).collect();
+    let (node, partition, _) = places[0];
+    let parameters = &[partition.to_string(), format!("{{{}}}", tids.join(","))].map(|t| CString::new(t).ok());
+    let order = Order { node, statement, parameters, rows: std::ptr::null_mut(), is_planned: false };
+    // SAFETY: nobody wants the rows.
+    Ok(unsafe { run::on_nodes(target, &[order], None)? }.iter().sum())
 }

@@ -1,0 +1,136 @@
+//! Writes of a transaction that a session cannot see, so that it fails rather than read without them.
+//!
+//! A trigger that runs on another node reaches further nodes by connections of that node, in transactions of their own. Neither they nor those of the node that was asked see
+//! what the others have written. So both tell each other which tables they have written where, before and after each statement with triggers.
+
+use super::map::{self, NodeId};
+use crate::pg::compat::pointers;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::qualified_name;
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{pg_extern, pg_guard};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+
+/// A table by its name, a node where it was written, and whether who is told so can see that.
+type Told = (String, NodeId, bool);
+
+/// Nothing is taken back with a savepoint.
+#[derive(Default)]
+struct Writes {
+    /// Those that this session has had done.
+    own: BTreeSet<(u32, NodeId)>,
+    /// Those that others have told of, each with the node whose session that was; `None` for the node that has asked.
+    others: BTreeSet<(Told, Option<NodeId>)>,
+}
+
+thread_local! {
+    static WRITES: RefCell<Option<Writes>> = const { RefCell::new(None) };
+}
+
+fn change<R>(change: impl FnOnce(&mut Writes) -> R) -> R {
+    WRITES.with_borrow_mut(|writes| change(writes.get_or_insert_default()))
+}
+
+/// The transaction is over. Raises nothing.
+pub fn forget() {
+    WRITES.take();
+}
+
+/// Whether others have told of writes. Raises nothing.
+pub fn is_any() -> bool {
+    WRITES.with_borrow(|writes| writes.as_ref().is_some_and(|writes| !writes.others.is_empty()))
+}
+
+/// `None` if it has been dropped.
+fn name(table: Oid) -> Option<String> {
+    // SAFETY: within a transaction; a name that is there is terminated.
+    unsafe {
+        let own = pg_sys::get_rel_name(table);
+        (!own.is_null()).then(|| qualified_name(pg_sys::get_rel_namespace(table), CStr::from_ptr(own)))
+    }
+}
+
+/// Notes that a table is about to be written on a node.
+pub fn write(table: Oid, node: NodeId) -> Result<(), OrochiError> {
+    change(|writes| writes.own.insert((table.to_u32(), node)));
+    require_seen(table, node)
+}
+
+/// Fails if the transaction has written a table on a node, and this session would not see that.
+pub fn require_seen(table: Oid, node: NodeId) -> Result<(), OrochiError> {
+    let Some(table) = is_any().then(|| name(table)).flatten() else { return Ok(()) };
+    let hidden = (table, node, false);
+    match change(|writes| writes.others.iter().any(|(told, _)| *told == hidden)) {
+        false => Ok(()),
+        true => Err(OrochiError::Unsupported {
+            what: format!(
+                "table {} cannot be used on node {node} both by a trigger of another node and by the rest of its transaction",
+                hidden.0
+            ),
+            hint: Some(
+                "Have triggers for each row use rows with the same value of the distribution column, or use a trigger for statements.",
+            ),
+        }),
+    }
+}
+
+/// The same for all tables of a plan.
+///
+/// # Safety
+/// `plan` must be valid.
+pub unsafe fn require_all_seen(plan: *const pg_sys::PlannedStmt, node: NodeId) -> Result<(), OrochiError> {
+    // SAFETY: the caller's promise; a range table is a list of entries.
+    unsafe {
+        let entries = pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter();
+        let mut tables = entries.filter(|entry| (**entry).rtekind == pg_sys::RTEKind::RTE_RELATION);
+        tables.try_for_each(|entry| require_seen((*entry).relid, node))
+    }
+}
+
+/// The same for the rows of this node.
+///
+/// # Safety
+/// `query` must be valid.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn check_query(query: *mut pg_sys::QueryDesc) {
+    if let Some(map) = map::current().or_raise() {
+        // SAFETY: the caller's promise.
+        unsafe { require_all_seen((*query).plannedstmt, map.me) }.or_raise();
+    }
+}
+
+/// What this session knows of, but for what it has from the same source. All that was written through a session on a node is seen there, and by who has asked that session.
+fn to_tell(source: Option<NodeId>, seen_on: NodeId) -> String {
+    let (own, others) = change(|writes| (writes.own.clone(), writes.others.clone()));
+    let own = own.into_iter().filter_map(|(table, node)| Some((name(table.into())?, node, node == seen_on)));
+    let others = others.into_iter().filter(|(_, from)| *from != source);
+    let others = others.map(|((table, node, is_seen), _)| (table, node, is_seen && node == seen_on));
+    serde_json::json!(own.chain(others).collect::<Vec<Told>>()).to_string()
+}
+
+/// The argument of `exchange_writes` for a node.
+pub fn for_node(node: NodeId) -> String {
+    to_tell(Some(node), node)
+}
+
+/// Takes note of what it has answered, or of what the node says that has asked.
+pub fn learn(source: Option<NodeId>, text: &str) -> Result<(), OrochiError> {
+    let told: Vec<Told> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
+        what: "invalid list of writes".into(),
+        hint: "Nodes write it for each other.".into(),
+    })?;
+    change(|writes| writes.others.extend(told.into_iter().map(|told| (told, source))));
+    Ok(())
+}
+
+/// Takes note of what the transaction has written through other sessions, and says what it has through this one.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.exchange_writes(writes text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn exchange_writes(writes: &str) -> String {
+    learn(None, writes).or_raise();
+    to_tell(None, map::current().or_raise().map_or(0, |map| map.me))
+}

@@ -1,0 +1,124 @@
+//! Transition tables of triggers for statements, which run on the node that was asked and show the rows of all.
+//!
+//! A node keeps the rows that its part of the statement has changed ([`kept`]). They are fetched then, and handed to PostgreSQL as if they had been changed here.
+
+mod kept;
+
+pub use kept::{keep, may_see_all};
+
+use crate::cluster::connection;
+use crate::cluster::map::NodeId;
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::exact::ExactArrays;
+use crate::pg::memory::ScratchContext;
+use pgrx::pg_sys::{self, CmdType, EState, ResultRelInfo, TransitionCaptureState, TupleTableSlot};
+use std::ptr::null_mut;
+
+/// The transition tables, by the letters that stand before their rows in what nodes send.
+const INSERTED: u8 = b'i';
+const DELETED: u8 = b'd';
+const BEFORE_UPDATE: u8 = b'o';
+const AFTER_UPDATE: u8 = b'n';
+
+/// Whether a table has triggers with transition tables.
+pub fn has_any(table: Rel) -> bool {
+    // SAFETY: the table is open.
+    unsafe { (*table.raw()).trigdesc.as_ref() }.is_some_and(|triggers| {
+        triggers.trig_insert_new_table
+            || triggers.trig_delete_old_table
+            || triggers.trig_update_old_table
+            || triggers.trig_update_new_table
+    })
+}
+
+/// Where the rows of a statement go; null for what no trigger wants.
+#[derive(Clone, Copy)]
+pub struct Tables {
+    estate: *mut EState,
+    /// The table without its triggers: those for rows have run where the rows are.
+    bare: *mut ResultRelInfo,
+    pub inserts: *mut TransitionCaptureState,
+    pub updates: *mut TransitionCaptureState,
+    pub deletes: *mut TransitionCaptureState,
+}
+
+impl Tables {
+    /// Those of a statement that `does` some things; `None` if the table has no such triggers.
+    ///
+    /// # Safety
+    /// `estate` must be that of a running statement which writes to the table, and the current memory context live as long.
+    pub unsafe fn of(estate: *mut EState, table: Rel, does: impl Fn(CmdType::Type) -> bool) -> Option<Self> {
+        // SAFETY: the caller's promise; the node is zeroed, then filled.
+        has_any(table).then(|| unsafe {
+            let bare = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
+            pg_sys::InitResultRelInfo(bare, table.raw(), 0, null_mut(), 0);
+            let triggers = std::mem::replace(&mut (*bare).ri_TrigDesc, null_mut());
+            let [inserts, updates, deletes] =
+                [CmdType::CMD_INSERT, CmdType::CMD_UPDATE, CmdType::CMD_DELETE].map(|what| match does(what) {
+                    true => pg_sys::MakeTransitionCaptureState(triggers, table.oid(), what),
+                    false => null_mut(),
+                });
+            Self { estate, bare, inserts, updates, deletes }
+        })
+    }
+
+    /// Takes the rows that this node has kept of the last statement.
+    pub fn add_own(&self) -> Result<(), OrochiError> {
+        let mut rows = kept::take()?;
+        while let Some((letter, slot)) = rows.next() {
+            // SAFETY: a row of the table.
+            unsafe { self.add(letter, slot) };
+        }
+        Ok(())
+    }
+
+    /// The same of another node.
+    pub fn add_of(&self, node: NodeId) -> Result<(), OrochiError> {
+        let reply = connection::to(node)?.query_reading("SELECT orochi_internal.changed_rows()", &[])?;
+        // SAFETY: the table is open, and nodes have the same columns; each text is a letter and a row, and the slot is emptied before the row's memory goes.
+        unsafe {
+            let table = Rel::new((*self.bare).ri_RelationDesc);
+            let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
+            let (kind, mut input) = ((*(*table.raw()).rd_rel).reltype, pg_sys::FmgrInfo::default());
+            pg_sys::fmgr_info(pg_sys::Oid::from(pg_sys::F_RECORD_IN), &mut input);
+            while let Some(answer) = reply.next()? {
+                let (_scratch, _exact) = (ScratchContext::enter(), ExactArrays::begin());
+                for text in (0..answer.rows()).filter_map(|row| answer.value(row, 0)) {
+                    let Some(letter) = text.to_bytes().first() else { continue };
+                    let row = pg_sys::InputFunctionCall(&mut input, text.as_ptr().add(1).cast_mut(), kind, -1);
+                    pg_sys::ExecStoreHeapTupleDatum(row, slot);
+                    self.add(*letter, slot);
+                    pg_sys::ExecClearTuple(slot);
+                }
+            }
+            pg_sys::ExecDropSingleTupleTableSlot(slot);
+        }
+        Ok(())
+    }
+
+    /// # Safety
+    /// `slot` must hold a row of the table.
+    unsafe fn add(&self, letter: u8, slot: *mut TupleTableSlot) {
+        let Self { estate, bare, inserts, updates, deletes } = *self;
+        // SAFETY: the caller's promise. PostgreSQL passes old rows so for foreign tables, and halves of an update for rows that change their partition.
+        unsafe {
+            let is_old = [DELETED, BEFORE_UPDATE].contains(&letter);
+            let (old, new) =
+                if is_old { (pg_sys::ExecCopySlotHeapTuple(slot), null_mut()) } else { (null_mut(), slot) };
+            let (none, nowhere, nothing) = (null_mut(), null_mut(), null_mut());
+            // What PostgreSQL finds out about the table it keeps for the next row.
+            let before = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
+            match letter {
+                INSERTED => pg_sys::ExecARInsertTriggers(estate, bare, new, nothing, inserts),
+                DELETED => pg_sys::ExecARDeleteTriggers(estate, bare, nowhere, old, deletes, false),
+                _ => pg_sys::ExecARUpdateTriggers(estate, bare, none, none, nowhere, old, new, nothing, updates, false),
+            }
+            pg_sys::MemoryContextSwitchTo(before);
+            if is_old {
+                pg_sys::ExecClearTuple(pg_sys::ExecGetTriggerOldSlot(estate, bare));
+                pg_sys::heap_freetuple(old);
+            }
+        }
+    }
+}
