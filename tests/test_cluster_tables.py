@@ -324,7 +324,8 @@ CHANGES = [
     "CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW WHEN (OLD.w > 3) EXECUTE FUNCTION suppress_redundant_updates_trigger()",
     "ALTER TABLE t DISABLE TRIGGER ALL", "ALTER TABLE t ENABLE TRIGGER ALL", "ALTER TABLE t ADD twice int GENERATED ALWAYS AS (k * 2) STORED",
     "ALTER TABLE t ALTER twice DROP EXPRESSION", "ALTER TABLE t DISABLE TRIGGER g", "DROP TRIGGER g ON t", "DROP INDEX t_w_idx", "COMMENT ON COLUMN t.w IS 'seen'",
-    "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
+    "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t ALTER w TYPE numeric USING abs(w) * 1.5",
+    "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
 ]
 NOT_YET = [
     "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ALTER w TYPE int USING random()",
@@ -364,7 +365,7 @@ def test_statements_on_tables(cluster, node):
         assert same(cluster, "SELECT orochi_internal.table_statements(to_regclass('t'))") == before
         ok(other, statement)
         assert same(cluster, "SELECT orochi_internal.table_statements(coalesce(to_regclass('t'), to_regclass('u')))") != before
-    assert same(cluster, "SELECT count(*), sum(w), min(added) FROM t") == [("100", "5050", "new")]
+    assert same(cluster, "SELECT count(*), sum(w), min(added) FROM t") == [("100", "7575.0", "new")]
     for statement in NOT_YET:
         assert perform(other, statement).error[0] == "0A000", statement
     ok(other, "TRUNCATE t")

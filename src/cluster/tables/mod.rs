@@ -29,6 +29,7 @@ mod objects;
 mod obstacles;
 pub mod others;
 mod reference;
+mod retyped;
 mod rows;
 mod sequences;
 mod shard;

@@ -7,7 +7,7 @@ use super::everywhere::{self, Everywhere};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
 use super::objects::{self, Definition};
-use super::{adapt, added, anew, database, dump, obstacles, sequences, teach, waiting};
+use super::{adapt, added, anew, database, dump, obstacles, retyped, sequences, teach, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
@@ -139,6 +139,9 @@ pub unsafe extern "C-unwind" fn before(
         // Whoever waits for the turn must not hold a table that another one needs for his.
         if (*node).type_ != NodeTag::T_LockStmt {
             drop(Everywhere::begin().or_raise());
+        }
+        if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..]) {
+            retyped::check(node.cast(), *table).or_raise();
         }
         let text = own_text(&*statement, text);
         own(Pending::Run(Shared { text, search_path: server::search_path(), tables, added, compares }))
@@ -293,30 +296,10 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     if command.subtype == AT_AddColumn {
                         added.push(CStr::from_ptr((*column).colname).to_string_lossy().into_owned());
                     }
-                    if command.subtype == AT_AlterColumnType && !only_casts((*column).raw_default) {
-                        refuse(
-                            "ALTER COLUMN ... TYPE ... USING with more than casts of a column",
-                            Some("Add a column, fill it with UPDATE, and drop the old one."),
-                        );
-                    }
                 }
             }
             _ => {}
         }
     }
     (added, true)
-}
-
-/// Whether an expression does no more to a column than ALTER COLUMN ... TYPE does by itself; tools for migrations write such ones.
-///
-/// # Safety
-/// `expression` must be null, or as the parser has made it.
-unsafe fn only_casts(expression: *mut pg_sys::Node) -> bool {
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        expression.as_ref().is_none_or(|node| match node.type_ {
-            NodeTag::T_TypeCast => only_casts((*expression.cast::<pg_sys::TypeCast>()).arg),
-            tag => tag == NodeTag::T_ColumnRef,
-        })
-    }
 }
