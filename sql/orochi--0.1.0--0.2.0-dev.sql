@@ -1512,6 +1512,24 @@ COMMENT ON FUNCTION orochi.cluster_health() IS 'who leads, which nodes can be re
 COMMENT ON FUNCTION orochi.raft_node_status() IS 'the consensus as this node sees it';
 COMMENT ON FUNCTION orochi.raft_step_down() IS 'has another node lead if this one does';
 
+-- What setval() becomes on a cluster. Each node goes on with the first of its own numbers from there, so that they stay unique.
+CREATE FUNCTION orochi_internal.set_sequence(counter regclass, number bigint, is_called boolean) RETURNS bigint
+    LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    own text;
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid AND s.seqincrement > 1
+            JOIN pg_seclabel l ON l.objoid = d.refobjid AND l.classoid = d.refclassid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
+            WHERE d.classid = 'pg_class'::regclass AND d.objid = counter AND d.deptype IN ('a', 'i')) THEN
+        RETURN (SELECT result FROM setval(counter, number, is_called) result);
+    END IF;
+    own := format('SELECT FROM pg_catalog.pg_sequence s, pg_catalog.setval(s.seqrelid, %2$s + pg_catalog.mod(pg_catalog.mod(s.seqstart - %2$s, s.seqincrement)
+        + s.seqincrement, s.seqincrement), false) WHERE s.seqrelid = %1$L::pg_catalog.regclass', counter, format('(%s)::pg_catalog.int8', number + is_called::int));
+    EXECUTE own;
+    PERFORM FROM orochi.run_on_nodes(own);
+    RETURN number;
+END $$;
+
 -- A table that refers to a distributed one, and is on one node alone: other nodes could delete what its rows refer to. So it has no rows until it is distributed, too.
 CREATE FUNCTION orochi_internal.wait_for_distribution() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

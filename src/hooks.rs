@@ -5,7 +5,7 @@
 
 use crate::ann;
 use crate::cluster::read::analyzed;
-use crate::cluster::tables::{indexes, statements, storage};
+use crate::cluster::tables::{indexes, setval, statements, storage};
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::columnar::write::write_buffer;
@@ -126,7 +126,10 @@ unsafe fn plan_here(
             hypertable::now::add_constants(query);
         }
         if !cluster::map::is_absent() {
-            cluster::read::note_only(query);
+            cluster::read::note_only(query, text);
+            if (*query).commandType == CmdType::CMD_SELECT && !write::is_alone() {
+                setval::replace(query);
+            }
         }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
@@ -367,6 +370,11 @@ unsafe extern "C-unwind" fn process_utility(
         match tag {
             NodeTag::T_VacuumStmt => compat::restore_prefetch(),
             NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
+            NodeTag::T_AlterSeqStmt
+                if context != ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND && !write::is_alone() =>
+            {
+                setval::after_alter(node.cast())
+            }
             tag if owners::concerns(tag) => after_roles(node),
             _ => {}
         }

@@ -79,7 +79,7 @@ def sessions(cluster, first):
     first.query("DROP SCHEMA books CASCADE", database="undistributed")
     for node in (1, 2, 3):
         cluster.query("DROP TABLE IF EXISTS books.seen", node=node)
-    cluster.query("DROP TABLE IF EXISTS books.t, books.u, books.w CASCADE; DROP SCHEMA books CASCADE; DROP OWNED BY clerk; DROP ROLE clerk")
+    cluster.query("DROP TABLE IF EXISTS books.u, books.w, books.t CASCADE; DROP SCHEMA books CASCADE; DROP OWNED BY clerk; DROP ROLE clerk")
 
 
 def copy(session, statement, text):
@@ -209,6 +209,32 @@ def test_set_constraints(pair):
                 found, expected = (perform(session, statement, messages=False) for session in (pair.nodes[node], pair.plain))
                 assert (found.status, found.error) == (expected.status, expected.error), (script, statement)
     assert pair.are_equal("u") and len(ok(pair.plain, "TABLE u")) == 3
+
+
+@pytest.mark.parametrize("when", ["", "INITIALLY DEFERRED"])
+def test_foreign_keys_see_the_transaction(pair, when):
+    """A row of a reference table can go once no node refers to it any more."""
+    pair.make(REFERENCE)
+    pair.add("u", "id int, kind int")
+    pair.both(f"INSERT INTO u SELECT i, i % 9 + 1 FROM generate_series(1, 90) i; ALTER TABLE u ADD FOREIGN KEY (kind) REFERENCES t {when}")
+    for node, session in enumerate(pair.nodes):
+        assert not pair.both(f"UPDATE u SET kind = NULL WHERE kind = {node + 1}; DELETE FROM t WHERE id = {node + 1}", node).error
+        for key in (7, 16, 25):
+            assert perform(session, f"DELETE FROM u WHERE kind = 8 AND id <> {key}; DELETE FROM t WHERE id = 8").error[0] == "23503"
+    assert pair.are_equal() and pair.are_equal("u")
+
+
+@pytest.mark.parametrize("reset", ["SELECT setval(pg_get_serial_sequence('t', 'n'), coalesce(max(n), 1), max(n) IS NOT NULL) FROM t",
+                                   "DO $$ BEGIN PERFORM setval('t_n_seq', 5200); END $$", "ALTER SEQUENCE t_n_seq RESTART WITH 5201"])
+def test_numbers_behind_rows_that_were_loaded(pair, reset):
+    """Tools set a sequence to the greatest number. All nodes go on behind that, each with numbers of its own."""
+    pair.make(DISTRIBUTED, more="ALTER TABLE t ADD n serial")
+    pair.both("UPDATE t SET n = id + 5000")
+    assert not pair.both(reset, 1).error
+    for node, session in enumerate(pair.nodes):
+        ok(session, f"INSERT INTO t (id) SELECT generate_series(1, 100) + {1000 * (node + 1)}")
+    assert ok(pair.nodes[2], "SELECT count(DISTINCT n), min(n) FROM t") == [("500", "5001")]
+    pair.both("CREATE TABLE seen (n serial); SELECT setval('seen_n_seq', 7), nextval('seen_n_seq')")
 
 
 @MAKINGS

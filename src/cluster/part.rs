@@ -15,6 +15,9 @@ const PREFIX: &str = "orochi_part_";
 /// What it may end with.
 const BY_SNAPSHOT: &str = "s";
 
+/// The name of a table of which a foreign key checks the rows that are here, by whichever map: PostgreSQL keeps such plans for good.
+pub const HERE: &CStr = c"orochi_part_here";
+
 /// COPY has no alias. It gets the version as an option, which PostgreSQL does not see.
 pub const COPY_OPTION: &str = "orochi_part";
 

@@ -77,7 +77,7 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             return map.check_version(version).or_raise();
         }
         let is_target = (*(*root).parse).resultRelation == index as i32;
-        if is_target || is_excluded(root, rel, entry) {
+        if is_target || name.as_bytes() == part::HERE.to_bytes() || is_excluded(root, rel, entry) {
             return;
         }
         let table = OpenRel::table((*entry).relid, NoLock);

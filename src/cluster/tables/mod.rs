@@ -32,6 +32,7 @@ mod reference;
 mod retyped;
 mod rows;
 mod sequences;
+pub mod setval;
 mod shard;
 mod sql;
 pub mod statements;
