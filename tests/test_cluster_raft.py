@@ -158,6 +158,12 @@ def leads(server):
     return server.scalar("SELECT role FROM orochi.raft_node_status()") == "leader"
 
 
+def only_leader(servers):
+    """The server that leads, if no other says so of itself."""
+    found = [server for server in servers if leads(server)]
+    return found[0] if len(found) == 1 else None
+
+
 def test_the_leader_steps_down(cluster):
     """Another one leads then."""
     before = agree(cluster.servers)
@@ -174,7 +180,8 @@ def test_killed_nodes(cluster):
     """Nodes are killed, most often the leader: the others agree on what is asked of them, and all have it in the end."""
     acknowledged, times = set(), []
     for number in range(settings.size(2, 60)):
-        lead = agree(cluster.servers)
+        # A leader that has come back takes itself for one until it hears of the next.
+        lead = process.wait_until(lambda: only_leader(cluster.servers), PATIENCE, "one node leads", 0.05)
         victim = lead if number % 6 != 1 else next(server for server in cluster.servers if server is not lead)
         left = [server for server in cluster.servers if server is not victim]
         victim.crash()

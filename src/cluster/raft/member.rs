@@ -77,6 +77,8 @@ pub struct Member<C: Channels> {
     tickets: Arc<Mutex<(u64, u64)>>,
     /// It leads, and waits for another one to do so: what it wrote would keep the others from an election.
     makes_way: Arc<AtomicBool>,
+    /// When a leader has last sent something.
+    led: Arc<Mutex<Instant>>,
 }
 
 /// A task that ends with whoever has started it.
@@ -151,6 +153,7 @@ impl<C: Channels> Member<C> {
             removed: Arc::default(),
             tickets: Arc::new(Mutex::new((starts, 0))),
             makes_way: Arc::default(),
+            led: Arc::new(Mutex::new(Instant::now())),
         };
         if let Some((host, port)) = member.identity.founder.clone()
             && !member.raft.is_initialized().await.map_err(io::Error::other)?
@@ -202,8 +205,18 @@ impl<C: Channels> Member<C> {
             return Reply::Removed;
         }
         match message.request {
-            Request::Append(request) => Reply::Append(self.raft.append_entries(request).await),
-            Request::Vote(request) => Reply::Vote(self.raft.vote(request).await),
+            Request::Append(request) => {
+                *lock(&self.led) = Instant::now();
+                Reply::Append(self.raft.append_entries(request).await)
+            }
+            Request::Vote(request) => {
+                let (term, last) = (request.vote.leader_id.term, request.last_log_id);
+                let answer = self.raft.vote(request).await;
+                if answer.as_ref().is_ok_and(|answer| answer.last_log_id > last) {
+                    self.stand_above(term).await;
+                }
+                Reply::Vote(answer)
+            }
             Request::Snapshot(request) => Reply::Snapshot(self.raft.install_snapshot(request).await),
             Request::Propose { command, within } => {
                 self.propose(&command, Duration::from_millis(within), is_session).await
@@ -223,6 +236,18 @@ impl<C: Channels> Member<C> {
             }
             Request::Leave | Request::StepDown => {
                 Reply::Misdirected("only a session of the same server can say that".into())
+            }
+        }
+    }
+
+    /// Stands for election in a later term than a candidate that lacks entries, if the leader is silent. Left to their timeouts the two outbid each other for seconds.
+    async fn stand_above(&self, term: u64) {
+        let metrics = self.metrics();
+        let is_silent = lock(&self.led).elapsed() > self.pace.election.1;
+        if is_silent && metrics.state != ServerState::Leader && !self.makes_way.load(Ordering::Relaxed) {
+            // Each election begins a term. From a term that is further ahead the answers tell.
+            for _ in (metrics.current_term..=term).take(2) {
+                let _ = self.raft.trigger().elect().await;
             }
         }
     }
