@@ -262,6 +262,7 @@ def test_views(pair, making):
     for node, statement in enumerate((
             "INSERT INTO low VALUES (300, 1), (301, 2)", "INSERT INTO low VALUES (302, 1), (303, 7)", "INSERT INTO low VALUES (304, NULL)",
             "INSERT INTO low VALUES (305, 3, 'x') RETURNING s, id", "INSERT INTO low VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET v = 9",
+            "INSERT INTO low VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET v = low.v + excluded.v",
             "INSERT INTO low VALUES (1, 9) ON CONFLICT DO NOTHING", "UPDATE low SET v = v + 1", "UPDATE low SET v = 4 WHERE id = 2",
             "UPDATE low SET v = 5 WHERE id = 2", "UPDATE low SET v = v - 1 WHERE id < 30 RETURNING *", "UPDATE low SET v = 9 WHERE false",
             "UPDATE low SET v = (SELECT count(*) FROM t o WHERE o.id < low.id)", "UPDATE low SET id = 400, v = 8 WHERE id = 3",

@@ -145,7 +145,14 @@ unsafe fn without_rows(query: *mut Query) -> *mut Query {
         rest.jointree = makeFromExpr(std::ptr::null_mut(), std::ptr::null_mut());
         rest.override_ = OverridingKind::OVERRIDING_NOT_SET;
         rest.withCheckOptions = views::options(query);
-        let rest = copyObjectImpl((&raw const rest).cast()).cast();
+        let rest = copyObjectImpl((&raw const rest).cast()).cast::<Query>();
+        // A view leaves its own `excluded` behind, for which that of the table would get another name.
+        let excluded = (*rest).onConflict.as_ref().map(|conflict| conflict.exclRelIndex);
+        for (entry, number) in pointers::<RangeTblEntry>((*rest).rtable).into_iter().zip(1..) {
+            if (*entry).relkind as u8 == RELKIND_COMPOSITE_TYPE && Some(number) != excluded {
+                (*entry).alias = makeAlias(c"orochi_unused".as_ptr(), std::ptr::null_mut());
+            }
+        }
         (*query).onConflict = std::ptr::null_mut();
         (*query).returningList = described((*query).returningList);
         (*query).withCheckOptions = std::ptr::null_mut();
