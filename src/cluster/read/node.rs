@@ -7,7 +7,7 @@ use super::explain;
 use super::here::Here;
 use super::late_locks;
 use super::locks::Locking;
-use super::request::Request;
+use super::request::{self, Request};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::parameters;
 use crate::cluster::place::{self, Wanted};
@@ -109,7 +109,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
         // Rows come in the slots of the child, or in our own.
         (*node).ss.ps.resultopsset = true;
         (*node).ss.ps.resultopsfixed = false;
-        let parameters = pointers::<pg_sys::Node>((*plan).custom_exprs).into_iter();
+        let parameters = pointers::<pg_sys::Node>(request::expressions(plan)).into_iter();
         let parent = &raw mut (*node).ss.ps;
         let prepared = parameters.map(|node| (ExecInitExpr(node.cast(), parent), exprType(node)));
         let state = state(node);
@@ -317,7 +317,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
         let state = state(node);
         state.past_local = false;
         let changed = (*node).ss.ps.chgParam;
-        let asked = (*(*node).ss.ps.plan.cast::<CustomScan>()).custom_exprs;
+        let asked = request::expressions((*node).ss.ps.plan.cast());
         // The rows that have come are kept unless they were asked for by a value that has changed.
         if !changed.is_null() && set_parameters(asked.cast()).into_iter().any(|number| bms_is_member(number, changed)) {
             ExecClearTuple((*node).ss.ss_ScanTupleSlot);

@@ -2,7 +2,7 @@
 
 use super::conditions::set_parameters;
 use super::node::SCAN_METHODS;
-use super::request::Request;
+use super::request::{self, Request};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::place::{Wanted, holders, shards};
 use crate::cluster::snapshot::Reads;
@@ -37,7 +37,7 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
             let others = nodes.into_iter().filter(|node| *node != map.me);
             let others: Vec<_> = others.map(|node| (node, request.reader.to_u32())).collect();
             reads.scans += usize::from(!others.is_empty());
-            reads.repeats |= !others.is_empty() && !set_parameters((*scan).custom_exprs.cast()).is_empty();
+            reads.repeats |= !others.is_empty() && !set_parameters(request::expressions(scan).cast()).is_empty();
             reads.nodes.extend(others);
         }
         Ok(reads)
@@ -51,7 +51,7 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
 unsafe fn nodes(scan: *mut CustomScan, request: &Request, params: ParamListInfo, map: &ClusterMap) -> BTreeSet<NodeId> {
     // SAFETY: the caller's promise; the expression is of the type that is hashed.
     unsafe {
-        let key = pointers::<Expr>((*scan).custom_exprs).into_iter().next_back().filter(|_| request.by_key);
+        let key = pointers::<Expr>(request::expressions(scan)).into_iter().next_back().filter(|_| request.by_key);
         let wanted = key.filter(|key| set_parameters(key.cast()).is_empty()).map_or(Wanted::All, |key| {
             let context = CreateStandaloneExprContext();
             (*context).ecxt_param_list_info = params;

@@ -4,9 +4,10 @@ use super::locks::Locking;
 use super::states::Form;
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
-use crate::pg::compat::{int_list, list, list_of_ints, pointers};
+use crate::pg::compat::{self, int_list, list, list_of_ints, pointers};
 use crate::pg::plan_tree::{string, text};
-use pgrx::pg_sys::{self, AttrNumber, List};
+use pgrx::pg_sys::{self, AttrNumber, List, Node};
+use std::ffi::c_void;
 
 /// A SELECT whose text is complete when the version of the map is known by which it is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +100,34 @@ impl Request {
             let (is_for_all, is_small) = (is_for_all != 0, is_small != 0);
             Some(Self { pieces, columns, forms, table, group, by_key, is_for_all, is_small, limits, locking, reader })
         }
+    }
+}
+
+/// The expressions of a finished plan whose values nodes get. Where one is among the columns, too, such as `$1` in GROUP BY, PostgreSQL has put that column in
+/// its place, which has no value before nodes have answered.
+///
+/// # Safety
+/// `scan` must be a plan of ours.
+pub unsafe fn expressions(scan: *const pg_sys::CustomScan) -> *mut List {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let (expressions, columns) = ((*scan).custom_exprs, (*scan).custom_scan_tlist);
+        match !columns.is_null() && pg_sys::contain_var_clause(expressions.cast()) {
+            true => without_columns(expressions.cast(), columns.cast()).cast(),
+            false => expressions,
+        }
+    }
+}
+
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn without_columns(node: *mut Node, columns: *mut c_void) -> *mut Node {
+    // SAFETY: the mutator passes valid nodes or null, and the list that the columns are numbers in.
+    unsafe {
+        if node.is_null() || (*node).type_ != pg_sys::NodeTag::T_Var {
+            return compat::mutate_expression(node, without_columns, columns);
+        }
+        let place = i32::from((*node.cast::<pg_sys::Var>()).varattno) - 1;
+        (*pg_sys::list_nth(columns.cast(), place).cast::<pg_sys::TargetEntry>()).expr.cast()
     }
 }
 
