@@ -1064,12 +1064,14 @@ CREATE FUNCTION orochi_internal.changed_rows() RETURNS SETOF text
 CREATE FUNCTION orochi_internal.exchange_writes(writes text) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'exchange_writes_wrapper';
 
--- Nodes call it for each row that is written through a view WITH CHECK OPTION.
-CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name) RETURNS boolean
+-- Nodes call it for each row that is written through a view WITH CHECK OPTION, or that ON CONFLICT meets behind a view.
+CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name, is_conflict boolean) RETURNS boolean
     LANGUAGE plpgsql AS $$
 BEGIN
     IF is_shown THEN
         RETURN true;
+    ELSIF is_conflict THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = pg_catalog.format('conflicting row is not visible through view "%s"', view_name);
     END IF;
     RAISE with_check_option_violation USING MESSAGE = pg_catalog.format('new row violates check option for view "%s"', view_name);
 END $$;

@@ -192,6 +192,16 @@ def test_functions_of_users(pair):
     assert pair.are_equal()
 
 
+@pytest.mark.parametrize("query", [
+    "SELECT v, $1, id, avg(v), min($1) FROM t GROUP BY v, $1, id ORDER BY v, $1, id DESC", "SELECT $1, id, min(v) FROM t WHERE s > $1 GROUP BY $1, id",
+    "SELECT i, g.* FROM generate_series(1, 9) i, LATERAL (SELECT i AS k, id, min(v) FROM t WHERE v < i AND s > $1 GROUP BY 1, 2) g"])
+def test_a_parameter_that_is_a_column_too(pair, query):
+    """PostgreSQL puts the column in its place, which has no value before nodes have been asked."""
+    pair.make(DISTRIBUTED)
+    pair.both(f"ANALYZE t; SET plan_cache_mode = force_generic_plan; PREPARE q (text) AS {query}")
+    assert pair.both("EXECUTE q ('a')").rows
+
+
 def test_set_constraints(pair):
     """On nodes that the transaction has used, and on those that it comes to; until a savepoint takes it back."""
     pair.make(DISTRIBUTED)
@@ -268,10 +278,13 @@ def test_views(pair, making):
             "UPDATE low SET v = (SELECT count(*) FROM t o WHERE o.id < low.id)", "UPDATE low SET id = 400, v = 8 WHERE id = 3",
             'INSERT INTO "low, even" VALUES (1, 311)', 'INSERT INTO "low, even" VALUES (9, 311)', 'INSERT INTO "low, even" VALUES (1, 312)',
             "WITH i AS (INSERT INTO low VALUES (320, 6)) SELECT 1", "UPDATE hiding SET v = v + 10 WHERE 10 / v = 1 RETURNING id",
+            "INSERT INTO hiding VALUES (20, 1) ON CONFLICT (id) DO UPDATE SET v = 0 WHERE excluded.v < 0",
+            "INSERT INTO hiding VALUES (21, 1) ON CONFLICT (id) DO UPDATE SET v = 2", "INSERT INTO hiding VALUES (30, 1) ON CONFLICT (id) DO UPDATE SET v = 0",
             "DELETE FROM hiding WHERE id = 10", "DELETE FROM hiding WHERE id = 11 AND 1 / v = 1", "UPDATE hiding_more SET v = 50 WHERE 1 / v = 1",
             "DELETE FROM hiding_more h WHERE EXISTS (SELECT FROM t WHERE t.v = h.id / h.v)")):
         errors.add((pair.both(statement, node).error or [None])[0])
-    assert errors == {None, "44000"}
+    # Later minor releases refuse a conflict with a hidden row.
+    assert errors - {"55000"} == {None, "44000"}
     assert pair.are_equal()
 
 

@@ -372,7 +372,7 @@ def test_random_statements_do_what_one_server_does(cluster):
         expected = perform(cluster.plain, statement)
         shown = f"statement {number}: {statement}\n{found}\nexpected:\n{expected}"
         # Of several rows that violate constraints, each node reports the first that it gets.
-        kinds = [outcome.error and ("constraint" if outcome.error[0].startswith(("23", "44")) else outcome.error[0]) for outcome in (found, expected)]
+        kinds = [outcome.error and ("constraint" if outcome.error[0].startswith(("23", "44", "55000")) else outcome.error[0]) for outcome in (found, expected)]
         assert (found.status, kinds[0]) == (expected.status, kinds[1]), shown
         assert sorted(found.rows or [], key=str) == sorted(expected.rows or [], key=str), shown
         if number % 50 == 0 or number == STATEMENTS - 1:

@@ -7,12 +7,14 @@ use std::ptr::null_mut;
 
 pgrx::extension_sql!(
     r#"
--- Nodes call it for each row that is written through a view WITH CHECK OPTION.
-CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name) RETURNS boolean
+-- Nodes call it for each row that is written through a view WITH CHECK OPTION, or that ON CONFLICT meets behind a view.
+CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name, is_conflict boolean) RETURNS boolean
     LANGUAGE plpgsql AS $$
 BEGIN
     IF is_shown THEN
         RETURN true;
+    ELSIF is_conflict THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = pg_catalog.format('conflicting row is not visible through view "%s"', view_name);
     END IF;
     RAISE with_check_option_violation USING MESSAGE = pg_catalog.format('new row violates check option for view "%s"', view_name);
 END $$;
@@ -21,16 +23,19 @@ END $$;
     requires = ["internal_schema"]
 );
 
+/// WCO_VIEW_CONFLICT_CHECK, which later minor releases have: ON CONFLICT DO UPDATE must not meet a row that the view hides.
+const CONFLICT: pg_sys::WCOKind::Type = pg_sys::WCOKind::WCO_RLS_MERGE_DELETE_CHECK + 1;
+
 /// The function above.
 pub fn checker() -> Oid {
     // SAFETY: within a transaction; as many types as it is told.
     unsafe {
         let name = list([c"orochi_internal", c"check_view"].map(|name| pg_sys::makeString(name.as_ptr().cast_mut())));
-        pg_sys::LookupFuncName(name, 2, [pg_sys::BOOLOID, pg_sys::NAMEOID].as_ptr(), false)
+        pg_sys::LookupFuncName(name, 3, [pg_sys::BOOLOID, pg_sys::NAMEOID, pg_sys::BOOLOID].as_ptr(), false)
     }
 }
 
-/// What views WITH CHECK OPTION demand of rows. Nodes know by themselves what policies demand.
+/// What views demand of rows. Nodes know by themselves what policies demand.
 ///
 /// # Safety
 /// `query` must be analysed.
@@ -38,11 +43,11 @@ pub unsafe fn options(query: *const Query) -> *mut List {
     // SAFETY: the caller's promise.
     unsafe {
         let all = pointers::<WithCheckOption>((*query).withCheckOptions).into_iter();
-        list(all.filter(|option| (**option).kind == pg_sys::WCOKind::WCO_VIEW_CHECK))
+        list(all.filter(|option| [pg_sys::WCOKind::WCO_VIEW_CHECK, CONFLICT].contains(&(**option).kind)))
     }
 }
 
-/// The statement, or a copy whose RETURNING checks these options. It may then return a column that nobody wants.
+/// The statement, or a copy whose RETURNING and ON CONFLICT check these options. It may then return a column that nobody wants.
 ///
 /// # Safety
 /// `statement` must be an analysed INSERT or UPDATE if it has such options.
@@ -53,25 +58,39 @@ pub unsafe fn with_checks(statement: *mut Query) -> *mut Query {
             return statement;
         }
         let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
-        if (*statement).returningList.is_null() {
-            let nothing = pg_sys::makeBoolConst(true, false).cast();
-            (*statement).returningList =
-                list([pg_sys::makeTargetEntry(nothing, 1, c"shown".as_ptr().cast_mut(), false)]);
-        }
-        let first = pointers::<TargetEntry>((*statement).returningList)[0];
         for option in pointers::<WithCheckOption>(options(statement)).into_iter().rev() {
-            let name = pg_sys::palloc0(size_of::<pg_sys::NameData>()).cast::<pg_sys::NameData>();
-            pg_sys::namestrcpy(name, (*option).relname);
-            let (length, none) = (size_of::<pg_sys::NameData>() as i32, pg_sys::InvalidOid);
-            let name =
-                pg_sys::makeConst(pg_sys::NAMEOID, -1, pg_sys::C_COLLATION_OID, length, name.into(), false, false);
-            let (arguments, form) = (list([(*option).qual, name.cast()]), pg_sys::CoercionForm::COERCE_EXPLICIT_CALL);
-            let check =
-                pg_sys::makeFuncExpr(checker(), pg_sys::BOOLOID, arguments, none, pg_sys::C_COLLATION_OID, form);
-            (*first).expr = only_if(check.cast(), (*first).expr);
+            if let Some(conflict) = (*statement).onConflict.as_mut().filter(|_| (*option).kind == CONFLICT) {
+                let rest = pg_sys::make_ands_explicit(list(conjuncts(conflict.onConflictWhere)));
+                conflict.onConflictWhere = only_if(check(option), rest).cast();
+                continue;
+            }
+            if (*statement).returningList.is_null() {
+                let nothing = pg_sys::makeBoolConst(true, false).cast();
+                (*statement).returningList =
+                    list([pg_sys::makeTargetEntry(nothing, 1, c"shown".as_ptr().cast_mut(), false)]);
+            }
+            let first = pointers::<TargetEntry>((*statement).returningList)[0];
+            (*first).expr = only_if(check(option), (*first).expr);
         }
         (*statement).withCheckOptions = null_mut();
         statement
+    }
+}
+
+/// The call that is true if a row meets an option, and fails otherwise.
+///
+/// # Safety
+/// `option` must be valid.
+unsafe fn check(option: *mut WithCheckOption) -> *mut Expr {
+    // SAFETY: the caller's promise; a name is zeroed, then filled.
+    unsafe {
+        let name = pg_sys::palloc0(size_of::<pg_sys::NameData>()).cast::<pg_sys::NameData>();
+        pg_sys::namestrcpy(name, (*option).relname);
+        let (length, collation) = (size_of::<pg_sys::NameData>() as i32, pg_sys::C_COLLATION_OID);
+        let name = pg_sys::makeConst(pg_sys::NAMEOID, -1, collation, length, name.into(), false, false);
+        let arguments = list([(*option).qual, name.cast(), pg_sys::makeBoolConst((*option).kind == CONFLICT, false)]);
+        let form = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL;
+        pg_sys::makeFuncExpr(checker(), pg_sys::BOOLOID, arguments, pg_sys::InvalidOid, collation, form).cast()
     }
 }
 
