@@ -13,7 +13,8 @@ DISTRIBUTED, REFERENCE = "create_distributed_table('t', 'id', 6)", "create_refer
 MAKINGS = pytest.mark.parametrize("making", [DISTRIBUTED, REFERENCE])
 #: Notes what a trigger is shown, in a table of the node that was asked.
 NOTE = """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE shown text; BEGIN
-    EXECUTE (SELECT format('SELECT concat_ws(''/'', %s)', string_agg(format('(SELECT md5(string_agg(r::text, '''' ORDER BY r::text)) || count(*) FROM %I r)', n), ', '))
+    EXECUTE (SELECT format('SELECT concat_ws(''/'', %s)',
+            string_agg(format('(SELECT md5(string_agg(r::text, '''' ORDER BY r::text)) || count(*) FROM %I r)', n), ', '))
         FROM unnest(TG_ARGV) n) INTO shown;
     INSERT INTO seen (what) VALUES (concat_ws(' ', TG_NAME, TG_OP, shown)); RETURN NULL; END $$"""
 TRIGGERS = """CREATE TRIGGER a AFTER INSERT ON t REFERENCING NEW TABLE n EXECUTE FUNCTION note('n');
