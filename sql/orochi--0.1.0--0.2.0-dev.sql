@@ -1066,7 +1066,7 @@ CREATE FUNCTION orochi_internal.exchange_writes(writes text) RETURNS text
 
 -- Nodes call it for each row that is written through a view WITH CHECK OPTION, or that ON CONFLICT meets behind a view.
 CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name, is_conflict boolean) RETURNS boolean
-    LANGUAGE plpgsql AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF is_shown THEN
         RETURN true;
@@ -1520,7 +1520,9 @@ CREATE FUNCTION orochi_internal.set_sequence(counter regclass, number bigint, is
 DECLARE
     own text;
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid AND s.seqincrement > 1
+    IF NOT EXISTS (SELECT FROM pg_class WHERE oid = counter) THEN
+        RAISE undefined_table USING MESSAGE = format('relation with OID %s does not exist', counter::oid);
+    ELSIF NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid AND s.seqincrement > 1
             JOIN pg_seclabel l ON l.objoid = d.refobjid AND l.classoid = d.refclassid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
             WHERE d.classid = 'pg_class'::regclass AND d.objid = counter AND d.deptype IN ('a', 'i')) THEN
         RETURN (SELECT result FROM setval(counter, number, is_called) result);

@@ -4,7 +4,9 @@ CREATE FUNCTION orochi_internal.set_sequence(counter regclass, number bigint, is
 DECLARE
     own text;
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid AND s.seqincrement > 1
+    IF NOT EXISTS (SELECT FROM pg_class WHERE oid = counter) THEN
+        RAISE undefined_table USING MESSAGE = format('relation with OID %s does not exist', counter::oid);
+    ELSIF NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid AND s.seqincrement > 1
             JOIN pg_seclabel l ON l.objoid = d.refobjid AND l.classoid = d.refclassid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
             WHERE d.classid = 'pg_class'::regclass AND d.objid = counter AND d.deptype IN ('a', 'i')) THEN
         RETURN (SELECT result FROM setval(counter, number, is_called) result);

@@ -9,7 +9,7 @@ pgrx::extension_sql!(
     r#"
 -- Nodes call it for each row that is written through a view WITH CHECK OPTION, or that ON CONFLICT meets behind a view.
 CREATE FUNCTION orochi_internal.check_view(is_shown boolean, view_name name, is_conflict boolean) RETURNS boolean
-    LANGUAGE plpgsql AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF is_shown THEN
         RETURN true;
