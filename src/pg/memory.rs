@@ -48,6 +48,20 @@ impl<T> ContextOwned<T> {
         Self::bind_option(Some(value))
     }
 
+    /// Binds a value to another one.
+    ///
+    /// # Safety
+    /// `context` must be a memory context.
+    pub unsafe fn bind_to(context: pg_sys::MemoryContext, value: T) -> Self {
+        // SAFETY: the caller's promise; the current context is put back.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo(context);
+            let bound = Self::bind(value);
+            pg_sys::MemoryContextSwitchTo(before);
+            bound
+        }
+    }
+
     /// Puts a value there.
     ///
     /// # Safety

@@ -52,9 +52,7 @@ pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetSt
         }
         let mode = if (*statement).deferred { "DEFERRED" } else { "IMMEDIATE" };
         LAST.set(LAST.get() + 1);
-        let before = pg_sys::MemoryContextSwitchTo(pg_sys::CurTransactionContext);
-        ContextOwned::bind(Holds(LAST.get()));
-        pg_sys::MemoryContextSwitchTo(before);
+        ContextOwned::bind_to(pg_sys::CurTransactionContext, Holds(LAST.get()));
         STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), format!("SET CONSTRAINTS {names} {mode}"))));
         // What has waited is checked now.
         for link in super::in_transaction().into_iter().filter(|link| link.may_have_written.get()) {

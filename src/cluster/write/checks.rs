@@ -101,6 +101,14 @@ pub unsafe fn for_nodes(query: *mut Query, table: Oid, allowed: Allowed) -> Resu
     unsafe { rows_are_there(query, table).and_then(|()| calls::check(query.cast(), table, allowed)) }
 }
 
+/// Whether the user sees some rows of the table only.
+pub fn hides_rows(table: Oid) -> bool {
+    /// RLS_ENABLED
+    const ENABLED: i32 = 2;
+    // SAFETY: within a transaction.
+    unsafe { pg_sys::check_enable_rls(table, pg_sys::InvalidOid, true) == ENABLED }
+}
+
 /// The distribution column says on which node a row is.
 pub fn key_changes(table: Oid) -> OrochiError {
     refused(table, "cannot have its distribution column changed", "Delete the row and insert it anew.")

@@ -31,7 +31,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let parse = statement.parse_state(table, &columns);
     let condition = parse.condition(statement);
     // PostgreSQL says what is wrong.
-    if !statement.may_read() || !parse.is_permitted() || hides_rows(table) {
+    if !statement.may_read() || !parse.is_permitted() || checks::hides_rows(table.oid()) {
         return Ok(None);
     }
     if !statement.reads_or_skips_rows() {
@@ -116,14 +116,6 @@ fn raise(input: &mut CopyInput, fault: Fault) -> ! {
         error.raise()
     });
     unreachable!("an error was raised")
-}
-
-/// Whether the user sees some rows of the table only, so that COPY refuses to fill it.
-fn hides_rows(table: Rel) -> bool {
-    /// RLS_ENABLED
-    const ENABLED: i32 = 2;
-    // SAFETY: within a transaction.
-    unsafe { pg_sys::check_enable_rls(table.oid(), pg_sys::InvalidOid, true) == ENABLED }
 }
 
 /// Whether a condition looks at columns that are computed when the row is stored.

@@ -101,9 +101,7 @@ pub unsafe extern "C-unwind" fn watch(query: *mut pg_sys::QueryDesc) {
         if hidden(top, |name| name.starts_with(PREFIX.as_bytes())).is_empty() {
             return;
         }
-        let before = pg_sys::MemoryContextSwitchTo((*(*query).estate).es_query_cxt);
-        ContextOwned::bind(Watching(top));
-        pg_sys::MemoryContextSwitchTo(before);
+        ContextOwned::bind_to((*(*query).estate).es_query_cxt, Watching(top));
         let next = (*top).ExecProcNodeReal.replace(next_row);
         WATCHED.with_borrow_mut(|all| all.push(Watched { top, next, last: std::ptr::null_mut() }));
     }

@@ -141,9 +141,7 @@ pub unsafe fn fetch(
             return false;
         }
         if fetch.state.is_none() {
-            let before = pg_sys::MemoryContextSwitchTo(fetch.memory);
-            fetch.state = Some(ContextOwned::bind(FetchState::default()));
-            pg_sys::MemoryContextSwitchTo(before);
+            fetch.state = Some(ContextOwned::bind_to(fetch.memory, FetchState::default()));
         }
         let Some(state) = fetch.state() else { return false };
         write_buffer::settle_row(table, row);

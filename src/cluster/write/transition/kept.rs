@@ -1,6 +1,7 @@
 //! Rows that a node's part of a statement has changed. Its triggers with transition tables call a function of ours instead of their own, which keeps them.
 
 use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
+use crate::cluster::write::checks::hides_rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::exact::ExactText;
 use crate::pg::memory::ContextOwned;
@@ -36,12 +37,10 @@ impl Drop for Forget {
 
 /// Whether the user may read all rows of a table. Rows travel as answers to him, so he must.
 pub fn may_see_all(table: Oid) -> bool {
-    /// RLS_ENABLED
-    const HIDDEN: i32 = 2;
     // SAFETY: within a transaction.
     unsafe {
         let rights = pg_sys::pg_class_aclcheck(table, server::current_user(), pg_sys::ACL_SELECT as pg_sys::AclMode);
-        rights == pg_sys::AclResult::ACLCHECK_OK && pg_sys::check_enable_rls(table, pg_sys::InvalidOid, true) != HIDDEN
+        rights == pg_sys::AclResult::ACLCHECK_OK && !hides_rows(table)
     }
 }
 
@@ -72,9 +71,7 @@ pub unsafe fn keep(table: *mut ResultRelInfo) {
             };
         }
         if KEPT.with_borrow(|kept| kept.capacity() == 0) {
-            let before = pg_sys::MemoryContextSwitchTo(pg_sys::TopTransactionContext);
-            ContextOwned::bind(Forget);
-            pg_sys::MemoryContextSwitchTo(before);
+            ContextOwned::bind_to(pg_sys::TopTransactionContext, Forget);
         }
         let (table, subtransaction) = ((*(*table).ri_RelationDesc).rd_id, pg_sys::GetCurrentSubTransactionId());
         put(Kept { table, subtransaction, copies: Vec::new() });
