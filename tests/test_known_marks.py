@@ -111,10 +111,10 @@ def test_workers_are_told_the_marks(make_server):
     server.query("CREATE EXTENSION orochi")
     session = server.connect()
     ok(session, f"CREATE TABLE c_t USING columnar AS SELECT g AS id FROM generate_series(1, {ROWS}) g")
-    configure(session, {**PARALLEL, "parallel_leader_participation": "off", "max_parallel_workers_per_gather": 2})
+    # One worker is started: of several it is chance how many find something to do, and read the catalog for it.
+    configure(session, {**PARALLEL, "parallel_leader_participation": "off", "max_parallel_workers_per_gather": 2, "max_parallel_workers": 1})
 
     def least():
-        # How many workers find something to do, and read the catalog for it, is chance.
         return min(blocks(session, SUM) for _ in range(6))
 
     few = least()
