@@ -1,0 +1,122 @@
+//! Hooks around the executor.
+
+use super::PREVIOUS;
+use crate::cluster::read::analyzed;
+use crate::cluster::{self, write};
+use crate::columnar::{self, write::write_buffer};
+use crate::execution;
+use crate::hypertable::guard;
+use crate::pg::{compat, reserve, unguarded};
+use pgrx::pg_guard;
+use pgrx::pg_sys::*;
+
+pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
+    // SAFETY: core's arguments.
+    unsafe {
+        reserve::hold();
+        if !write_buffer::is_empty() {
+            before_start(query);
+        }
+        if !cluster::map::is_absent() && cluster::unseen::is_any() {
+            reserve::require();
+            cluster::unseen::check_query(query);
+        }
+        let snapshots = cluster::snapshot::may_concern(flags).then(|| {
+            reserve::require();
+            cluster::snapshot::before_start(query)
+        });
+        if analyzed::is_wanted() {
+            analyzed::begin(query);
+        }
+        let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
+        next(query, flags);
+        if let Some(before) = snapshots {
+            cluster::snapshot::after_start(before);
+        }
+        if columnar::rewrites::may_concern((*query).snapshot) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
+            reserve::require();
+            columnar::rewrites::check_query(query);
+        }
+        // Not when a scan begins: 17 begins bitmap scans when it has decided about prefetching.
+        if columnar::took_ops() {
+            reserve::require();
+            prepare_fetches(query);
+        }
+        if (*query).operation != CmdType::CMD_SELECT && !write::is_alone() {
+            reserve::require();
+            write::leave_out(query);
+        }
+        if (*query).operation == CmdType::CMD_SELECT
+            && !(*(*query).plannedstmt).rowMarks.is_null()
+            && !write::is_alone()
+        {
+            reserve::require();
+            write::cursors::watch(query);
+        }
+        if guard::begun() {
+            guard::bind(query);
+        }
+        if guard::concerns((*query).plannedstmt) {
+            guard::names::watch(query);
+        }
+    }
+}
+
+/// # Safety
+/// `query` must be valid.
+#[pg_guard]
+unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
+    // Workers cannot see rows that are still in this process's memory.
+    // SAFETY: the caller's promise.
+    if unsafe { (*(*query).plannedstmt).parallelModeNeeded } {
+        write_buffer::settle_all();
+    }
+}
+
+/// # Safety
+/// `query` must be valid and started.
+#[pg_guard]
+unsafe extern "C-unwind" fn prepare_fetches(query: *mut QueryDesc) {
+    // SAFETY: the caller's promise.
+    unsafe { compat::visit_plan_states((*query).planstate, execution::fetches::prepare) };
+}
+
+pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
+    // SAFETY: core's arguments.
+    unsafe {
+        let finish = || {
+            if !write_buffer::is_empty() || columnar::bulk::is_active() {
+                before_finish(query);
+            }
+            let next = PREVIOUS.get().and_then(|p| p.executor_finish).unwrap_or(unguarded::standard_ExecutorFinish);
+            next(query);
+        };
+        // Constraints that are checked at the end of a statement are, now.
+        match guard::concerns((*query).plannedstmt) {
+            true => guard::names::translated(finish),
+            false => finish(),
+        }
+        if analyzed::is_noting(query) {
+            reserve::require();
+            analyzed::end(query);
+        }
+    }
+}
+
+/// A query's rows go into stripes when it ends. Not those of the statement whose function ran it: they would make a stripe
+/// for every call.
+///
+/// # Safety
+/// `query` must be valid and started.
+#[pg_guard]
+unsafe extern "C-unwind" fn before_finish(query: *mut QueryDesc) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let writes = (*query).operation != CmdType::CMD_SELECT || (*(*query).plannedstmt).hasModifyingCTE;
+        if writes {
+            let cid = (*(*query).estate).es_output_cid;
+            columnar::bulk::forget_command(cid);
+            write_buffer::flush_command(cid);
+        }
+    }
+}

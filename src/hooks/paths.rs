@@ -1,0 +1,247 @@
+//! Hooks within the planner: paths, and what they are estimated by.
+
+use super::PREVIOUS;
+use crate::columnar::am;
+use crate::columnar::stripe::summaries;
+use crate::pg::{reserve, unguarded};
+use crate::{cluster, execution, planner};
+use pgrx::pg_guard;
+use pgrx::pg_sys::*;
+
+pub unsafe extern "C-unwind" fn set_rel_pathlist(
+    root: *mut PlannerInfo,
+    rel: *mut RelOptInfo,
+    index: Index,
+    entry: *mut RangeTblEntry,
+) {
+    // SAFETY: core's arguments.
+    unsafe {
+        if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_rel_pathlist) {
+            previous(root, rel, index, entry);
+        }
+        if (*entry).rtekind == RTEKind::RTE_RELATION
+            && (*entry).relkind as u8 != RELKIND_PARTITIONED_TABLE
+            && uses_columnar((*entry).relid)
+        {
+            reserve::require();
+            plan_columnar_scan(root, rel, index, entry);
+        } else {
+            if (*entry).inh && !(*rel).partial_pathlist.is_null() && execution::planning::has_scans() {
+                reserve::require();
+                limit_workers(root, rel);
+            }
+            planner::joined_subqueries::correct_groups(root, rel, entry);
+            if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && (*entry).rtekind == RTEKind::RTE_RELATION {
+                reserve::require();
+                cluster::read::set_rel_pathlist(root, rel, index, entry);
+            } else if (*entry).inh && (*entry).rtekind == RTEKind::RTE_SUBQUERY && is_dummy_rel(rel) {
+                reserve::require();
+                cluster::read::revive(root, rel, index);
+            }
+        }
+    }
+}
+
+/// True if a relation that the planner has open is a columnar table. Not guarded, because every scan of every query asks.
+///
+/// # Safety
+/// `relation` must be the OID of a relation on which a lock is held. No caller may own anything.
+unsafe fn uses_columnar(relation: Oid) -> bool {
+    if !am::is_in_use() {
+        return false;
+    }
+    // SAFETY: the caller's promise; the reference is given back.
+    unsafe {
+        let relation = unguarded::RelationIdGetRelation(relation);
+        if relation.is_null() {
+            return false;
+        }
+        let columnar = am::is_columnar(relation);
+        unguarded::RelationClose(relation);
+        columnar
+    }
+}
+
+/// # Safety
+/// Core's arguments.
+#[pg_guard]
+unsafe extern "C-unwind" fn plan_columnar_scan(
+    root: *mut PlannerInfo,
+    rel: *mut RelOptInfo,
+    index: Index,
+    entry: *mut RangeTblEntry,
+) {
+    // SAFETY: the caller's promise.
+    unsafe { execution::planning::set_rel_pathlist(root, rel, index, entry) }
+}
+
+/// # Safety
+/// Core's arguments.
+#[pg_guard]
+unsafe extern "C-unwind" fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: the caller's promise.
+    unsafe { execution::planning::limit_workers(root, rel) }
+}
+
+pub unsafe extern "C-unwind" fn join_search(
+    root: *mut PlannerInfo,
+    levels: i32,
+    relations: *mut List,
+) -> *mut RelOptInfo {
+    // SAFETY: core's arguments; without the hook it goes on in the same way.
+    unsafe {
+        if execution::planning::has_scans() {
+            planner::join_sizes::correct(root, relations);
+        }
+        match PREVIOUS.get().and_then(|p| p.join_search) {
+            Some(previous) => previous(root, levels, relations),
+            None if enable_geqo && levels >= geqo_threshold => unguarded::geqo(root, levels, relations),
+            None => unguarded::standard_join_search(root, levels, relations),
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn set_join_pathlist(
+    root: *mut PlannerInfo,
+    output: *mut RelOptInfo,
+    outer: *mut RelOptInfo,
+    inner: *mut RelOptInfo,
+    kind: JoinType::Type,
+    extra: *mut JoinPathExtraData,
+) {
+    // SAFETY: core's arguments.
+    unsafe {
+        if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_join_pathlist) {
+            previous(root, output, outer, inner, kind, extra);
+        }
+        if execution::planning::has_scans() {
+            execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
+        }
+        if cluster::read::may_concern_join() {
+            reserve::require();
+            cluster::read::add_join_paths(root, output, outer, inner, kind, extra);
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn create_upper_paths(
+    root: *mut PlannerInfo,
+    stage: UpperRelationKind::Type,
+    input: *mut RelOptInfo,
+    output: *mut RelOptInfo,
+    extra: *mut std::ffi::c_void,
+) {
+    // SAFETY: core's arguments.
+    unsafe {
+        if let Some(previous) = PREVIOUS.get().and_then(|p| p.create_upper_paths) {
+            previous(root, stage, input, output, extra);
+        }
+        let ours = matches!(
+            stage,
+            UpperRelationKind::UPPERREL_GROUP_AGG
+                | UpperRelationKind::UPPERREL_DISTINCT
+                | UpperRelationKind::UPPERREL_ORDERED
+        );
+        if stage == UpperRelationKind::UPPERREL_GROUP_AGG && cluster::read::may_concern_groups(input) {
+            reserve::require();
+            cluster::read::add_group_path(root, input, output, extra.cast());
+        }
+        if stage == UpperRelationKind::UPPERREL_FINAL {
+            cluster::read::allow_pruning(root);
+        }
+        if ours && execution::planning::has_scans() {
+            plan_upper(root, stage, input, output, extra.cast());
+        }
+    }
+}
+
+/// # Safety
+/// Core's arguments.
+#[pg_guard]
+unsafe extern "C-unwind" fn plan_upper(
+    root: *mut PlannerInfo,
+    stage: UpperRelationKind::Type,
+    input: *mut RelOptInfo,
+    output: *mut RelOptInfo,
+    extra: *mut GroupPathExtraData,
+) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        // Core has appended the partitions again, with what the query wants of them.
+        execution::planning::limit_workers(root, input);
+        match stage {
+            UpperRelationKind::UPPERREL_ORDERED => execution::vector_top_n::planning::add_paths(root, input, output),
+            UpperRelationKind::UPPERREL_DISTINCT => {
+                execution::vector_aggregate::planning::add_distinct_paths(root, input, output);
+                execution::vector_top_n::planning::add_distinct_paths(root, input, output);
+            }
+            _ => execution::vector_aggregate::planning::add_paths(root, input, output, extra),
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn get_relation_info(
+    root: *mut PlannerInfo,
+    relation: Oid,
+    is_parent: bool,
+    rel: *mut RelOptInfo,
+) {
+    // SAFETY: core's arguments.
+    unsafe {
+        if let Some(previous) = PREVIOUS.get().and_then(|p| p.get_relation_info) {
+            previous(root, relation, is_parent, rel);
+        }
+        if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
+            planner::join_sizes::composite_keys::describe(root, relation, rel);
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn get_relation_stats(
+    root: *mut PlannerInfo,
+    entry: *mut RangeTblEntry,
+    attribute: AttrNumber,
+    variable: *mut VariableStatData,
+) -> bool {
+    // SAFETY: core's arguments.
+    unsafe {
+        if let Some(previous) = PREVIOUS.get().and_then(|p| p.get_relation_stats)
+            && previous(root, entry, attribute, variable)
+        {
+            return true;
+        }
+        let relation = (*entry).relid;
+        let described = match (*entry).rtekind {
+            RTEKind::RTE_CTE | RTEKind::RTE_SUBQUERY => execution::planning::has_scans(),
+            _ => summaries::is_noted(relation) && uses_columnar(relation),
+        };
+        described && describe_variable(root, entry, attribute, variable)
+    }
+}
+
+/// # Safety
+/// Core's arguments.
+#[pg_guard]
+unsafe extern "C-unwind" fn describe_variable(
+    root: *mut PlannerInfo,
+    entry: *mut RangeTblEntry,
+    attribute: AttrNumber,
+    variable: *mut VariableStatData,
+) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe { planner::statistics::describe_variable(root, entry, attribute, variable) }
+}
+
+pub unsafe extern "C-unwind" fn get_attavgwidth(relation: Oid, attribute: AttrNumber) -> i32 {
+    // SAFETY: core's arguments.
+    unsafe {
+        let known = PREVIOUS.get().and_then(|p| p.get_attavgwidth).map_or(0, |previous| previous(relation, attribute));
+        let ours = known <= 0 && summaries::is_noted(relation) && uses_columnar(relation);
+        if ours { average_width(relation, attribute) } else { known }
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn average_width(relation: Oid, attribute: AttrNumber) -> i32 {
+    planner::statistics::average_width(relation, attribute)
+}

@@ -1,0 +1,120 @@
+//! The hook around the planner.
+
+use super::PREVIOUS;
+use crate::cluster::tables::setval;
+use crate::cluster::{self, write};
+use crate::columnar::stripe::summaries;
+use crate::execution;
+use crate::hypertable::{self, guard};
+use crate::monitor::counters::{self, Counter};
+use crate::pg::{reserve, unguarded};
+use crate::planner::{self, one_partition};
+use pgrx::pg_sys::*;
+
+pub unsafe extern "C-unwind" fn plan(
+    query: *mut Query,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    // SAFETY: core's arguments.
+    unsafe {
+        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !(*query).rowMarks.is_null() && !write::is_alone() {
+            reserve::hold();
+            reserve::require();
+            write::cursors::add_keys(query);
+        }
+        if !write::may_concern(query) {
+            return plan_here(query, text, options, parameters);
+        }
+        reserve::hold();
+        reserve::require();
+        let statement = write::take(query, text);
+        let is_narrowed = write::one_shard::narrow(query);
+        let plan = plan_here(query, text, options, parameters);
+        if is_narrowed {
+            write::one_shard::finish(plan);
+        }
+        if !statement.is_null() {
+            write::place(plan, statement);
+        }
+        plan
+    }
+}
+
+/// Plans what this server is to do.
+///
+/// # Safety
+/// As for the hook.
+unsafe fn plan_here(
+    query: *mut Query,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    use execution::planning::note_scans;
+    use planner::joined_subqueries::{self, Form, alternative, has_any, is_cheaper, may_have, plan_as};
+    // SAFETY: core's arguments. The other forms are made first, for planning uses a query up.
+    unsafe {
+        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        reserve::hold();
+        if hypertable::now::may_concern(query) {
+            reserve::require();
+            hypertable::now::add_constants(query);
+        }
+        if !cluster::map::is_absent() {
+            cluster::read::note_only(query, text);
+            if (*query).commandType == CmdType::CMD_SELECT && !write::is_alone() {
+                setval::replace(query);
+            }
+        }
+        plan_as(None);
+        // Planning may evaluate functions whose queries are planned meanwhile.
+        let around = note_scans(false);
+        if !may_have(query) || !has_any(query) {
+            let plan = next(query, text, options, parameters);
+            note_scans(around);
+            finish_plan(plan);
+            return plan;
+        }
+        let others = [Form::Lateral, Form::Grouped, Form::Restricted].map(|form| (form, alternative(query, form)));
+        let plan = next(query, text, options, parameters);
+        let mut best = plan;
+        for (form, other) in others {
+            if other.is_null() {
+                continue;
+            }
+            let other = joined_subqueries::plan(next, other, form, text, options, parameters);
+            best = if !other.is_null() && is_cheaper(other, best) { other } else { best };
+        }
+        if best != plan {
+            counters::add(Counter::JoinedSubqueries, 1);
+        }
+        note_scans(around);
+        finish_plan(best);
+        best
+    }
+}
+
+/// Adds what only finished plans can have: guards of chunks, and locks of rows on other nodes.
+///
+/// # Safety
+/// `plan` must be valid. No caller may own anything.
+unsafe fn finish_plan(plan: *mut PlannedStmt) {
+    summaries::forget_lists();
+    // SAFETY: the caller's promise.
+    unsafe {
+        if one_partition::may_concern(plan) {
+            reserve::require();
+            one_partition::count_one(plan);
+        }
+        if guard::concerns(plan) {
+            reserve::require();
+            guard::add(plan);
+        }
+        if !(*plan).rowMarks.is_null() {
+            reserve::require();
+            cluster::read::place_locks(plan);
+        }
+    }
+}

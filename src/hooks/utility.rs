@@ -1,0 +1,287 @@
+//! The hook around statements that are not planned.
+
+use super::PREVIOUS;
+use crate::cluster::tables::{indexes, setval, statements, storage};
+use crate::cluster::{self, write};
+use crate::columnar::write::write_buffer;
+use crate::columnar::{self, am};
+use crate::hypertable::{self, guard};
+use crate::jobs::{owners, renames};
+use crate::partitioning::{identity, rights};
+use crate::pg::copy::Statement;
+use crate::pg::error::OrRaise;
+use crate::pg::{compat, error_fields, label, reserve, truncate, unguarded};
+use crate::{ann, pipelines, workers};
+use pgrx::pg_guard;
+use pgrx::pg_sys::*;
+
+#[pg_guard]
+extern "C-unwind" fn flush_current() {
+    write_buffer::flush_current();
+}
+
+pub unsafe extern "C-unwind" fn process_utility(
+    statement: *mut PlannedStmt,
+    text: *const std::ffi::c_char,
+    read_only: bool,
+    context: ProcessUtilityContext::Type,
+    params: ParamListInfo,
+    environment: *mut QueryEnvironment,
+    destination: *mut DestReceiver,
+    completion: *mut QueryCompletion,
+) {
+    // SAFETY: core's arguments.
+    unsafe {
+        reserve::hold();
+        let statement = read_whole(statement);
+        let node = (*statement).utilityStmt;
+        // Asked before: some statements free their own parse tree.
+        let tag = (*node).type_;
+        if concerns_us(tag) {
+            reserve::require();
+            before_utility(node);
+        }
+        if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
+            reserve::require();
+            columnar::rewrites::check_copy(node.cast());
+        }
+        if tag == NodeTag::T_TransactionStmt
+            && (*node.cast::<TransactionStmt>()).kind == TransactionStmtKind::TRANS_STMT_PREPARE
+        {
+            reserve::require();
+            cluster::transaction::before_prepare(node.cast());
+        }
+        if tag == NodeTag::T_IndexStmt && (*node.cast::<IndexStmt>()).concurrent {
+            reserve::require();
+            if indexes::create(statement, text, context) {
+                return;
+            }
+        }
+        let pending = match statements::may_concern(tag) {
+            true => statements::before(statement, text, context),
+            false => std::ptr::null_mut(),
+        };
+        let mut named = std::ptr::null_mut();
+        if renames::may_concern(node) {
+            reserve::require();
+            named = renames::before();
+        }
+        let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
+        let execute = || next(statement, text, read_only, context, params, environment, destination, completion);
+        match tag {
+            NodeTag::T_CopyStmt => guard::names::translated(|| {
+                if !copies(node.cast(), text, environment, completion) {
+                    execute();
+                    if !write_buffer::is_empty() {
+                        flush_current();
+                    }
+                }
+            }),
+            NodeTag::T_ConstraintsSetStmt => {
+                guard::names::translated(execute);
+                if !write::is_alone() {
+                    reserve::require();
+                    cluster::connection::constraints::after(node.cast());
+                }
+            }
+            NodeTag::T_AlterTableStmt if storage::may_concern(node.cast()) && storage::pass_on(statement, text) => {}
+            NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
+            NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
+            _ => execute(),
+        }
+        match tag {
+            NodeTag::T_VacuumStmt => compat::restore_prefetch(),
+            NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
+            NodeTag::T_AlterSeqStmt
+                if context != ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND && !write::is_alone() =>
+            {
+                setval::after_alter(node.cast())
+            }
+            tag if owners::concerns(tag) => after_roles(node),
+            _ => {}
+        }
+        if rights::may_concern(tag) {
+            rights::after_statement(node);
+        }
+        if !named.is_null() {
+            renames::after(named);
+        }
+        if !pending.is_null() {
+            statements::after(pending);
+        }
+    }
+}
+
+/// Whether there is nothing to do for a statement that makes a schema or a comment.
+///
+/// # Safety
+/// `statement` must be valid.
+unsafe fn is_restored(statement: *mut Node) -> bool {
+    // SAFETY: the caller's promise; the hook owns nothing.
+    unsafe {
+        reserve::require();
+        crate::pg::server::restored::is_done(statement, workers::EXTENSION.as_ptr())
+    }
+}
+
+/// A statement that writes a distributed table out as one that selects from it, for COPY does not know such tables; others as they are.
+///
+/// # Safety
+/// `statement` must be valid.
+unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
+    // SAFETY: the caller's promise; the hook owns nothing.
+    unsafe {
+        if (*(*statement).utilityStmt).type_ != NodeTag::T_CopyStmt {
+            return statement;
+        }
+        reserve::require();
+        let changed = write::copy::as_query(statement);
+        if changed.is_null() { statement } else { changed }
+    }
+}
+
+/// Executes a TRUNCATE that we rather do than PostgreSQL, under the same condition as [`copies`]; true if it is done.
+///
+/// # Safety
+/// `statement` must be valid.
+unsafe fn truncates(statement: *mut TruncateStmt) -> bool {
+    let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
+    // SAFETY: the caller's promise; the hook owns nothing.
+    unsafe {
+        if alone {
+            reserve::require();
+        }
+        alone && truncate_hidden(statement)
+    }
+}
+
+/// Columnar tables are not decoded, so nobody is told that they are empty.
+///
+/// # Safety
+/// `statement` must be valid.
+#[pg_guard]
+unsafe extern "C-unwind" fn truncate_hidden(statement: *mut TruncateStmt) -> bool {
+    // SAFETY: the caller's promise.
+    error_fields::keep(|| unsafe { truncate::execute(statement, am::is_columnar) })
+}
+
+/// # Safety
+/// `statement` must be a statement on roles that has been executed.
+#[pg_guard]
+unsafe extern "C-unwind" fn after_roles(statement: *mut Node) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        owners::after(statement);
+        pipelines::owners::after(statement);
+    }
+}
+
+/// Executes a COPY that we rather do than PostgreSQL; true if it is done. Where a library comes after this one it is PostgreSQL's, for
+/// that library may want to see the statement.
+///
+/// # Safety
+/// The arguments must be those of the hook, the statement a COPY.
+unsafe fn copies(
+    statement: *mut CopyStmt,
+    text: *const std::ffi::c_char,
+    environment: *mut QueryEnvironment,
+    completion: *mut QueryCompletion,
+) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let statement = Statement::new(statement, text, environment);
+        if !write::is_alone() {
+            reserve::require();
+            if let Ok(rows) = u64::try_from(copy_to_nodes(statement)) {
+                if !write_buffer::is_empty() {
+                    flush_current();
+                }
+                report_copied(completion, rows);
+                return true;
+            }
+        }
+        let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
+        if !alone || !statement.fills_table() {
+            return false;
+        }
+        let rows = copy_from(statement);
+        let Ok(rows) = u64::try_from(rows) else { return false };
+        report_copied(completion, rows);
+        true
+    }
+}
+
+/// # Safety
+/// `completion` must be null or valid.
+unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
+    // SAFETY: the caller's promise.
+    if let Some(completion) = unsafe { completion.as_mut() } {
+        completion.commandTag = CommandTag::CMDTAG_COPY;
+        completion.nprocessed = rows;
+    }
+}
+
+/// The number of rows, or -1 if the table is this node's alone.
+#[pg_guard]
+unsafe extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
+    error_fields::keep(|| {
+        write::copy::fill(&statement, hypertable::copy::router)
+            .or_raise()
+            .map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
+    })
+}
+
+/// The number of rows, or -1 if the statement is left to PostgreSQL. What its input functions and constraints report keeps all fields.
+#[pg_guard]
+unsafe extern "C-unwind" fn copy_from(statement: Statement) -> i64 {
+    error_fields::keep(|| {
+        let rows = hypertable::copy::execute(&statement)
+            .or_else(|| columnar::copy::is_wanted().then(|| columnar::copy::execute(&statement)).flatten());
+        rows.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
+    })
+}
+
+/// True for the kinds of statement that [`before_utility`] does something about.
+fn concerns_us(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    let publishes = matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt);
+    let others = owners::concerns(tag) || workers::may_need_database_alone(tag);
+    publishes
+        || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_GrantStmt | T_DiscardStmt | T_CreateExtensionStmt)
+        || others
+}
+
+/// # Safety
+/// `node` must be a valid utility statement.
+#[pg_guard]
+unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        match (*node).type_ {
+            NodeTag::T_SecLabelStmt => label::before_statement(node.cast()),
+            NodeTag::T_CreatePublicationStmt | NodeTag::T_AlterPublicationStmt => {
+                columnar::statements::check_publication(node)
+            }
+            NodeTag::T_VacuumStmt => compat::stop_prefetch(),
+            NodeTag::T_GrantStmt => rights::before_grant(node.cast()),
+            NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
+            NodeTag::T_CreateExtensionStmt => ann::room::before_extension(node.cast()),
+            tag if owners::concerns(tag) => {
+                owners::before(node);
+                pipelines::owners::before(node);
+            }
+            _ => workers::hold_for_statement(node),
+        }
+    }
+}
+
+/// # Safety
+/// `statement` must be an ALTER TABLE statement that has been executed.
+#[pg_guard]
+unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        identity::after_alter_table(&*statement);
+        columnar::statements::after_alter_table(statement);
+    }
+}
