@@ -262,6 +262,18 @@ def test_no_scan_without_an_order(db, kind):
 
 
 @METHOD
+def test_scans_are_counted(db, kind):
+    """Who finds no scans in the statistics drops the index. Its column is of a domain."""
+    ok(db, "CREATE DOMAIN embedding AS vector(3); CREATE TABLE items (id int, v embedding); INSERT INTO items VALUES (1, '[1,2,3]'), (2, '[4,5,6]')")
+    index(db, kind)
+    ok(db, BY_INDEX)
+    for _ in range(3):
+        assert ok(db, "SELECT id FROM items ORDER BY v <-> '[4,5,5]' LIMIT 1") == [("2",)]
+    ok(db, "SELECT pg_stat_force_next_flush()")
+    assert ok(db, "SELECT idx_scan FROM pg_stat_user_indexes WHERE relname = 'items'") == [("3",)]
+
+
+@METHOD
 def test_crash_and_replica(make_server, copies, kind):
     """After signal 9 in the middle of writes the index has what the table has, and a replica finds the same rows."""
     server = make_server(config={"checkpoint_timeout": "1h"}, name="vectors")

@@ -26,7 +26,13 @@ unsafe extern "C-unwind" fn validate(_class: pg_sys::Oid) -> bool {
 /// The type modifier of a column, counted from 0; -1 if it has none.
 pub fn column_modifier(index: Rel, column: usize) -> i32 {
     // SAFETY: the index is open and has such a column.
-    unsafe { super::values::attributes((*index.raw()).rd_att).get(column).map_or(-1, |attribute| attribute.atttypmod) }
+    unsafe {
+        let Some(attribute) = super::values::attributes((*index.raw()).rd_att).get(column) else { return -1 };
+        let mut modifier = attribute.atttypmod;
+        // A domain has its own.
+        pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier);
+        modifier
+    }
 }
 
 /// What the support function of a number of the only column's operator class returns, an integer.
@@ -60,13 +66,15 @@ pub unsafe fn scan_state<'a, T>(scan: IndexScanDesc) -> &'a mut T {
     unsafe { &mut *(*scan).opaque.cast::<T>() }
 }
 
-/// Notes by what a scan orders, and returns the value: `None` if it is null, or if there is no order.
+/// Counts a scan, notes by what it orders, and returns the value: `None` if it is null, or if there is no order.
 ///
 /// # Safety
 /// Must be called from `amrescan`, with its arguments.
 pub unsafe fn set_order(scan: IndexScanDesc, orders: pg_sys::ScanKey, count: i32) -> Option<Datum> {
     // SAFETY: the caller's promise; core has made room for as many as the scan has.
     unsafe {
+        super::compat::count_scan((*scan).indexRelation);
+        super::compat::count_search(&mut *scan);
         if !orders.is_null() && count > 0 {
             std::ptr::copy(orders, (*scan).orderByData, count as usize);
         }

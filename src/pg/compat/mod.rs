@@ -318,7 +318,7 @@ unsafe fn access_counts(relation: pg_sys::Relation) -> *mut pg_sys::PgStat_Table
     }
 }
 
-/// Counts the start of a sequential scan.
+/// Counts the start of a sequential scan, or of one of an index.
 ///
 /// # Safety
 /// `relation` must be open.

@@ -215,3 +215,11 @@ pub fn rewrite(table: pg_sys::Oid) {
     // SAFETY: within a transaction that has an active snapshot; without options, which are one number.
     unsafe { cluster_rel(pg_sys::table_open(table, pg_sys::AccessExclusiveLock as i32), pg_sys::InvalidOid, &0) }
 }
+
+/// Counts a search of an index for EXPLAIN.
+pub fn count_search(scan: &mut pg_sys::IndexScanDescData) {
+    // SAFETY: null, or what the node that has begun the scan keeps as long as that.
+    if let Some(counts) = unsafe { scan.instrument.as_mut() } {
+        counts.nsearches += 1;
+    }
+}

@@ -201,3 +201,6 @@ pub fn rewrite(table: pg_sys::Oid) {
     // SAFETY: within a transaction that has an active snapshot; without options, which are one number.
     unsafe { cluster_rel(table, pg_sys::InvalidOid, &0) }
 }
+
+/// EXPLAIN does not count searches of an index.
+pub fn count_search(_scan: &mut pg_sys::IndexScanDescData) {}
