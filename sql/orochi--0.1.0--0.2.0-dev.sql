@@ -917,7 +917,7 @@ BEGIN
             RETURNING p.pipeline_id, p.owner::oid INTO pipeline, role;
         EXIT WHEN pipeline IS NULL OR EXISTS (SELECT FROM pg_roles r WHERE r.oid = role AND r.rolcanlogin);
         UPDATE orochi_internal.pipeline p SET trouble = format('the owner of the pipeline, role "%s", is not permitted to log in', pg_get_userbyid(role)),
-            trouble_at = COALESCE(p.trouble_at, clock_timestamp()), waiting = false, next_start = clock_timestamp() + interval '1 minute' WHERE p.pipeline_id = pipeline;
+            trouble_at = COALESCE(p.trouble_at, clock_timestamp()), waiting = false WHERE p.pipeline_id = pipeline;
     END LOOP;
 END $$;
 
@@ -925,7 +925,7 @@ CREATE VIEW orochi.pipelines AS
     SELECT p.pipeline_id, p.name, p.owner, p.source_type, p.target, p.format,
         CASE WHEN s.mine THEN p.options END AS options, p.missing,
         CASE WHEN p.state <> 'running' THEN p.state WHEN p.missing <> '{}' THEN 'incomplete' WHEN p.trouble IS NOT NULL AND p.waiting THEN 'waiting'
-            WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives THEN 'starting' ELSE 'running' END AS status,
+            WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives AND NOT pg_catalog.pg_is_in_recovery() THEN 'starting' ELSE 'running' END AS status,
         CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN p.trouble END AS detail,
         CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at
     FROM orochi_internal.pipeline p

@@ -4,6 +4,7 @@ import json
 import os
 import random
 import signal
+import subprocess
 import time
 
 import pytest
@@ -182,6 +183,39 @@ def test_replaced_files(db, folder):
     wait_for(db, "SELECT count(*) FROM t", [("7",)])
 
 
+@pytest.mark.parametrize("form", ["json", "csv"])
+def test_rotated_files(db, folder, form):
+    """A file that gets another name goes on where it was, also while the pipeline rests. A new one with the same content is new."""
+    def lines(*numbers):
+        return "".join(f'{{"id": {n}}}\n' if form == "json" else f"{n}\n" for n in numbers)
+
+    def rotate(*numbers):
+        for old, new in (("log.1", "log.2"), ("log", "log.1")):
+            if (folder / old).exists():
+                (folder / old).rename(folder / new)
+        write(folder / "log", ("id\n" if form == "csv" else "") + lines(*numbers))
+
+    found = "SELECT string_agg(id::text, '' ORDER BY id) FROM t"
+    ok(db, "CREATE TABLE t (id int)")
+    rotate(1, 2)
+    if subprocess.check_output(["stat", "--format=%W", folder / "log"]).strip() == b"0":
+        pytest.skip("the file system does not tell when files were created")
+    pipeline = start(db, "file", "t", form, path=f"{folder}/log*")
+    wait_for(db, found, [("12",)])
+    rotate(3)
+    wait_for(db, found, [("123",)])
+    ok(db, f"SELECT orochi.pause_pipeline({pipeline})")
+    with open(folder / "log", "a", encoding="utf-8") as file:
+        file.write(lines(4))
+    rotate(5, 6)
+    ok(db, f"SELECT orochi.resume_pipeline({pipeline})")
+    wait_for(db, found, [("123456",)])
+    content = (folder / "log.2").read_bytes()
+    (folder / "log.2").unlink()
+    write(folder / "log.new", content)
+    wait_for(db, found, [("11223456",)])
+
+
 def test_rights(db, folder):
     """A pipeline has its owner's rights, nobody else changes it or sees what it says, and it follows its owner and its target."""
     ok(db, "CREATE ROLE loader LOGIN; CREATE ROLE stranger LOGIN; CREATE TABLE t (id int, who name DEFAULT current_user); GRANT SELECT ON t TO loader")
@@ -198,6 +232,8 @@ def test_rights(db, folder):
         ok(db, "RESET ROLE; GRANT pg_read_server_files TO loader")
         wait_for(db, "SELECT * FROM t", [("1", "loader")])
         wait_for(db, "SELECT message, sqlstate FROM orochi.pipeline_dead_letters", [('{"id": -1}', "42501")])
+        ok(db, "REVOKE pg_read_server_files FROM loader")
+        wait_for(db, "SELECT status, detail LIKE '%pg_read_server_files%' FROM orochi.pipelines", [("failing", "t")])
         ok(db, "SET ROLE stranger")
         assert ok(db, "SELECT owner, options, detail FROM orochi.pipelines") == [("loader", None, None)]
         assert ok(db, "SELECT count(*) FROM orochi.pipeline_dead_letters") == ok(db, "SELECT messages FROM orochi.pipeline_stats(1)") == [("0",)]
@@ -295,6 +331,41 @@ def test_lost_messages(db, broker):
     wait_for(db, f"SELECT status, detail LIKE '%deleted before they were read%' FROM orochi.pipeline_status({pipeline})", [("failing", "t")])
     ok(db, f"SELECT orochi.alter_pipeline({pipeline}, '{{\"on_loss\": \"skip\"}}')")
     wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{10,15,16,17,18,19}",)])
+
+
+def test_topic_made_anew(db, broker):
+    """Its offsets mean other messages, also when it has come as far as the old one."""
+    ok(db, "CREATE TABLE t (id int)")
+    broker.create_topic("anew")
+    broker.produce("anew", [json.dumps({"id": i}) for i in range(3)])
+    pipeline = start(db, "kafka", "t", brokers=[broker.address], topic="anew")
+    wait_for(db, "SELECT count(*) FROM t", [("3",)])
+    ok(db, f"SELECT orochi.pause_pipeline({pipeline})")
+    broker.delete_topic("anew")
+    broker.create_topic("anew")
+    broker.produce("anew", [json.dumps({"id": i}) for i in range(3, 8)])
+    ok(db, f"SELECT orochi.resume_pipeline({pipeline})")
+    wait_for(db, f"SELECT status, detail LIKE '%made anew%' FROM orochi.pipeline_status({pipeline})", [("failing", "t")])
+    ok(db, f"SELECT orochi.alter_pipeline({pipeline}, '{{\"on_loss\": \"skip\"}}')")
+    wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{0,1,2,3,4,5,6,7}",)])
+
+
+def test_standby(make_server, copies, folder):
+    """It does not miss the process, and has one that goes on where the other was when it is promoted."""
+    primary = make_server()
+    primary.query("CREATE EXTENSION orochi; CREATE TABLE t (id int)")
+    write(folder / "a.json", '{"id": 1}\n')
+    session = primary.connect()
+    start(session, "file", "t", path=f"{folder}/*.json")
+    wait_for(session, "SELECT id FROM t", [("1",)])
+    ok(session, "UPDATE orochi_internal.pipeline SET wanted_at = wanted_at - interval '1 minute'")
+    copies.append(primary.replica())
+    session = copies[0].connect()
+    assert ok(session, "SELECT status, pid FROM orochi.pipelines") == [("running", None)]
+    assert ok(session, "SELECT detail FROM orochi.health() WHERE \"check\" = 'pipeline'") == []
+    ok(session, "SELECT pg_promote()")
+    write(folder / "b.json", '{"id": 2}\n')
+    wait_for(session, "SELECT id FROM t ORDER BY id", [("1",), ("2",)])
 
 
 def test_broker_away(db):

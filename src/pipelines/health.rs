@@ -3,6 +3,7 @@
 use super::as_keeper;
 use super::process::READING;
 use crate::monitor::health::{HealthRow, Status, findings};
+use crate::pg::server;
 
 /// Pipelines that should run and do not. Texts of errors are for their owners.
 const STOPPED: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
@@ -36,6 +37,10 @@ const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name)
 
 /// Adds a row for each pipeline that does not run though it should or is stuck, and for each with dead letters. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
+    // Pipelines run on the primary, which tells of them.
+    if server::in_recovery() {
+        return;
+    }
     let silent = SILENT.replace("$reading", &format!("'{}'", READING.to_string_lossy()));
     for (query, status) in [(STOPPED, Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)] {
         for [pipeline, detail, hint] in as_keeper(|| findings(query)) {

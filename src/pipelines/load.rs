@@ -3,7 +3,7 @@
 use super::columns::Columns;
 use super::format::{Malformed, Row};
 use super::process::WRITING;
-use super::record::{Checkpoint, Checkpoints, Place, Proof, Record, Trouble};
+use super::record::{Checkpoint, Checkpoints, Proof, Record, Trouble};
 use super::{as_keeper, done};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::CString;
-use std::rc::Rc;
 
 /// The rows of the current statement, for [`load`]'s INSERT, as values of the types that it names.
 #[pg_extern(sql = r#"
@@ -68,21 +67,16 @@ pub struct Loader {
 
 impl Loader {
     /// Notes where places begin or go on, before anything is read there.
-    pub fn start(&mut self, starts: &[(Rc<Place>, i64)]) {
-        let mark =
-            |place: &Place| if let Proof::Version(version) = &place.proof { Some(version.clone()) } else { None };
-        let describe = |(place, position): &(Rc<Place>, i64)| {
-            let previous = self.checkpoints.get(&place.name).map(|known| known.position);
+    pub fn start(&mut self, starts: Checkpoints) {
+        let describe = |(name, Checkpoint { position, mark }): (&String, &Checkpoint)| {
+            let previous = self.checkpoints.get(name).map(|known| known.position);
             json!({
-                "source": place.name, "position": position, "previous": previous, "mark": mark(place), "messages": 0, "rows": 0, "rejected": 0, "bytes": 0,
+                "source": name, "position": position, "previous": previous, "mark": mark, "messages": 0, "rows": 0, "rejected": 0, "bytes": 0,
             })
         };
         let described = starts.iter().map(describe).collect();
         server::transaction(|| as_keeper(|| advance(self.pipeline, described)));
-        let known = |(place, position): &(Rc<Place>, i64)| {
-            (place.name.clone(), Checkpoint { position: *position, mark: mark(place) })
-        };
-        self.checkpoints.extend(starts.iter().map(known));
+        self.checkpoints.extend(starts);
     }
 
     /// Writes messages, in their order, in as few transactions as their errors allow. When something is wrong with more than single messages it says how many are done.
@@ -155,7 +149,7 @@ impl Loader {
                                 return Err((at, Trouble::failing(format!("{place} at {start}: {unclear}"))));
                             }
                             Err(Malformed::Bytes { .. })
-                                if !knows_encoding && matches!(record.place.proof, Proof::Content(_)) =>
+                                if !knows_encoding && matches!(record.place.proof, Proof::Content(..)) =>
                             {
                                 return Err((at, unreadable(record)));
                             }

@@ -93,7 +93,7 @@ impl Run {
             ))));
         };
         let options = Options::checked(options.0);
-        if options.need_server(source_type) && !server::may_read_files() {
+        if !may_read(&options, source_type) {
             return Some(Err(Trouble::failing(
                 "the owner lacks the privileges of role pg_read_server_files, which files on the server and its object store need",
             )));
@@ -118,7 +118,8 @@ impl Run {
             if asked.elapsed() >= QUESTION {
                 asked = Instant::now();
                 worker::report_statistics();
-                if !memory.guarded(|| server::transaction(|| is_wanted(pipeline))).is_ok_and(|wanted| wanted) {
+                let goes_on = || is_wanted(pipeline) && may_read(&self.options, self.source_type);
+                if !memory.guarded(|| server::transaction(goes_on)).is_ok_and(|goes_on| goes_on) {
                     return;
                 }
             }
@@ -166,7 +167,7 @@ impl Run {
                 Found::Messages(messages) if messages.is_empty() => return Ok(source.pause()),
                 Found::Messages(messages) => *pending = messages,
                 Found::Starts(starts) => {
-                    self.loader.start(&starts);
+                    self.loader.start(starts);
                     return Ok(Duration::ZERO);
                 }
             }
@@ -205,6 +206,11 @@ fn checkpoints(pipeline: i64) -> Checkpoints {
             found.map(read).collect()
         })
     }))
+}
+
+/// Whether the owner has the rights for its source. Within a transaction.
+fn may_read(options: &Options, source_type: SourceType) -> bool {
+    !options.need_server(source_type) || server::may_read_files()
 }
 
 fn is_wanted(pipeline: i64) -> bool {

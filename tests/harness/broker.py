@@ -64,6 +64,12 @@ class Broker:
         for made in admin.create_topics([new]).values():
             made.result(30)
 
+    def delete_topic(self, name):
+        """Deletes a topic and waits until it is gone."""
+        admin = self.admin()
+        for done in admin.delete_topics([name]).values():
+            done.result(30)
+
     def produce(self, topic, messages, partition=None):
         """Sends messages, and returns when the broker has them."""
         producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0})

@@ -70,7 +70,7 @@ impl Bucket {
             Some(last) if is_last => last.end = end,
             Some(_) => {}
             // It has no messages, and need not be looked at again.
-            None => return Ok(Found::Starts(vec![(place, end)])),
+            None => return Ok(Found::Starts([place.start(end)].into())),
         }
         Ok(Found::Messages(records))
     }

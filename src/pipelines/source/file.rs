@@ -1,8 +1,8 @@
 //! Files on the server: all that a path or a pattern names, new ones and lines that are appended included.
 
-use super::{Context, Found, Source, glob, stretch};
+use super::{Context, Found, Source, glob, renamed, stretch};
 use crate::pipelines::format::Layout;
-use crate::pipelines::record::{Checkpoint, Checkpoints, HEAD, Mark, Place, Proof, Record, Trouble};
+use crate::pipelines::record::{Checkpoint, Checkpoints, FileId, HEAD, Mark, Place, Proof, Record, Trouble};
 use std::collections::HashMap;
 use std::fs::{File, Metadata};
 use std::io;
@@ -42,9 +42,8 @@ impl Files {
     }
 
     /// The next messages of a file.
-    fn read(&mut self, path: &Path, name: &str, known: Option<&Checkpoint>) -> Result<Vec<Record>, Problem> {
-        // A named pipe would keep the process until somebody writes to it.
-        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    fn read(&mut self, path: &Path, name: &str, checkpoints: &Checkpoints) -> Result<Vec<Record>, Problem> {
+        let file = open(path)?;
         let about = file.metadata()?;
         if !about.is_file() {
             let is_named = self.context.options.text("path") == Some(name);
@@ -60,12 +59,12 @@ impl Files {
             size: about.size(),
             modified: (about.mtime(), about.mtime_nsec()),
             settled,
-            position: known.map_or(-1, |known| known.position),
+            position: checkpoints.get(name).map_or(-1, |known| known.position),
         };
         if self.seen.get(name) == Some(&seen) {
             return Ok(Vec::new());
         }
-        let records = self.next(&file, about.size(), name, known, settled)?;
+        let records = self.next(&file, &about, name, checkpoints, settled)?;
         if records.is_empty() {
             self.seen.insert(name.into(), seen);
         }
@@ -75,29 +74,33 @@ impl Files {
     fn next(
         &self,
         file: &File,
-        size: u64,
+        about: &Metadata,
         name: &str,
-        known: Option<&Checkpoint>,
+        checkpoints: &Checkpoints,
         settled: bool,
     ) -> Result<Vec<Record>, Problem> {
+        let (size, identity) = (about.size(), FileId::of(about));
         let beginning = part(file, 0, BEGINNING)?;
         let whole = settled && beginning.len() as u64 >= size;
         let context = &self.context;
         let layout = Layout::of_file(context.format, &context.options, &context.columns, &beginning, whole)?;
         let Some(layout) = layout else { return Ok(Vec::new()) };
-        let mut position = layout.body as i64;
-        if let Some(known) = known {
-            match check(file, size, &beginning, known, layout.has_lines())? {
-                None => position = known.position,
-                Some(what) if context.options.text("on_replace") != Some("restart") => {
-                    return Err(Problem::Trouble(Trouble::failing(what)));
-                }
-                Some(_) => {}
+        let known = checkpoints.get(name).filter(|known| known.position > 0);
+        let change = known.map(|known| check(file, size, &beginning, known, layout.has_lines())).transpose()?.flatten();
+        let known = known.filter(|_| change.is_none());
+        if known.is_none() && identity.is_some_and(|file| renamed::is_suspected(name, file, checkpoints)) {
+            let moved = renamed::checkpoints(context.options.text("path").unwrap_or_default(), checkpoints)?;
+            if !moved.is_empty() {
+                return Err(Problem::Renamed(moved));
             }
         }
+        if let Some(what) = change.filter(|_| context.options.text("on_replace") != Some("restart")) {
+            return Err(Problem::Trouble(Trouble::failing(what)));
+        }
+        let position = known.map_or(layout.body as i64, |known| known.position);
         let mut head = beginning;
         head.truncate(HEAD);
-        let place = Rc::new(Place { name: name.into(), layout, proof: Proof::Content(head) });
+        let place = Rc::new(Place { name: name.into(), layout, proof: Proof::Content(head, identity) });
         Ok(stretch::cut(&place, position, size, settled, |from, length| Ok::<_, Problem>(part(file, from, length)?))?.0)
     }
 }
@@ -116,7 +119,7 @@ impl Source for Files {
         let mut trouble = None;
         for path in paths {
             let name = path.to_string_lossy().into_owned();
-            match self.read(&path, &name, checkpoints.get(&name)) {
+            match self.read(&path, &name, checkpoints) {
                 Ok(records) if records.is_empty() => self.turn = PathBuf::new(),
                 Ok(records) => {
                     self.turn = path;
@@ -125,6 +128,7 @@ impl Source for Files {
                 Err(Problem::Trouble(found)) => {
                     trouble.get_or_insert(Trouble { what: format!("file {name}: {}", found.what), ..found });
                 }
+                Err(Problem::Renamed(moved)) => return Ok(Found::Starts(moved)),
                 // It has been removed since.
                 Err(Problem::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(Problem::Io(error)) => {
@@ -143,6 +147,8 @@ impl Source for Files {
 enum Problem {
     Io(io::Error),
     Trouble(Trouble),
+    /// These checkpoints have to be kept first.
+    Renamed(Checkpoints),
 }
 
 impl From<io::Error> for Problem {
@@ -165,6 +171,17 @@ fn no_file(about: &Metadata) -> Trouble {
     })
 }
 
+fn open(path: &Path) -> io::Result<File> {
+    // A named pipe would keep the process until somebody writes to it.
+    File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)
+}
+
+/// Whether a file begins with what has been read up to a checkpoint.
+pub fn is_as_read(path: &Path, known: &Checkpoint) -> io::Result<bool> {
+    let file = open(path)?;
+    Ok(check(&file, file.metadata()?.size(), &part(&file, 0, HEAD)?, known, false)?.is_none())
+}
+
 /// Up to `length` bytes of a file.
 fn part(file: &File, position: u64, length: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
@@ -182,13 +199,7 @@ fn part(file: &File, position: u64, length: usize) -> io::Result<Vec<u8>> {
 }
 
 /// What has happened to a file besides being appended to since its first `known.position` bytes were read.
-fn check(
-    file: &File,
-    size: u64,
-    beginning: &[u8],
-    known: &Checkpoint,
-    has_lines: bool,
-) -> Result<Option<String>, Problem> {
+fn check(file: &File, size: u64, beginning: &[u8], known: &Checkpoint, has_lines: bool) -> io::Result<Option<String>> {
     let position = known.position as u64;
     if size < position {
         return Ok(Some(format!("it has {size} bytes, of which {position} had been read: it was cut or replaced")));
@@ -197,7 +208,7 @@ fn check(
     let tail = part(file, position.saturating_sub(mark.tail as u64), mark.tail)?;
     // The file may have been shorter when the mark was made.
     let head = &beginning[..beginning.len().min(mark.head)];
-    if Mark::new(head, known.position, &tail) != mark {
+    if Mark::new(head, known.position, &tail, mark.file) != mark {
         return Ok(Some(format!("it was replaced or changed after {position} bytes of it had been read")));
     }
     let next = part(file, position, 1)?;

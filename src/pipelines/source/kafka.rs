@@ -3,7 +3,7 @@
 use super::{Context, Found, MOST_BYTES, MOST_MESSAGES, Source};
 use crate::pipelines::format::Layout;
 use crate::pipelines::options::Options;
-use crate::pipelines::record::{Checkpoints, Place, Proof, Record, Trouble};
+use crate::pipelines::record::{Checkpoint, Checkpoints, Place, Proof, Record, Trouble, message_mark};
 use rdkafka::client::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
@@ -52,13 +52,15 @@ pub struct Topic {
     options: Options,
     /// The partitions that are read.
     places: BTreeMap<i32, Rc<Place>>,
+    /// The client has been told of all of them.
+    is_assigned: bool,
     context: Context,
     looked: Option<Instant>,
     /// When a broker has last been heard of.
     heard: Instant,
     /// What the broker has last complained about.
     trouble: Option<Trouble>,
-    /// A partition whose next messages the broker has deleted.
+    /// A partition whose next messages the broker has deleted, or which has been made anew.
     lost: Option<i32>,
 }
 
@@ -76,6 +78,7 @@ impl Topic {
             topic,
             options,
             places: BTreeMap::new(),
+            is_assigned: false,
             context,
             looked: None,
             heard: Instant::now(),
@@ -85,7 +88,7 @@ impl Topic {
     }
 
     /// Looks for partitions that are not read yet. Returns where new ones begin, which has to be kept before they are read.
-    fn look(&mut self, checkpoints: &Checkpoints) -> Result<Vec<(Rc<Place>, i64)>, Trouble> {
+    fn look(&mut self, checkpoints: &Checkpoints) -> Result<Checkpoints, Trouble> {
         let metadata = self.consumer.fetch_metadata(Some(&self.topic), ANSWER).map_err(|error| self.explain(&error))?;
         let topic = metadata.topics().iter().find(|topic| topic.name() == self.topic);
         let partitions: Vec<i32> =
@@ -93,7 +96,7 @@ impl Topic {
         if partitions.is_empty() {
             return Err(Trouble::waiting(format!("topic \"{}\" does not exist at {}", self.topic, self.brokers)));
         }
-        let mut starts = Vec::new();
+        let mut starts = Checkpoints::new();
         // Messages of partitions that are added later have all come since the pipeline began.
         let is_first = partitions.iter().all(|partition| !checkpoints.contains_key(&self.name(*partition)));
         for partition in partitions {
@@ -101,29 +104,36 @@ impl Topic {
                 continue;
             }
             let layout = Layout::of_messages(self.context.format, &self.options, &self.context.columns)?;
-            let place = Rc::new(Place { name: self.name(partition), layout, proof: Proof::Name });
+            let place = Rc::new(Place { name: self.name(partition), layout, proof: Proof::Message });
             if checkpoints.contains_key(&place.name) {
                 self.places.insert(partition, place);
             } else {
                 let (low, high) = self.watermarks(partition)?;
                 let begins_last = is_first && self.options.text("start_from") == Some("latest");
-                starts.push((place, if begins_last { high } else { low }));
+                starts.extend([place.start(if begins_last { high } else { low })]);
             }
         }
         Ok(starts)
     }
 
-    /// Reads all partitions from where their checkpoints are.
+    /// Reads all partitions from the last message that was read, if that is still there: offsets begin anew in a topic that is made anew.
     fn assign(&self, checkpoints: &Checkpoints) -> Result<(), Trouble> {
-        let list = self.list(checkpoints)?;
+        let list = self.list(checkpoints, |partition, known| {
+            let is_there = known.mark.is_some() && self.watermarks(partition)?.0 < known.position;
+            Ok(known.position - i64::from(is_there))
+        })?;
         self.consumer.assign(&list).map_err(|error| self.explain(&error))
     }
 
-    fn list(&self, checkpoints: &Checkpoints) -> Result<TopicPartitionList, Trouble> {
+    fn list(
+        &self,
+        checkpoints: &Checkpoints,
+        offset: impl Fn(i32, &Checkpoint) -> Result<i64, Trouble>,
+    ) -> Result<TopicPartitionList, Trouble> {
         let mut list = TopicPartitionList::new();
         for (partition, place) in &self.places {
             if let Some(checkpoint) = checkpoints.get(&place.name) {
-                let offset = Offset::Offset(checkpoint.position);
+                let offset = Offset::Offset(offset(*partition, checkpoint)?);
                 list.add_partition_offset(&self.topic, *partition, offset).map_err(|error| self.explain(&error))?;
             }
         }
@@ -180,6 +190,13 @@ impl Topic {
         (start >= known.position).then(|| Record { place: place.clone(), start, end: start + 1, bytes })
     }
 
+    /// Whether a message stands where another one has been read.
+    fn is_another(&self, message: &BorrowedMessage, checkpoints: &Checkpoints) -> bool {
+        let known = self.places.get(&message.partition()).and_then(|place| checkpoints.get(&place.name));
+        let mark = known.filter(|known| known.position == message.offset() + 1).and_then(|known| known.mark.as_ref());
+        mark.is_some_and(|mark| *mark != message_mark(message.payload()))
+    }
+
     /// What to do about messages that the broker has deleted before they were read.
     fn skip(&mut self, partition: i32, checkpoints: &Checkpoints) -> Result<Found, Trouble> {
         let place = self.places.get(&partition).cloned();
@@ -190,15 +207,16 @@ impl Topic {
         };
         let (low, high) = self.watermarks(partition)?;
         if self.options.text("on_loss") != Some("skip") {
+            let why = if known < low { "some were deleted before they were read" } else { "it has been made anew" };
             return Err(Trouble::failing(format!(
-                "partition {} has messages {low} to {high}, but the next one is {known}: some were deleted before they were read. Option \"on_loss\" may be \"skip\"",
+                "partition {} has messages {low} to {high}, and the next one is {known}: {why}. With option \"on_loss\" as \"skip\" the pipeline goes on with {low}",
                 place.name
             )));
         }
         self.lost = None;
         self.looked = None;
         self.places.clear();
-        Ok(Found::Starts(vec![(place, low)]))
+        Ok(Found::Starts([place.start(low)].into()))
     }
 }
 
@@ -208,14 +226,17 @@ impl Source for Topic {
             return self.skip(partition, checkpoints);
         }
         let is_due = self.looked.is_none_or(|looked| looked.elapsed() >= NEW_PARTITIONS);
-        if self.trouble.is_some() || is_due || self.heard.elapsed() >= QUIET {
+        if !self.is_assigned || self.trouble.is_some() || is_due || self.heard.elapsed() >= QUIET {
             let known = self.places.len();
-            let starts = self.look(checkpoints).map_err(|trouble| self.reason(trouble))?;
+            let starts = self.look(checkpoints);
+            self.is_assigned &= self.places.len() == known;
+            let starts = starts.map_err(|trouble| self.reason(trouble))?;
             if !starts.is_empty() {
                 return Ok(Found::Starts(starts));
             }
-            if self.places.len() != known {
+            if !self.is_assigned {
                 self.assign(checkpoints)?;
+                self.is_assigned = true;
             }
             self.trouble = None;
             self.heard = Instant::now();
@@ -225,6 +246,10 @@ impl Source for Topic {
         while records.len() < MOST_MESSAGES && bytes < MOST_BYTES {
             match self.consumer.poll(WAIT[usize::from(!records.is_empty())]) {
                 None => break,
+                Some(Ok(message)) if self.is_another(&message, checkpoints) => {
+                    self.lost = Some(message.partition());
+                    break;
+                }
                 Some(Ok(message)) => {
                     self.heard = Instant::now();
                     bytes += message.payload_len();
@@ -237,6 +262,8 @@ impl Source for Topic {
                         Some(RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::OffsetOutOfRange)
                     ) {
                         self.lost = self.find_lost(checkpoints);
+                        // The client has stopped reading it.
+                        self.is_assigned = false;
                     }
                     self.trouble = Some(trouble);
                     break;
@@ -256,7 +283,7 @@ impl Source for Topic {
 
     fn committed(&mut self, checkpoints: &Checkpoints) {
         // For those who look at the group in Kafka; nothing here depends on it.
-        if let Ok(list) = self.list(checkpoints) {
+        if let Ok(list) = self.list(checkpoints, |_, known| Ok(known.position)) {
             let _ = self.consumer.commit(&list, CommitMode::Async);
         }
     }

@@ -4,11 +4,12 @@ mod bucket;
 mod file;
 mod glob;
 mod kafka;
+mod renamed;
 mod stretch;
 
 use super::columns::Columns;
 use super::options::{Format, Options, SourceType};
-use super::record::{Checkpoints, Place, Record, Trouble};
+use super::record::{Checkpoints, Record, Trouble};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub enum Found {
     /// The next messages, behind those that are committed; none if there are none now.
     Messages(Vec<Record>),
     /// Where new places begin, or old ones go on. It is kept before anything is read there.
-    Starts(Vec<(Rc<Place>, i64)>),
+    Starts(Checkpoints),
 }
 
 /// A place that messages come from, for as long as a process runs a pipeline.
