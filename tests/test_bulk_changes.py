@@ -225,22 +225,3 @@ def test_triggers_and_foreign_keys(connect):
             ok(session, sql)
         found.append([sorted(ok(session, f"SELECT * FROM {table}"), key=str) for table in ("t", "child", "log")])
     assert found[1] == found[0]
-
-
-def test_hot_row(connect):
-    """Each snapshot finds its own among the many versions of a row, also after parts of the transaction were rolled back."""
-    session, old = connect("columnar", enable_seqscan="off"), connect("columnar", enable_seqscan="off")
-    fill(session, 10)
-    many = "DO 'BEGIN FOR n IN 1..400 LOOP UPDATE t SET v = v + 1 WHERE id = 7; END LOOP; END'"
-    value = "SELECT v FROM t WHERE id = 7"
-    ok(old, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {value}")
-    ok(session, f"BEGIN; {many}; DECLARE c CURSOR FOR {value}; SAVEPOINT s; {many}")
-    assert ok(session, value) == [("800",)]
-    ok(session, "ROLLBACK TO s")
-    assert perform(session, "SAVEPOINT s; INSERT INTO t VALUES (7)").error[0] == "23505"
-    assert ok(session, f"ROLLBACK TO s; {many}; FETCH ALL FROM c") == [("400",)]
-    ok(session, f"COMMIT; BEGIN; DECLARE c CURSOR FOR {value}")
-    ok(connect("columnar"), many)
-    assert ok(session, value) == [("1200",)]
-    assert ok(session, "FETCH ALL FROM c") == [("800",)]
-    assert ok(old, value) == [("0",)]

@@ -230,6 +230,7 @@ unsafe extern "C-unwind" fn index_fetch_tuple(
         let is_replaced = Snap::new(snapshot).kind() == Kind::Dirty
             && tid::from_tid(*item).is_some_and(|row| bulk::has_just_updated(Rel::new((*data).rel), row));
         let found = !is_replaced && fetch::fetch(data, *item, snapshot, slot);
+        (*fetch::progress(data)).has_found = found;
         if !all_dead.is_null() {
             *all_dead = !found && !is_replaced && fetch::is_dead_to_all(data, *item);
         }

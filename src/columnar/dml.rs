@@ -1,11 +1,11 @@
 //! UPDATE and DELETE (docs/storage.md, "Writing").
 
-use super::bulk;
 use super::read::{by_number, lookup};
 use super::row_state::{self, By, Handle, Holders, Resolved};
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
 use super::write::pressure;
+use super::{bulk, unique_keys};
 use crate::pg::Rel;
 use crate::pg::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 use crate::pg::snapshot::Snap;
@@ -254,6 +254,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     if let Some(next) = change.crosscheck.is_null().then(in_bulk).flatten() {
         // SAFETY: as above.
         unsafe { updated(table, old, (next.row, new), pg_sys::InvalidTransactionId, change.cid) };
+        unique_keys::note_update(table, old, next.row, next.keeps_key);
         let lock_mode =
             if next.keeps_key { LockTupleMode::LockTupleNoKeyExclusive } else { LockTupleMode::LockTupleExclusive };
         return Updated { result: TM_Result::TM_Ok, failure: TM_FailureData::default(), lock_mode };
@@ -293,6 +294,8 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
             retire(&store, old, handle, change.cid);
             // SAFETY: the caller's promise.
             unsafe { updated(table, old, (number, new), xmax, change.cid) };
+            unique_keys::adopt_all(table);
+            unique_keys::note_update(table, old, number, key_intact);
         } else {
             translate(&store, old, &mut failure);
         }

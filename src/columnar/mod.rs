@@ -22,6 +22,7 @@ pub mod stripe;
 pub mod successor;
 mod surroundings;
 mod transaction;
+pub mod unique_keys;
 mod vacuum;
 pub mod write;
 

@@ -1,9 +1,9 @@
 //! PostgreSQL's nodes that fetch rows of columnar tables by their TIDs: what they have to know before they begin.
 
-use crate::columnar::am;
 use crate::columnar::store::slot;
-use crate::pg::compat;
+use crate::columnar::{am, unique_keys};
 use crate::pg::named_columns::wanted_columns;
+use crate::pg::{Rel, compat};
 use pgrx::pg_sys::*;
 
 /// Tells the slot of an index or bitmap scan which columns the node looks at, so that no others are decoded, and keeps it from reading ahead blocks that
@@ -35,8 +35,17 @@ pub fn prepare(node: *mut PlanState) {
         if !am::is_columnar(scan.ss_currentRelation) {
             return;
         }
-        if (*node).type_ == NodeTag::T_BitmapHeapScanState {
-            compat::stop_bitmap_prefetch(node.cast());
+        let index = match (*node).type_ {
+            NodeTag::T_IndexScanState => (*node.cast::<IndexScanState>()).iss_RelationDesc,
+            NodeTag::T_IndexOnlyScanState => (*node.cast::<IndexOnlyScanState>()).ioss_RelationDesc,
+            _ => {
+                compat::stop_bitmap_prefetch(node.cast());
+                std::ptr::null_mut()
+            }
+        };
+        // EXPLAIN opens none.
+        if !index.is_null() {
+            unique_keys::adopt(Rel::new(index));
         }
         let wanted = wanted(scan, looks_at);
         if wanted.contains(&false) {

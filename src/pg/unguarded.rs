@@ -41,6 +41,21 @@ unsafe extern "C-unwind" {
     pub fn palloc(size: usize) -> *mut std::ffi::c_void;
     /// Frees memory (utils/palloc.h).
     pub fn pfree(pointer: *mut std::ffi::c_void);
+    /// Adds an entry to a B-tree (access/nbtree.h).
+    pub fn btinsert(
+        index: pg_sys::Relation,
+        values: *mut pg_sys::Datum,
+        nulls: *mut bool,
+        row: pg_sys::ItemPointer,
+        table: pg_sys::Relation,
+        check: pg_sys::IndexUniqueCheck::Type,
+        is_unchanged: bool,
+        info: *mut pg_sys::IndexInfo,
+    ) -> bool;
+    /// Finds the next entry of a B-tree (access/nbtree.h).
+    pub fn btgettuple(scan: pg_sys::IndexScanDesc, direction: pg_sys::ScanDirection::Type) -> bool;
+    /// Has a scan of a B-tree start over; without keys with those that it has (access/nbtree.h).
+    pub fn btrescan(scan: pg_sys::IndexScanDesc, keys: pg_sys::ScanKey, count: c_int, order: pg_sys::ScanKey, _: c_int);
     /// Plans a query (optimizer/planner.h).
     pub fn standard_planner(
         query: *mut pg_sys::Query,

@@ -21,6 +21,37 @@ pub struct ColumnarFetch {
     state: Option<ContextOwned<FetchState>>,
     /// The last row was known to be hidden, and to be seen by others.
     was_hidden: bool,
+    progress: Progress,
+}
+
+/// How far the scan of an index has come.
+#[derive(Default)]
+pub struct Progress {
+    /// Decided at the first entry, for the index may be changed meanwhile.
+    pub walk: Option<Walk>,
+    /// The row of the last entry is visible.
+    pub has_found: bool,
+    /// It has been told that there are no more entries in this direction, without the index being asked.
+    pub ended: Option<pg_sys::ScanDirection::Type>,
+}
+
+/// Which entries it meets.
+#[derive(Clone, Copy)]
+#[repr(u8)]
+pub enum Walk {
+    AsAsked,
+    NewestFirst,
+    /// The same until a row is visible.
+    ToNewestVisible,
+}
+
+/// Where a fetch notes that.
+///
+/// # Safety
+/// `fetch` must come from [`begin`].
+pub unsafe fn progress(fetch: *mut pg_sys::IndexFetchTableData) -> *mut Progress {
+    // SAFETY: the caller's promise.
+    unsafe { &raw mut (*fetch.cast::<ColumnarFetch>()).progress }
 }
 
 impl ColumnarFetch {
@@ -90,7 +121,8 @@ pub unsafe fn begin(table: Rel) -> *mut pg_sys::IndexFetchTableData {
         }
         let fetch = pg_sys::palloc(size_of::<ColumnarFetch>()).cast::<ColumnarFetch>();
         let base = pg_sys::IndexFetchTableData { rel: table.raw() };
-        fetch.write(ColumnarFetch { base, memory: pg_sys::CurrentMemoryContext, state: None, was_hidden: false });
+        let memory = pg_sys::CurrentMemoryContext;
+        fetch.write(ColumnarFetch { base, memory, state: None, was_hidden: false, progress: Progress::default() });
         fetch.cast()
     }
 }
@@ -105,6 +137,7 @@ pub unsafe fn reset(fetch: *mut pg_sys::IndexFetchTableData) {
         if let Some(state) = (*fetch.cast::<ColumnarFetch>()).state() {
             drop(state.store.take());
         }
+        *progress(fetch) = Progress { ended: (*progress(fetch)).ended, ..Progress::default() };
     }
 }
 
