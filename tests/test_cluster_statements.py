@@ -329,3 +329,34 @@ def test_copy(cluster, pair, making):
             statement, rows = f"COPY t (id, v) FROM STDIN (ON_ERROR {options})", f"{600 + number}\t1\nx\t2\n{700 + number}\ty\n{800 + number}\t4\n"
             assert copy(pair.nodes[number % 3], statement, rows) == copy(pair.plain, statement, rows), options
     assert pair.are_equal()
+
+
+@pytest.mark.parametrize("default", ["0", "counted()"])
+def test_long_copy(cluster, default):
+    """Nodes store rows while more are read: an error on either side, or a query in between, finds them at that."""
+    cluster.query("""CREATE TABLE few (id int); SELECT orochi.create_distributed_table('few', 'id'); INSERT INTO few SELECT generate_series(1, 9);
+        CREATE SEQUENCE line; CREATE FUNCTION counted() RETURNS int LANGUAGE plpgsql
+        AS 'BEGIN IF nextval(''line'') % 7000 = 0 THEN RETURN (SELECT count(*) - 9 FROM few); END IF; RETURN 0; END'""")
+    cluster.query(f"CREATE TABLE streamed (id int, big bigint CHECK (big <> 1), t text, zero int DEFAULT {default})")
+    cluster.query("SELECT orochi.create_distributed_table('streamed', 'id')")
+    rows = [f"{-i}\t{-2 ** 63 + i}\ta\\\\{i}\n" for i in range(30_000)] + ["\\N\t\\N\t\\N\n"]
+    statement, session = "COPY streamed (id, big, t) FROM STDIN", cluster.connect(1)
+    try:
+        ok(session, "BEGIN; INSERT INTO few VALUES (10); DELETE FROM few WHERE id = 10")
+        for wrong in ("x\t0\t\n", *(f"{key}\t1\t\n" for key in range(4))):
+            ok(session, "SAVEPOINT s")
+            with session.cursor() as cursor, pytest.raises(psycopg2.Error) as found:
+                cursor.copy_expert(statement, io.StringIO("".join([*rows[:29_000], wrong, *rows[29_000:]])))
+            assert found.value.pgcode == ("22P02" if "x" in wrong else "23514")
+            assert "line 29001" in found.value.diag.context.splitlines()[-1]
+            ok(session, "ROLLBACK TO s")
+        with session.cursor() as cursor:
+            cursor.copy_expert(statement, io.StringIO("".join(rows)))
+            assert cursor.rowcount == len(rows)
+            ok(session, "COMMIT")
+            stored = io.StringIO()
+            cursor.copy_expert("COPY (SELECT id, big, t FROM streamed WHERE zero = 0) TO STDOUT", stored)
+        assert sorted(stored.getvalue().splitlines(keepends=True)) == sorted(rows)
+    finally:
+        session.close()
+        cluster.query("DROP TABLE streamed, few; DROP FUNCTION counted; DROP SEQUENCE line")

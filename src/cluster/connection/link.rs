@@ -45,6 +45,8 @@ pub struct Link {
     pub(in crate::cluster) has_written_rows: Cell<bool>,
     /// A transaction there is ending that has only read.
     pub(super) is_ending: Cell<bool>,
+    /// The statement that runs is a COPY FROM whose data has not ended.
+    pub(super) takes_rows: Cell<bool>,
     pub(super) plans: Plans,
     /// The statement that runs, until all that comes of it has been read.
     running: RefCell<Option<Rc<Statement>>>,
@@ -113,6 +115,7 @@ impl Link {
             may_have_written: Cell::new(false),
             has_written_rows: Cell::new(false),
             is_ending: Cell::new(false),
+            takes_rows: Cell::new(false),
             plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
@@ -187,33 +190,7 @@ impl Link {
         Ok(affected)
     }
 
-    /// Executes `COPY ... FROM STDIN` with this data, and does not wait for the end: [`next`](Self::next) says how many rows were written, so several nodes
-    /// can be busy at a time. [`copy_row`](super::copy_row) writes rows in text format.
-    pub fn copy_in(&self, statement: &str, data: &[u8]) -> Result<(), OrochiError> {
-        if !self.unsent.borrow().is_empty() {
-            self.run("")?;
-        }
-        self.send(statement, &[])?;
-        let patience = Patience::Session(None);
-        wait::receive(&self.connection, patience).map_err(|stopped| self.gone(stopped))?;
-        match self.connection.result() {
-            Some(answer) if answer.status() == Status::CopyIn => {}
-            Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),
-            _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
-        }
-        let send = || {
-            // In pieces, so that the library does not keep all of them.
-            for piece in data.chunks(1 << 16) {
-                self.connection.copy(piece);
-                wait::flush(&self.connection, patience)?;
-            }
-            self.connection.end_copy(None);
-            wait::flush(&self.connection, patience)
-        };
-        send().map_err(|stopped| self.gone(stopped))
-    }
-
-    fn launch(&self, statement: &str, parameters: &[Option<CString>]) -> Result<Rc<Statement>, OrochiError> {
+    pub(super) fn launch(&self, statement: &str, parameters: &[Option<CString>]) -> Result<Rc<Statement>, OrochiError> {
         let text = CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
         self.make_free()?;
         if !self.unsent.borrow().is_empty() {
@@ -234,6 +211,7 @@ impl Link {
     /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
     pub(super) fn make_free(&self) -> Result<(), OrochiError> {
         let Some(statement) = self.running.borrow().clone() else { return Ok(()) };
+        self.end_copy()?;
         // One is held here, one by the link.
         let is_wanted = Rc::strong_count(&statement) > 2;
         while let Some(answer) = self.receive(&statement)? {
@@ -255,7 +233,7 @@ impl Link {
 
     /// The next of what comes of the statement that runs.
     fn receive(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
-        if !self.running.borrow().as_ref().is_some_and(|running| Rc::ptr_eq(running, statement)) {
+        if !self.is_running(statement) {
             return Err(OrochiError::Internal("the transaction of a statement on another node has ended".into()));
         }
         loop {
@@ -309,6 +287,10 @@ impl Link {
         }
     }
 
+    pub(super) fn is_running(&self, statement: &Rc<Statement>) -> bool {
+        self.running.borrow().as_ref().is_some_and(|running| Rc::ptr_eq(running, statement))
+    }
+
     fn end_running(&self) {
         if let Some(statement) = self.running.take() {
             statement.end();
@@ -324,6 +306,7 @@ impl Link {
     pub fn calm(&self, deadline: Instant) -> bool {
         self.sent.take();
         self.running.take();
+        self.takes_rows.set(false);
         if self.connection.transaction() == TransactionState::Active {
             // What is cancelled may be the preparation of a statement.
             self.plans.forget();

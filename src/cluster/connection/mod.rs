@@ -1,12 +1,13 @@
 //! Connections to other nodes. A session has at most one to a node for each user that it is, and in a transaction that follows its own.
 //!
-//! - [`link`]: a connection. [`reply`]: what comes of a statement. [`planned`]: statements that are sent again and again.
+//! - [`link`]: a connection. [`reply`]: what comes of a statement. [`planned`]: statements that are sent again and again. [`copy`]: COPY FROM.
 //! - [`session`]: what the other end has of the session's settings. [`budget`]: how many connections there are in all.
 //! - [`control`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. `cluster::transaction` ends transactions.
 
 pub mod budget;
 pub mod constraints;
 mod control;
+mod copy;
 mod events;
 mod link;
 mod planned;
@@ -15,6 +16,7 @@ mod session;
 mod sql;
 pub mod wait;
 
+pub use copy::{CopyIn, copy_row, copy_value};
 pub use link::Link;
 pub use planned::Shape;
 pub use reply::Reply;
@@ -284,41 +286,5 @@ impl Link {
         }
         self.start_reading(HAS_WRITTEN)?;
         Ok(self.end()?.is_some())
-    }
-}
-
-/// Writes a row for [`Link::copy_in`] to the end of the data, in the text format of COPY.
-pub fn copy_row<'a>(data: &mut Vec<u8>, values: impl IntoIterator<Item = Option<&'a [u8]>>) {
-    for (number, value) in values.into_iter().enumerate() {
-        if number > 0 {
-            data.push(b'\t');
-        }
-        let Some(value) = value else {
-            data.extend_from_slice(b"\\N");
-            continue;
-        };
-        for byte in value {
-            match byte {
-                b'\\' => data.extend_from_slice(b"\\\\"),
-                b'\t' => data.extend_from_slice(b"\\t"),
-                b'\n' => data.extend_from_slice(b"\\n"),
-                b'\r' => data.extend_from_slice(b"\\r"),
-                byte => data.push(*byte),
-            }
-        }
-    }
-    data.push(b'\n');
-}
-
-#[cfg(test)]
-mod unit {
-    use super::copy_row;
-
-    #[test]
-    fn rows_are_in_the_text_format_of_copy() {
-        let mut data = Vec::new();
-        copy_row(&mut data, [Some(b"a\tb\\".as_slice()), None, Some(b"\\N"), Some(b"")]);
-        copy_row(&mut data, [Some(b"x\r\ny".as_slice())]);
-        assert_eq!(data, b"a\\tb\\\\\t\\N\t\\\\N\t\nx\\r\\ny\n");
     }
 }

@@ -54,7 +54,7 @@ pub fn send(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), spi::Error> {
 }
 
 fn send_batch(link: &Link, copy: &str, batch: &[u8]) -> Result<(), OrochiError> {
-    link.copy_in(copy, batch)?;
-    while link.next()?.is_some() {}
-    Ok(())
+    let begun = link.begin_copy(copy)?;
+    link.copy(batch)?;
+    link.copied(begun).map(drop)
 }

@@ -102,6 +102,7 @@ unsafe fn deal(
             None => router.store(&mut load, input),
         }
     }
+    parcels.send_rest().unwrap_or_else(|fault| raise(input, fault));
     load.forget_batches(input);
     let rows = load.end(router.end());
     rows + parcels.finish().unwrap_or_else(|fault| raise(input, fault))

@@ -1,7 +1,7 @@
 //! Rows of a COPY on their way to other nodes, which get them as the data of a COPY for their part of the table.
 
 use super::target::Target;
-use crate::cluster::connection::{self, Link, copy_row};
+use crate::cluster::connection::{self, CopyIn, Link, copy_value};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::pg::Rel;
@@ -14,11 +14,19 @@ use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::rc::Rc;
 
-/// A parcel is sent when it has as many bytes, so that memory is bounded whatever is copied.
-const MAX_BYTES: usize = 1 << 20;
+/// A parcel is sent when it has as many bytes. They fit into a socket's buffer, so that this node need not wait while the other one stores them.
+const MAX_BYTES: usize = 32 << 10;
+/// A node's COPY ends after so many rows. Only then does it tell of an error, and until then the lines of its rows are kept.
+const MAX_ROWS: usize = 1 << 20;
 
 /// A column that is sent, by its number, and how its values become text.
-struct Output(usize, FmgrInfo);
+struct Output(usize, Text);
+
+enum Text {
+    Integer,
+    BigInteger,
+    Function(FmgrInfo),
+}
 
 /// What waits for a node, and what the node is storing.
 #[derive(Default)]
@@ -26,7 +34,13 @@ struct Parcel {
     data: Vec<u8>,
     /// The line of the input that each row comes from.
     lines: Vec<u64>,
-    sent: Option<(Rc<Link>, Vec<u64>)>,
+    sent: Option<Sent>,
+}
+
+struct Sent {
+    link: Rc<Link>,
+    copy: CopyIn,
+    lines: Vec<u64>,
 }
 
 /// An error of a node, and the line that it is about, if that is known.
@@ -53,17 +67,11 @@ pub struct Parcels {
 impl Parcels {
     /// For rows of a table.
     pub fn new(table: Rel, target: &Target) -> Self {
-        // SAFETY: the table is open; a type has an output function, which stays in the current memory context.
+        // SAFETY: the table is open, within a transaction.
         let outputs: Vec<_> = unsafe {
             let columns = attributes(table.desc()).iter();
             let columns = columns.filter(|column| !column.attisdropped && column.attgenerated == 0);
-            let output = columns.map(|column| {
-                let (mut output, mut is_varlena, mut function) = (pg_sys::InvalidOid, false, FmgrInfo::default());
-                pg_sys::getTypeOutputInfo(column.atttypid, &mut output, &mut is_varlena);
-                pg_sys::fmgr_info(output, &mut function);
-                Output(usize::from(column.attnum.unsigned_abs()), function)
-            });
-            output.collect()
+            columns.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))).collect()
         };
         let columns: Vec<_> = outputs.iter().map(|Output(number, _)| table.sql_column(*number as i16)).collect();
         let (name, columns, option) = (table.sql_name(), columns.join(", "), part::COPY_OPTION);
@@ -79,17 +87,13 @@ impl Parcels {
     /// The values must be those of a row of the table.
     pub unsafe fn add(&mut self, node: NodeId, line: u64, value: impl Fn(usize) -> Option<Datum>) -> Result<(), Fault> {
         let parcel = self.parcels.entry(node).or_default();
-        // SAFETY: the caller's promise; what output functions leave behind is freed after the row.
-        unsafe {
-            let before = pg_sys::MemoryContextSwitchTo(self.scratch);
-            let _exact = ExactText::begin();
-            let text = |Output(number, function): &mut Output| {
-                value(*number).map(|value| CStr::from_ptr(pg_sys::OutputFunctionCall(function, value)).to_bytes())
-            };
-            copy_row(&mut parcel.data, self.outputs.iter_mut().map(text));
-            pg_sys::MemoryContextSwitchTo(before);
-            pg_sys::MemoryContextReset(self.scratch);
+        for Output(number, text) in &mut self.outputs {
+            // SAFETY: the caller's promise.
+            unsafe { text.write(value(*number), self.scratch, &mut parcel.data) };
+            parcel.data.push(b'\t');
         }
+        parcel.data.pop();
+        parcel.data.push(b'\n');
         parcel.lines.push(line);
         if parcel.data.len() >= MAX_BYTES {
             self.rows += parcel.send(node, &self.statement)?;
@@ -97,42 +101,88 @@ impl Parcels {
         Ok(())
     }
 
-    /// Sends what waits, and returns how many rows the other nodes have stored.
-    pub fn finish(mut self) -> Result<u64, Fault> {
+    /// Sends what waits, and does not wait until it is stored.
+    pub fn send_rest(&mut self) -> Result<(), Fault> {
         for (node, parcel) in &mut self.parcels {
             self.rows += parcel.send(*node, &self.statement)?;
+            parcel.sent.iter().try_for_each(|sent| sent.link.end_copy())?;
         }
+        Ok(())
+    }
+
+    /// Returns after that how many rows the other nodes have stored.
+    pub fn finish(mut self) -> Result<u64, Fault> {
         for parcel in self.parcels.values_mut() {
-            self.rows += parcel.arrived()?;
+            self.rows += parcel.sent.take().map_or(Ok(0), Sent::stored)?;
         }
         Ok(self.rows)
     }
 }
 
-impl Parcel {
-    /// Hands the rows to the node once it has stored those before, and returns how many these were.
-    fn send(&mut self, node: NodeId, statement: &str) -> Result<u64, Fault> {
-        let rows = self.arrived()?;
-        if !self.data.is_empty() {
-            let link = connection::to(node)?;
-            link.copy_in(statement, &self.data)?;
-            self.data.clear();
-            self.sent = Some((link, std::mem::take(&mut self.lines)));
+impl Text {
+    /// # Safety
+    /// Within a transaction; the function stays in the current memory context.
+    unsafe fn of(kind: pg_sys::Oid) -> Self {
+        let (mut output, mut is_varlena, mut function) = (pg_sys::InvalidOid, false, FmgrInfo::default());
+        match kind {
+            pg_sys::INT4OID => Self::Integer,
+            pg_sys::INT8OID => Self::BigInteger,
+            // SAFETY: the caller's promise; a type has an output function.
+            _ => unsafe {
+                pg_sys::getTypeOutputInfo(kind, &mut output, &mut is_varlena);
+                pg_sys::fmgr_info(output, &mut function);
+                Self::Function(function)
+            },
         }
-        Ok(rows)
     }
 
-    /// Waits until the node has stored what it was sent, and returns how many rows that were.
-    fn arrived(&mut self) -> Result<u64, Fault> {
-        let Some((link, lines)) = self.sent.take() else { return Ok(0) };
-        let mut rows = 0;
-        loop {
-            match link.next() {
-                Ok(Some(answer)) => rows = answer.affected(),
-                Ok(None) => return Ok(rows),
-                Err(error) => return Err(located(error, &lines)),
-            }
+    /// # Safety
+    /// The value must be of the type, and nothing else be in `scratch`.
+    #[inline]
+    unsafe fn write(&mut self, value: Option<Datum>, scratch: pg_sys::MemoryContext, data: &mut Vec<u8>) {
+        let mut digits = itoa::Buffer::new();
+        match (self, value) {
+            (_, None) => copy_value(data, None),
+            (Self::Integer, Some(value)) => data.extend_from_slice(digits.format(value.value() as i32).as_bytes()),
+            (Self::BigInteger, Some(value)) => data.extend_from_slice(digits.format(value.value() as i64).as_bytes()),
+            // SAFETY: the caller's promise; output functions return terminated strings.
+            (Self::Function(function), Some(value)) => unsafe {
+                let before = pg_sys::MemoryContextSwitchTo(scratch);
+                let _exact = ExactText::begin();
+                copy_value(data, Some(CStr::from_ptr(pg_sys::OutputFunctionCall(function, value)).to_bytes()));
+                pg_sys::MemoryContextSwitchTo(before);
+                pg_sys::MemoryContextReset(scratch);
+            },
         }
+    }
+}
+
+impl Parcel {
+    /// Hands the rows to the node's COPY, or to a new one. Returns how many rows the one before that has stored.
+    fn send(&mut self, node: NodeId, statement: &str) -> Result<u64, Fault> {
+        if self.data.is_empty() {
+            return Ok(0);
+        }
+        let is_over = |sent: &mut Sent| !sent.link.takes_rows_of(&sent.copy) || sent.lines.len() >= MAX_ROWS;
+        let rows = self.sent.take_if(is_over).map_or(Ok(0), Sent::stored)?;
+        let sent = match &mut self.sent {
+            Some(sent) => sent,
+            none => {
+                let link = connection::to(node)?;
+                none.insert(Sent { copy: link.begin_copy(statement)?, link, lines: Vec::new() })
+            }
+        };
+        sent.link.copy(&self.data)?;
+        sent.lines.append(&mut self.lines);
+        self.data.clear();
+        Ok(rows)
+    }
+}
+
+impl Sent {
+    /// Waits until the node has stored what it was sent, and returns how many rows that were.
+    fn stored(self) -> Result<u64, Fault> {
+        self.link.copied(self.copy).map_err(|error| located(error, &self.lines))
     }
 }
 

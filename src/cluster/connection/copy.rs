@@ -1,0 +1,102 @@
+//! COPY FROM on another node, which stores rows while further ones are made here.
+
+use super::link::Link;
+use super::reply::Statement;
+use super::wait::{self, Patience};
+use crate::pg::error::OrochiError;
+use crate::pg::libpq::Status;
+use std::rc::Rc;
+
+/// A `COPY ... FROM STDIN` that has begun. Whoever needs its link meanwhile ends it.
+pub struct CopyIn(Rc<Statement>);
+
+impl Link {
+    /// Begins one.
+    pub fn begin_copy(&self, statement: &str) -> Result<CopyIn, OrochiError> {
+        if !self.unsent.borrow().is_empty() {
+            self.run("")?;
+        }
+        self.may_have_written.set(true);
+        let begun = self.launch(statement, &[])?;
+        self.await_answer()?;
+        match self.connection.result() {
+            Some(answer) if answer.status() == Status::CopyIn => self.takes_rows.set(true),
+            Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),
+            _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
+        }
+        Ok(CopyIn(begun))
+    }
+
+    /// Whether it has not been ended.
+    pub fn takes_rows_of(&self, copy: &CopyIn) -> bool {
+        self.takes_rows.get() && self.is_running(&copy.0)
+    }
+
+    /// Sends what [`copy_row`] has written to the COPY that takes rows.
+    pub fn copy(&self, data: &[u8]) -> Result<(), OrochiError> {
+        // In pieces, so that the library does not keep all of them.
+        data.chunks(1 << 16).try_for_each(|piece| {
+            self.connection.copy(piece);
+            wait::flush(&self.connection, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+        })
+    }
+
+    /// Says that there are no more rows, if a COPY takes any, and does not wait until they are stored.
+    pub fn end_copy(&self) -> Result<(), OrochiError> {
+        if self.takes_rows.take() {
+            self.connection.end_copy(None);
+            wait::flush(&self.connection, Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of a COPY, and returns how many rows it has stored.
+    pub fn copied(&self, copy: CopyIn) -> Result<u64, OrochiError> {
+        if self.takes_rows_of(&copy) {
+            self.end_copy()?;
+        }
+        let mut rows = 0;
+        while let Some(answer) = self.read(&copy.0)? {
+            rows = answer.affected();
+        }
+        Ok(rows)
+    }
+}
+
+/// Writes a row for [`Link::copy`] to the end of the data, in the text format of COPY.
+pub fn copy_row<'a>(data: &mut Vec<u8>, values: impl IntoIterator<Item = Option<&'a [u8]>>) {
+    for (number, value) in values.into_iter().enumerate() {
+        if number > 0 {
+            data.push(b'\t');
+        }
+        copy_value(data, value);
+    }
+    data.push(b'\n');
+}
+
+/// The same for one of its values.
+pub fn copy_value(data: &mut Vec<u8>, value: Option<&[u8]>) {
+    let Some(value) = value else { return data.extend_from_slice(b"\\N") };
+    for byte in value {
+        match byte {
+            b'\\' => data.extend_from_slice(b"\\\\"),
+            b'\t' => data.extend_from_slice(b"\\t"),
+            b'\n' => data.extend_from_slice(b"\\n"),
+            b'\r' => data.extend_from_slice(b"\\r"),
+            byte => data.push(*byte),
+        }
+    }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::copy_row;
+
+    #[test]
+    fn rows_are_in_the_text_format_of_copy() {
+        let mut data = Vec::new();
+        copy_row(&mut data, [Some(b"a\tb\\".as_slice()), None, Some(b"\\N"), Some(b"")]);
+        copy_row(&mut data, [Some(b"x\r\ny".as_slice())]);
+        assert_eq!(data, b"a\\tb\\\\\t\\N\t\\\\N\t\nx\\r\\ny\n");
+    }
+}
