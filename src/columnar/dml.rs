@@ -49,10 +49,12 @@ fn obtain(
     cid: pg_sys::CommandId,
     policy: Option<LockWaitPolicy::Type>,
 ) -> Result<Handle, (TM_Result::Type, TM_FailureData)> {
+    let mut resolved = row_state::presume(store, row);
     loop {
-        if let Some(taken) = take(store, row, row_state::resolve(store, row), cid, policy) {
+        if let Some(taken) = take(store, row, resolved, cid, policy) {
             return taken;
         }
+        resolved = row_state::resolve(store, row);
     }
 }
 
@@ -197,8 +199,10 @@ enum Claim {
 /// partition, so then it gets a lock tuple.
 fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool) -> Claim {
     let policy = change.policy();
+    let mut resolved =
+        if change.crosscheck.is_null() { row_state::presume(store, row) } else { row_state::resolve(store, row) };
     loop {
-        match row_state::resolve(store, row) {
+        match resolved {
             Resolved::Free if !changing_partition => {
                 if !change.crosscheck.is_null() && !sees_in_stripe(store, row, change.crosscheck) {
                     return Claim::Refused((TM_Result::TM_Updated, gone(row).1));
@@ -213,6 +217,7 @@ fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool
                 None => {}
             },
         }
+        resolved = row_state::resolve(store, row);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state of a row, which changes and locks of it go by (docs/storage.md, "Writing").
 
-use super::read::{lookup, snapshot_stripes};
+use super::read::{last_found, lookup, snapshot_stripes};
 use super::store::bulk_tombstone::{self, Successor};
 use super::store::key::{Item, KeyRange, RowNumber, Span};
 use super::store::span_lock::SpanLock;
@@ -139,6 +139,11 @@ pub fn resolve(store: &Store, row: RowNumber) -> Resolved {
         (_, None) if lookup::in_stripe_now(store, row) => Resolved::Free,
         (_, None) => Resolved::Gone,
     }
+}
+
+/// The same for a first attempt: a row that a scan has just found in a stripe is taken for free, which who takes it checks in any case.
+pub fn presume(store: &Store, row: RowNumber) -> Resolved {
+    if last_found::get(store.table(), row).is_some() { Resolved::Free } else { resolve(store, row) }
 }
 
 /// Makes the lock tuple of a stripe row, unless the row's state has changed meanwhile.

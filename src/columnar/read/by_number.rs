@@ -1,5 +1,6 @@
 //! Rows by their numbers, in slots.
 
+use super::last_found;
 use super::lookup::{self, Found};
 use super::reader::RowReader;
 use crate::columnar::store::key::RowNumber;
@@ -7,7 +8,7 @@ use crate::columnar::store::slot::{OwnSlot, materialize, set_system, store_tuple
 use crate::columnar::store::{Store, tid};
 use crate::columnar::stripe::OpenStripe;
 use crate::pg::error::OrRaise;
-use crate::pg::snapshot::Snap;
+use crate::pg::snapshot::{Kind, Snap};
 use crate::pg::{Rel, externs, values};
 use pgrx::pg_sys;
 use std::rc::Rc;
@@ -17,8 +18,9 @@ use std::rc::Rc;
 /// # Safety
 /// `slot` must be one of ours, for the table's row type.
 pub unsafe fn fetch(store: &Store, row: RowNumber, snapshot: Snap, slot: *mut pg_sys::TupleTableSlot) -> bool {
+    let known = (snapshot.kind() == Kind::Any).then(|| last_found::get(store.table(), row)).flatten();
     // SAFETY: the caller's promise.
-    unsafe { fetch_with(store, row, slot, &mut None, || lookup::find(store, row, snapshot)) }
+    unsafe { fetch_with(store, row, slot, &mut None, || known.or_else(|| lookup::find(store, row, snapshot))) }
 }
 
 /// As [`fetch`], with what finds the row, and what has read the last one.

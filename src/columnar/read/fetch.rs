@@ -2,7 +2,7 @@
 
 use super::reader::RowReader;
 use super::snapshot_stripes::SnapshotStripes;
-use super::{by_number, cursor, lookup, superseded};
+use super::{by_number, cursor, last_found, lookup, superseded};
 use crate::columnar::store::{Store, tid};
 use crate::columnar::write::write_buffer;
 use crate::pg::horizon::Horizon;
@@ -98,6 +98,7 @@ impl Doubt {
 
 impl Drop for FetchState {
     fn drop(&mut self) {
+        last_found::forget();
         // Only reached with a store after an ERROR; `end` and `reset` close it otherwise.
         if let Some(store) = self.store.take() {
             store.abandon();
@@ -135,6 +136,7 @@ pub unsafe fn reset(fetch: *mut pg_sys::IndexFetchTableData) {
     // SAFETY: the caller's promise.
     unsafe {
         if let Some(state) = (*fetch.cast::<ColumnarFetch>()).state() {
+            last_found::forget();
             drop(state.store.take());
         }
         *progress(fetch) = Progress { ended: (*progress(fetch)).ended, ..Progress::default() };
@@ -187,8 +189,13 @@ pub unsafe fn fetch(
             cursor::check_rewrite(store, snapshot);
         }
         heap::note_serializable_row_read(table, row_tid, snapshot);
-        let stripes = &mut state.stripes;
-        by_number::fetch_with(store, row, slot, &mut state.last, || lookup::find_among(store, row, snapshot, stripes))
+        by_number::fetch_with(store, row, slot, &mut state.last, || {
+            let found = lookup::find_among(store, row, snapshot, &mut state.stripes)?;
+            if snapshot.is_plain() {
+                last_found::note(table, row, &found);
+            }
+            Some(found)
+        })
     }
 }
 

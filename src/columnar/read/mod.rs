@@ -5,6 +5,7 @@ pub mod by_number;
 pub mod cursor;
 pub mod fetch;
 pub mod finder;
+pub mod last_found;
 pub mod lookup;
 pub mod reader;
 pub mod scan;

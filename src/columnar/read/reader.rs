@@ -16,6 +16,8 @@ use std::rc::Rc;
 
 /// So many rows are worth looking at all of a vector.
 const MANY: usize = 128;
+/// Who has looked up so many rows of a vector is taken to want many.
+const SEVERAL: usize = 32;
 
 /// Reads rows of one stripe, vector by vector, and holds on to the vectors that the slot points into.
 pub struct RowReader {
@@ -34,6 +36,8 @@ pub struct RowReader {
     selected: Selection,
     /// Whether its wanted columns are decoded.
     loaded: bool,
+    /// Rows that have been looked up since.
+    filled: usize,
     /// Columns that [`Self::narrow`] has decoded already.
     narrowed: Held,
     wanted: Option<Rc<[bool]>>,
@@ -59,6 +63,7 @@ impl RowReader {
             vector: None,
             selected: Selection::first(0),
             loaded: false,
+            filled: 0,
             narrowed: Held::default(),
             wanted,
             keep: false,
@@ -178,7 +183,7 @@ impl RowReader {
     /// # Safety
     /// `desc` must be valid.
     unsafe fn load(&mut self, store: &Store, desc: pg_sys::TupleDesc, vector: u32) -> Result<(), OrochiError> {
-        self.loaded = false;
+        (self.loaded, self.filled) = (false, 0);
         self.prepared = std::ptr::null_mut();
         // SAFETY: the caller's promise.
         let attributes = unsafe { values::attributes(desc) };
@@ -189,7 +194,8 @@ impl RowReader {
             }
         }
         self.unwanted.clear();
-        let many = self.selected.count() >= MANY;
+        // Who goes through the cache may want a single row.
+        let many = !self.keep && self.selected.count() >= MANY;
         for (column, attribute) in attributes.iter().enumerate() {
             let access = match () {
                 () if attribute.attisdropped => Access::Null,
@@ -272,6 +278,12 @@ impl RowReader {
             self.open_vector(at.vector);
             if !self.loaded {
                 self.load(store, desc, at.vector)?;
+            }
+        }
+        self.filled += 1;
+        if self.keep && self.filled == SEVERAL && self.selected.count() >= MANY {
+            for (_, access) in &mut self.columns {
+                *access = std::mem::replace(access, Access::Null).ready();
             }
         }
         // SAFETY: the caller's promise.

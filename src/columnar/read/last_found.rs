@@ -1,0 +1,46 @@
+//! The stripe row that an index scan has found last. UPDATE, DELETE and row locks come back to it several times.
+//!
+//! It is forgotten before the scan ends. Until then the scan's snapshot keeps the stripe, and any tombstone that the row gets.
+
+use super::lookup::Found;
+use crate::columnar::store::key::RowNumber;
+use crate::columnar::stripe::OpenStripe;
+use crate::encoding::Position;
+use crate::pg::Rel;
+use crate::pg::relation::FileId;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+struct Last {
+    file: FileId,
+    row: RowNumber,
+    stripe: Rc<OpenStripe>,
+    at: Position,
+}
+
+thread_local! {
+    static LAST: RefCell<Option<Last>> = const { RefCell::new(None) };
+}
+
+/// Notes what the snapshot of a statement sees.
+#[inline]
+pub fn note(table: Rel, row: RowNumber, found: &Found) {
+    if let Found::Stripe(stripe, at) = found {
+        LAST.set(Some(Last { file: table.file(), row, stripe: stripe.clone(), at: *at }));
+    }
+}
+
+/// Where a row is, if it is that one.
+#[inline]
+pub fn get(table: Rel, row: RowNumber) -> Option<Found> {
+    LAST.with_borrow(|last| {
+        let last = last.as_ref().filter(|last| last.row == row && last.file == table.file())?;
+        Some(Found::Stripe(last.stripe.clone(), last.at))
+    })
+}
+
+/// A scan ends, or starts over.
+#[inline]
+pub fn forget() {
+    LAST.set(None);
+}
