@@ -108,7 +108,7 @@ overhead: ## count what Orochi adds to statements on heaps: fails above 1 %
 	@scripts/gauge overhead
 
 write-speed: ## measure small writes, point reads and COPY beside a heap: fails below the bars
-	@scripts/gauge writes
+	@scripts/gauge writes $(ARGS)
 
 change-speed: ## measure large changes, hot rows, spills and new chunks beside a heap: fails above the bars
 	@scripts/gauge changes $(ARGS)

@@ -7,6 +7,7 @@ results are compared before times. Exits with 1 if a result differs or, at full 
 """
 
 import argparse
+import contextlib
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -16,11 +17,14 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 from harness import scratch, settings  # noqa: E402
 from harness.server import Server  # noqa: E402
 from harness.session import ok  # noqa: E402
+from memory import Watch  # noqa: E402
 
 #: What was measured, how much it is on the heap and with Orochi, and how many times the first the second may be.
 Figure = tuple[str, float, float, float]
 
 SIDES = ("heap", "columnar")
+#: Megabytes that a session may take for a statement, and seconds after which the mover has to have cleaned up behind it.
+MOST_MB, MOST_SECONDS = 256, 60
 CONFIG = {"fsync": "on", "shared_buffers": "4GB", "max_wal_size": "32GB", "checkpoint_timeout": "1h", "wal_level": "replica", "jit": "off",
           "autovacuum": "off", "max_parallel_workers_per_gather": "0", "max_locks_per_transaction": "1024", "orochi.mover_enabled": "off"}
 COLUMNS = {
@@ -39,10 +43,10 @@ SPILLS = {"count(DISTINCT)": "SELECT count(DISTINCT id * 7919 + n6) FROM t",
 class Side:
     """A session in the schema of one access method."""
 
-    def __init__(self, server: Server, name: str) -> None:
+    def __init__(self, server: Server, name: str, database: str = "postgres") -> None:
         self.name = name
-        self.session = server.connect(options={"search_path": name, "default_table_access_method": name})
-        self.run(f"CREATE SCHEMA {name}")
+        self.session = server.connect(database, options={"search_path": name, "default_table_access_method": name})
+        self.run(f"CREATE SCHEMA IF NOT EXISTS {name}")
 
     def run(self, sql: str) -> list[tuple[str, ...]]:
         """Rows of a statement."""
@@ -61,11 +65,10 @@ class Side:
             times.append(time.perf_counter() - start)
         return min(times), rows
 
-    def fill(self, has_key: bool = False) -> None:
-        """Makes the table anew."""
-        self.run("DROP TABLE IF EXISTS t; CREATE TABLE t AS TABLE public.source")
-        if has_key:
-            self.run("ALTER TABLE t ADD PRIMARY KEY (id)")
+    def fill(self, rows: int) -> None:
+        """Makes the table."""
+        columns = ", ".join(f"{value} AS {name}" for name, value in COLUMNS.items())
+        self.run(f"CREATE TABLE t AS SELECT {columns} FROM generate_series(1, {rows}) i")
         if self.name == "columnar":
             self.run("CALL orochi.columnar_compact('t')")
         self.run("VACUUM t")
@@ -86,28 +89,68 @@ def equal(what: str, found: list[object]) -> None:
         sys.exit(f"{what}: {found[0]} on the heap, but {found[1]}")
 
 
-def bulk(_: Server, sides: list[Side], rows: int) -> Iterator[Figure]:
+@contextlib.contextmanager
+def sides_in(server: Server, database: str, template: str | None = None) -> Iterator[list[Side]]:
+    """Both sides in a database. With a template that is a copy, which goes afterwards."""
+    if template:
+        server.query(f"CREATE DATABASE {database} TEMPLATE {template} STRATEGY file_copy")
+    sides = [Side(server, name, database) for name in SIDES]
+    yield sides
+    for side in sides:
+        side.session.close()
+    if template:
+        server.query(f"DROP DATABASE {database} WITH (FORCE)")
+
+
+def cleaned(server: Server, side: Side, rows: int) -> float:
+    """Seconds until the mover has the stripes say which rows there are, but for the few that it leaves alone."""
+    living, start = side.number("SELECT count(*) FROM t"), time.perf_counter()
+    server.psql("ALTER SYSTEM SET orochi.mover_enabled = on; SELECT pg_reload_conf()")
+    while time.perf_counter() - start < 2 * MOST_SECONDS:
+        if abs(side.number("SELECT coalesce(sum(rows - deleted), 0) FROM orochi.columnar_stripes('t')") - living) <= 2000 + rows / 1000:
+            break
+        time.sleep(0.2)
+    seconds = time.perf_counter() - start
+    server.psql("ALTER SYSTEM RESET orochi.mover_enabled; SELECT pg_reload_conf()")
+    return seconds
+
+
+def one_change(server: Server, title: str, sql: str, rows: int) -> Iterator[Figure]:
+    """A statement on a copy of the tables."""
+    with sides_in(server, "changed", "filled") as sides:
+        sides[0].run(QUERY)
+        before, _ = sides[1].timed(QUERY, 3)
+        heap = sides[0].change(sql)
+        with Watch(sides[1].session.info.backend_pid) as memory:
+            ours = sides[1].change(sql)
+        after, found = sides[1].timed(QUERY, 3)
+        yield f"{title}: seconds", heap[0], ours[0], 2.5
+        yield "  WAL, MB", heap[1], ours[1], 1.5
+        # A heap does not grow by DELETE.
+        if not title.startswith("DELETE"):
+            yield "  growth, MB", heap[2], ours[2], 1.5
+        yield "  a query before and after, seconds", before, after, 1.5
+        yield "  memory beside its limit, MB", MOST_MB, memory.anonymous, 1
+        yield "  until the mover is done beside its limit, seconds", MOST_SECONDS, cleaned(server, sides[1], rows), 1
+        expected = sides[0].run(QUERY)
+        equal(title, [expected, found])
+        equal(title, [expected, sides[1].run(QUERY)])
+
+
+def bulk(server: Server, _: list[Side], rows: int) -> Iterator[Figure]:
     """Statements that change many rows."""
     parts = {"all": "true", "a tenth, scattered": "scattered = 3", "a tenth in one range": f"id BETWEEN {rows // 2} AND {rows // 2 + rows // 10}"}
     statements = {f"UPDATE of {name}": f"UPDATE t SET b = a * 2 WHERE {where}" for name, where in parts.items()}
     statements |= {f"DELETE of {name}": f"DELETE FROM t WHERE {where}" for name, where in parts.items()}
     statements["MERGE of a fifth"] = """MERGE INTO t USING public.news n ON t.id = n.id WHEN MATCHED THEN UPDATE SET b = n.b
                                         WHEN NOT MATCHED THEN INSERT (id, b, state) VALUES (n.id, n.b, 'new')"""
-    for has_key in (False, True):
-        for title, sql in statements.items():
-            title += ", with a key" if has_key else ""
-            for side in sides:
-                side.fill(has_key)
-            before, _ = sides[1].timed(QUERY, 3)
-            heap, ours = (side.change(sql) for side in sides)
-            after, found = sides[1].timed(QUERY, 3)
-            equal(title, [sides[0].run(QUERY), found])
-            yield f"{title}: seconds", heap[0], ours[0], 2.5
-            yield "  WAL, MB", heap[1], ours[1], 1.5
-            # A heap does not grow by DELETE.
-            if not title.startswith("DELETE"):
-                yield "  growth, MB", heap[2], ours[2], 1.5
-            yield "  a query before and after, seconds", before, after, 1.5
+    for title, sql in statements.items():
+        yield from one_change(server, title, sql, rows)
+    with sides_in(server, "filled") as sides:
+        for side in sides:
+            side.run("ALTER TABLE t ADD PRIMARY KEY (id)")
+    for title, sql in statements.items():
+        yield from one_change(server, f"{title}, with a key", sql, rows)
 
 
 def hot_rows(server: Server, sides: list[Side], rows: int) -> Iterator[Figure]:
@@ -116,40 +159,45 @@ def hot_rows(server: Server, sides: list[Side], rows: int) -> Iterator[Figure]:
     update = "UPDATE hot SET n = n + 1 WHERE id = 7"
     for title, end in (("in one transaction", ""), ("beside an idle one", "COMMIT;")):
         idle = server.connect()
-        seconds, reads = [], []
+        seconds, halves, reads = [], [], []
         for side in sides:
             side.run("DROP TABLE IF EXISTS hot; CREATE TABLE hot (id int PRIMARY KEY, n int); CREATE INDEX ON hot (n)")
             side.run("INSERT INTO hot SELECT i, 0 FROM generate_series(1, 5000) i; ANALYZE hot; SET synchronous_commit = off")
             ok(idle, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-            seconds.append(side.timed(f"DO $$ BEGIN FOR i IN 1..{count} LOOP {update}; {end} END LOOP; END $$")[0])
+            half = f"DO $$ BEGIN FOR i IN 1..{count // 2} LOOP {update}; {end} END LOOP; END $$"
+            side.run("SELECT" if end else "BEGIN")
+            halves = [side.timed(half)[0] for _ in range(2)]
+            side.run("SELECT" if end else "COMMIT")
+            seconds.append(sum(halves))
             read, found = side.timed("SELECT n FROM hot WHERE id = 7", 20)
             equal(title, [[(str(count),)], found])
             reads.append(read * 1000)
             ok(idle, "COMMIT")
         idle.close()
         yield f"{count} updates of one row {title}: seconds", *seconds, 3
+        yield "  the first and the second half of them, seconds", *halves, 1.5
         yield "  SELECT of it, ms", *reads, 3
 
 
-def spills(_: Server, sides: list[Side], _rows: int) -> Iterator[Figure]:
+def spills(server: Server, _: list[Side], _rows: int) -> Iterator[Figure]:
     """Groups and joins that are far larger than `work_mem`."""
     written = "SELECT temp_bytes / 1e6 FROM pg_stat_database WHERE datname = current_database()"
-    for side in sides:
-        side.fill()
-        side.run("SET work_mem = '4MB'; SET stats_fetch_consistency = none")
-    for title, sql in SPILLS.items():
-        seconds, results, files = [], [], []
+    with sides_in(server, "filled") as sides:
         for side in sides:
-            side.run("SELECT pg_stat_force_next_flush()")
-            before = side.number(written)
-            took, found = side.timed(sql)
-            side.run("SELECT pg_stat_force_next_flush()")
-            seconds.append(took)
-            results.append(found)
-            files.append(side.number(written) - before)
-        equal(title, results)
-        yield f"{title}: seconds", *seconds, 1
-        yield "  temporary files, MB", *files, 1
+            side.run("SET work_mem = '4MB'; SET stats_fetch_consistency = none")
+        for title, sql in SPILLS.items():
+            seconds, results, files = [], [], []
+            for side in sides:
+                side.run("SELECT pg_stat_force_next_flush()")
+                before = side.number(written)
+                took, found = side.timed(sql)
+                side.run("SELECT pg_stat_force_next_flush()")
+                seconds.append(took)
+                results.append(found)
+                files.append(side.number(written) - before)
+            equal(title, results)
+            yield f"{title}: seconds", *seconds, 1
+            yield "  temporary files, MB", *files, 1
 
 
 def history(_: Server, sides: list[Side], rows: int) -> Iterator[Figure]:
@@ -166,7 +214,7 @@ def history(_: Server, sides: list[Side], rows: int) -> Iterator[Figure]:
     yield f"{4 * days} rows into {days} new chunks: seconds", plain, seconds, 1.5
 
 
-PARTS: dict[str, Callable[[Server, list[Side], int], Iterator[Figure]]] = {"bulk": bulk, "hot": hot_rows, "spills": spills, "history": history}
+PARTS: dict[str, Callable[[Server, list[Side], int], Iterator[Figure]]] = {"spills": spills, "bulk": bulk, "hot": hot_rows, "history": history}
 
 
 def main() -> None:
@@ -178,10 +226,13 @@ def main() -> None:
     rows, only, missed = arguments.rows, arguments.only.split(","), False
     with scratch.server_and_directory("changes", CONFIG) as (server, _):
         if {"bulk", "spills"} & set(only):
-            columns = ", ".join(f"{value} AS {name}" for name, value in COLUMNS.items())
-            server.query(f"CREATE UNLOGGED TABLE source AS SELECT {columns} FROM generate_series(1, {rows}) i")
-            # Of which a tenth is new.
-            server.query(f"CREATE TABLE news AS SELECT (i * 5.55)::bigint AS id, i % 13 AS b FROM generate_series(1, {rows // 5}) i; ANALYZE news")
+            server.create_database("filled")
+            with sides_in(server, "filled") as filled:
+                for side in filled:
+                    side.fill(rows)
+                # Of which a tenth is new.
+                filled[0].run(f"CREATE TABLE public.news AS SELECT (i * 5.55)::bigint AS id, i % 13 AS b FROM generate_series(1, {rows // 5}) i")
+                filled[0].run("ANALYZE public.news")
         sides = [Side(server, name) for name in SIDES]
         for name, first, second, bar in (figure for part in only for figure in PARTS[part](server, sides, rows)):
             good = second <= first * bar

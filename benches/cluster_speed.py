@@ -85,6 +85,10 @@ class Sides:
             server.run("pgbench", "-i", "-q", "-s", scale, "-h", "127.0.0.1", "-p", server.port, "-U", "postgres", "postgres")
         for table, column in TABLES:
             self.cluster.query("SELECT orochi.create_distributed_table(%s, %s)", (table, column))
+        self.settle()
+
+    def settle(self) -> None:
+        """Leaves nothing for autovacuum and the checkpointer to do while the next thing is measured."""
         for server in (self.plain, *self.cluster.servers):
             server.query("VACUUM ANALYZE")
             server.query("CHECKPOINT")
@@ -108,6 +112,7 @@ def copies(sides: Sides, rows: int, rounds: int) -> Iterator[Figure]:
     """The time of COPY of rows of two columns beside that of the plain server."""
     text = "".join(f"{number}\t{number * 7 % 1000}\n" for number in range(rows))
     first = sides.cluster.servers[0]
+    sides.settle()
     for server in (sides.plain, first):
         server.query("CREATE TABLE copied (a int, b int)")
     sides.cluster.query("SELECT orochi.create_distributed_table('copied', 'a')")

@@ -150,7 +150,7 @@ def measure(server, directory, arguments):
         if operation == "select":
             bar("select latency, columnar:heap", latencies["columnar"] / latencies["heap"], most=10)
         else:
-            bar(f"{operation} rate, columnar:heap", rates["columnar"] / rates["heap"], least=0.5 if operation == "update" else 0.7)
+            bar(f"{operation} rate, columnar:heap", rates["columnar"] / rates["heap"], least=0.75 if operation == "update" else 0.9)
     if not only or "copy" in only:
         best = copy(server, directory, arguments.copy_rows, arguments.rounds)
         bar("COPY time, columnar:heap", best["columnar"] / best["heap"], most=1.5)

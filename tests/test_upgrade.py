@@ -5,8 +5,10 @@ import os
 import pytest
 
 from harness import settings
+from harness.objects import ObjectServer
 from harness.server import Installation, Server
-from harness.session import perform
+from harness.session import ok, perform
+from test_pipelines import start, wait_for, write
 
 TARGET = os.environ.get("OROCHI_UPGRADE_TO")
 pytestmark = pytest.mark.skipif(not (TARGET and settings.COLUMNAR), reason="OROCHI_UPGRADE_TO names no other major's pg_config")
@@ -107,3 +109,42 @@ def _check(server, before):
         assert perform(connection, f"VACUUM columnar.{table}").error is None
     assert _contents(connection, "columnar") == _contents(connection, "heap")
     connection.close()
+
+
+def test_other_parts(upgradable, make_server, copies):
+    """Vector indexes, sketches, cold chunks and shards give what they gave, and a pipeline goes on where it was."""
+    store = ObjectServer().start()
+    try:
+        config = {**store.settings(), "orochi.object_keep_minutes": 0}
+        old = make_server(config=config, name="old")
+        old.create_database("u")
+        session = old.connect("u")
+        ok(session, """CREATE TABLE t (at timestamptz NOT NULL, id int, v vector(3)); SELECT orochi.create_hypertable('t', 'at', INTERVAL '1 day');
+            INSERT INTO t SELECT timestamptz '2025-01-01' + i * interval '1 minute', i, ARRAY[i, i % 7, 1] FROM generate_series(1, 2000) i;
+            CREATE TABLE items AS TABLE t; CREATE INDEX ON items USING hnsw (v vector_l2_ops) WITH (m = 8);
+            CREATE INDEX ON items USING ivfflat (v vector_ip_ops) WITH (lists = 1);
+            CREATE TABLE sketches AS SELECT orochi.hyperloglog_agg(id) AS h, orochi.tdigest_agg(id) AS d FROM t;
+            CREATE TABLE shards AS TABLE t; SELECT orochi.create_distributed_table('shards', 'id', 4); CREATE TABLE arrived (id int)""")
+        ok(session, "SELECT orochi.move_chunk_to_tier(c, 'cold') FROM orochi.show_chunks('t') c")
+        write(old.root / "a.json", '{"id": 1}\n')
+        start(session, "file", "arrived", path=f"{old.root}/*.json")
+        wait_for(session, "TABLE arrived", [("1",)])
+        queries = ["SELECT sum(id), sum(v) FROM t", "SELECT tier, cold_bytes FROM orochi.tier_status('t') ORDER BY chunk::text",
+                   "SELECT count(*) FROM orochi.tier_transitions", "SELECT count(*), sum(id) FROM shards",
+                   "SELECT count(*) FROM orochi.shard_status('shards')", "SELECT orochi.distinct_count(h), orochi.approx_percentile(0.5, d) FROM sketches",
+                   *(f"SET enable_seqscan = off; SELECT id FROM items ORDER BY v {operator} '[70,0,1]' LIMIT 3" for operator in ("<->", "<#>"))]
+        before, objects = [ok(session, sql) for sql in queries], store.stored()
+        session.close()
+        old.stop()
+        copies.append(Server(Installation(TARGET), config=config, name="new").init())
+        _upgrade(old, copies[0])
+        session = copies[0].start().connect("u")
+        write(old.root / "b.json", '{"id": 2}\n')
+        wait_for(session, "SELECT id FROM arrived ORDER BY id", [("1",), ("2",)])
+        assert [ok(session, sql) for sql in queries] == before
+        assert set(objects) <= set(store.stored())
+        ok(session, "INSERT INTO t VALUES ('2030-01-01', 0); INSERT INTO items TABLE t; SELECT orochi.move_chunk_to_tier(c, 'hot') FROM orochi.show_chunks('t') c")
+        assert ok(session, queries[0]) == before[0]
+        session.close()
+    finally:
+        store.destroy()
