@@ -176,6 +176,19 @@ def test_other_map(nodes, sessions):
     assert ok(sessions[0], query) == [("1000",)]
 
 
+def test_other_map_for_one_shard(nodes):
+    """So does one that has only been asked for single shards, which may have left it."""
+    session = nodes.connect(1)
+    ok(session, "SET plan_cache_mode = force_generic_plan; PREPARE same (int) AS UPDATE d.orders SET note = note WHERE id = $1")
+    nodes.publish(only=[2, 3])
+    try:
+        errors = [perform(session, f"ROLLBACK; BEGIN; EXECUTE same ({key})").error for key in range(1, 20)]
+        assert {error[0] for error in errors if error} == {"40001"}
+    finally:
+        session.close()
+        nodes.publish()
+
+
 def test_other_ways(sessions):
     """Prepared statements, cursors, functions and transactions."""
     for session in sessions:

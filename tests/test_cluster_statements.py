@@ -360,3 +360,27 @@ def test_long_copy(cluster, default):
     finally:
         session.close()
         cluster.query("DROP TABLE streamed, few; DROP FUNCTION counted; DROP SEQUENCE line")
+
+
+def test_reads_after_writes(cluster, pair):
+    """A transaction that has written reads one shard by a plan for that alone."""
+    pair.add("u", "id int PRIMARY KEY, v int")
+    pair.both("INSERT INTO u SELECT i, i FROM generate_series(1, 50) i")
+    locked = "SELECT count(DISTINCT relation) FROM pg_locks JOIN pg_inherits ON inhrelid = relation WHERE inhparent = 'books.u'::regclass"
+    watchers = [cluster.connect(node) for node in (2, 3)]
+    pair.both("SET plan_cache_mode = force_generic_plan; PREPARE seen (int) AS SELECT id, v FROM u WHERE id = $1")
+    for key in list(range(1, 9)) * 7:
+        pair.both(f"BEGIN; UPDATE u SET v = v + 1 WHERE id = {key}")
+        assert pair.both(f"EXECUTE seen ({key})").rows
+        assert sum(int(ok(watcher, locked)[0][0]) for watcher in watchers) <= 1
+        pair.both(f"SELECT u, (SELECT count(*) FROM u WHERE id = {key}) FROM u WHERE id = {key}")
+        pair.both("COMMIT")
+    for watcher in watchers:
+        watcher.close()
+
+
+def test_plans_of_a_table_that_is_undistributed(cluster, pair):
+    pair.make(REFERENCE)
+    pair.both("PREPARE added AS INSERT INTO t (id) SELECT max(id) + 1 FROM t; EXECUTE added")
+    ok(pair.nodes[0], "SELECT orochi.undistribute_table('t')")
+    assert pair.both("EXECUTE added").status == "INSERT 0 1"

@@ -33,7 +33,7 @@ impl fmt::Display for Distribution {
 
 impl Distribution {
     /// Reads what `Display` writes.
-    fn parse(text: &str) -> Result<Self, OrochiError> {
+    pub fn parse(text: &str) -> Result<Self, OrochiError> {
         if text == REFERENCE {
             return Ok(Self::Reference);
         }
@@ -56,6 +56,8 @@ impl Distribution {
     /// Makes it that of a table. The caller has checked permissions and holds an exclusive lock.
     pub fn set(&self, table: pg_sys::Oid) {
         label::set(table, 0, PROVIDER, Some(&self.to_string()));
+        // Plans go by it.
+        OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
     }
 }
 

@@ -62,8 +62,10 @@ pub unsafe fn check_plan(plan: *mut PlannedStmt) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise; a range table is a list of entries, and those of tables have names.
     let asked = unsafe {
         let entries = pointers::<RangeTblEntry>((*plan).rtable).into_iter();
-        let mut tables = entries.filter(|entry| (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE);
-        tables.find_map(|entry| version(CStr::from_ptr((*(*entry).eref).aliasname).to_str().ok()?))
+        let tables = entries.filter(|entry| (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE);
+        // As the statement has written it, if it has: a table that is there for its rights alone gets another name.
+        let mut names = tables.flat_map(|entry| [(*entry).alias, (*entry).eref]).filter_map(|name| name.as_ref());
+        names.find_map(|name| version(CStr::from_ptr(name.aliasname).to_str().ok()?))
     };
     let Some(asked) = asked else { return Ok(()) };
     map::current()?.map_or(Ok(()), |map| map.check_version(asked))

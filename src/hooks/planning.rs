@@ -24,12 +24,13 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::require();
             write::cursors::add_keys(query);
         }
-        if !write::may_concern(query) {
+        let writes = write::may_concern(query);
+        if !writes && (write::is_alone() || !write::one_shard::may_concern(query)) {
             return plan_here(query, text, options, parameters);
         }
         reserve::hold();
         reserve::require();
-        let statement = write::take(query, text);
+        let statement = if writes { write::take(query, text) } else { std::ptr::null_mut() };
         let is_narrowed = write::one_shard::narrow(query);
         let plan = plan_here(query, text, options, parameters);
         if is_narrowed {

@@ -180,6 +180,11 @@ pub(super) fn is_unused() -> bool {
     LINKS.with_borrow(BTreeMap::is_empty)
 }
 
+/// Whether the transaction has written rows on another node.
+pub fn has_written() -> bool {
+    LINKS.with_borrow(|links| links.values().any(|link| link.has_written_rows.get()))
+}
+
 /// Ends queries that have no transaction on their nodes, for nobody waits for them any more.
 pub(super) fn calm_readers(deadline: Instant) {
     let is_reader = |link: &&Rc<Link>| link.level.get() == 0 && link.is_busy();

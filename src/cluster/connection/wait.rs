@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 /// Who has waited for so many milliseconds may be part of a deadlock.
 const LOOK_MS: c_int = 1_000;
-/// Most answers take less.
-const SHORT_MS: c_int = 1;
+/// Most answers take less, also those that wait for a disk.
+const SHORT_MS: c_int = 20;
 
 /// Why a wait has ended before what it was for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,6 +8,7 @@ use super::here::Here;
 use super::late_locks;
 use super::locks::Locking;
 use super::request::{self, Request};
+use crate::cluster::connection;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::parameters;
 use crate::cluster::place::{self, Wanted};
@@ -233,8 +234,8 @@ unsafe fn fetch(node: *mut CustomScanState, state: &State) -> Result<Answers, Or
         MemoryContextSwitchTo(row_memory);
         if let Some(map) = map::current()? {
             let parameters = parameters::written(&state.parameters, context);
-            let mut nodes = holders(node, state, &map, true);
-            let request = &state.request;
+            let (request, wanted) = (&state.request, wanted(node, state, &map));
+            let mut nodes = place::holders(&map, &request.group, wanted);
             let here = (nodes.remove(&map.me) && request.is_for_all).then(|| here(node, state, &map));
             let point = state.point.as_deref();
             // Policies may call functions of users. A join has more tables than the one that is known here.
@@ -248,8 +249,17 @@ unsafe fn fetch(node: *mut CustomScanState, state: &State) -> Result<Answers, Or
                 }
             }
             let instruments = (*(*node).ss.ps.state).es_instrument;
+            // A plan for each shard pays where the locks on all others would have to be prepared.
+            let narrowed = match wanted {
+                Wanted::Shard(shard)
+                    if !may_write && point.is_none() && instruments == 0 && connection::has_written() =>
+                {
+                    request.text_for_shard(map.version, shard, place::shards(&map, &request.group))
+                }
+                _ => None,
+            };
             let question = Question {
-                statement: &request.text(map.version, point.is_some()),
+                statement: &narrowed.unwrap_or_else(|| request.text(map.version, point.is_some())),
                 parameters: &parameters,
                 reader: request.reader,
                 point,
@@ -299,15 +309,20 @@ pub unsafe fn here(node: *mut CustomScanState, state: &State, map: &ClusterMap) 
 /// # Safety
 /// As for [`fetch`].
 pub unsafe fn holders(node: *mut CustomScanState, state: &State, map: &ClusterMap, is_known: bool) -> BTreeSet<NodeId> {
-    let group = &state.request.group;
+    // SAFETY: the caller's promise.
+    place::holders(map, &state.request.group, if is_known { unsafe { wanted(node, state, map) } } else { Wanted::All })
+}
+
+/// # Safety
+/// As for [`fetch`].
+unsafe fn wanted(node: *mut CustomScanState, state: &State, map: &ClusterMap) -> Wanted {
     // SAFETY: the caller's promise; the expression is of the type that is hashed.
-    let wanted = state.key.filter(|_| is_known).map_or(Wanted::All, |key| unsafe {
+    state.key.map_or(Wanted::All, |key| unsafe {
         let mut null = false;
         let value = ExecEvalExprSwitchContext(key, (*node).ss.ps.ps_ExprContext, &mut null);
         let table = OpenRel::table(state.request.table, NoLock);
-        Wanted::by_value(table.rel(), (!null).then_some(value), place::shards(map, group))
-    });
-    place::holders(map, group, wanted)
+        Wanted::by_value(table.rel(), (!null).then_some(value), place::shards(map, &state.request.group))
+    })
 }
 
 #[pg_guard]

@@ -48,6 +48,11 @@ impl Request {
         text
     }
 
+    /// The statement for one shard, of so many, if it has one table.
+    pub fn text_for_shard(&self, version: u64, shard: u32, shards: usize) -> Option<String> {
+        (self.pieces.len() == 2).then(|| self.pieces.join(&part::alias_of_shard(version, shard, shards)))
+    }
+
     /// Writes it for `custom_private`, in the current memory context, which has to be the plan's.
     pub fn encode(&self) -> *mut List {
         let columns = list_of_ints(self.columns.iter().map(|column| i32::from(*column)));

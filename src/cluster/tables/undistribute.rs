@@ -61,6 +61,8 @@ pub fn undistribute(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::E
             let drop = format!("DROP TABLE {name}");
             nodes.map_or(Ok(()), |nodes| nodes.run(&drop, super::SYSTEM)).or_raise();
             label::set(table, 0, PROVIDER, None);
+            // Plans that are kept write to all nodes.
+            OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
         }
         _ => gather(table, &name)?,
     }

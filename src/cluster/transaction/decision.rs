@@ -2,20 +2,37 @@
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{server, statement};
+use crate::pg::{OpenRel, server};
 use pgrx::prelude::*;
-use std::ffi::CString;
-
-const WRITE: &str = "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants) VALUES ($1, true, $2::pg_catalog.int4[])";
 
 /// Writes that a transaction is committed: it counts when the current transaction, which is that, has been. What is written here is on disk then, whatever
 /// `synchronous_commit` says, for others will rely on it.
 pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
-    let participants = participants.map(|id| id.to_string()).collect::<Vec<_>>().join(",");
-    let parameters = [name.to_owned(), format!("{{{participants}}}")].map(|value| CString::new(value).ok());
-    // SAFETY: nobody wants the row.
-    let write = || unsafe { statement::execute_planned(WRITE, &parameters, std::ptr::null_mut()) };
-    server::with_snapshot(|| server::as_superuser(write))?;
+    // SAFETY: looks into the catalog.
+    let table = unsafe {
+        let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), false);
+        pg_sys::get_relname_relid(c"distributed_transaction".as_ptr(), schema)
+    };
+    let table = (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, pg_sys::RowExclusiveLock));
+    // SAFETY: the descriptor is valid while the table is open.
+    let table = table.filter(|table| unsafe { (*table.rel().desc()).natts } == 4);
+    let table =
+        table.ok_or_else(|| OrochiError::Internal("the table of distributed transactions is not there".into()))?;
+    let participants: Vec<i32> = participants.map(NodeId::cast_signed).collect();
+    // Without the executor, which takes twice as long as the row.
+    // SAFETY: the values are those of the table's columns, and its only index is a plain one.
+    server::with_snapshot(|| unsafe {
+        let row = [
+            name.into_datum(),
+            true.into_datum(),
+            participants.into_datum(),
+            pg_sys::GetCurrentTimestamp().into_datum(),
+        ];
+        let (mut values, mut nulls) =
+            (row.map(|value| value.unwrap_or(pg_sys::Datum::null())), row.map(|value| value.is_none()));
+        let tuple = pg_sys::heap_form_tuple(table.rel().desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
+        pg_sys::CatalogTupleInsert(table.rel().raw(), tuple);
+    });
     // SAFETY: a flag of the transaction.
     unsafe { pg_sys::ForceSyncCommit() };
     Ok(())

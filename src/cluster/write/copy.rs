@@ -93,7 +93,7 @@ unsafe fn deal(
     let key = target.key().map_or(0, |key| usize::from(key.column().unsigned_abs()));
     while load.read(input) {
         pgrx::check_for_interrupts!();
-        match target.node_of(load.value(key)).filter(|node| !is_part && *node != target.map.me) {
+        match (!is_part).then(|| target.node_of(load.value(key))).flatten().filter(|node| *node != target.map.me) {
             // SAFETY: the caller's promise.
             Some(node) => unsafe {
                 let sent = parcels.add(node, input.place().0, |column| load.value(column));

@@ -11,11 +11,12 @@ use super::target::{self, Target};
 use super::text::Pieces;
 use super::triggers::Triggers;
 use super::{by_rows, checks, cursors, key, merge, moves, sent, text, views, with};
+use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{Rel, error_fields};
+use crate::pg::{Rel, error_fields, plan_tree};
 use pgrx::pg_sys::*;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::ffi::CString;
@@ -53,6 +54,8 @@ struct Private {
     relation: u32,
     /// Which plans give the rows of the queries in WITH that write.
     places: Vec<i32>,
+    /// Its [`Distribution`], as a text.
+    label: *mut pg_sys::Node,
     /// What nodes get, if that is known: of an INSERT its [`Pieces`], of others a [`Direct`] statement.
     known: *mut List,
 }
@@ -63,13 +66,13 @@ unsafe fn private(node: *mut CustomScanState) -> Result<Private, OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
         let plan = (*node).ss.ps.plan.cast::<CustomScan>();
-        let [statement, numbers, ref known @ ..] = pointers::<List>((*plan).custom_private)[..] else {
+        let [statement, numbers, label, ref known @ ..] = pointers::<List>((*plan).custom_private)[..] else {
             return Err(OrochiError::Internal("a plan has no statement".into()));
         };
         let mut places = int_list(numbers);
         let relation = places.drain(..1).next().unwrap_or(0).cast_unsigned();
         let known = known.first().copied().unwrap_or(std::ptr::null_mut());
-        Ok(Private { statement: statement.cast(), relation, places, known })
+        Ok(Private { statement: statement.cast(), relation, places, label: label.cast(), known })
     }
 }
 
@@ -135,7 +138,7 @@ unsafe fn perform(node: *mut CustomScanState) {
 /// `node` must have begun, and the rest be what its plan says.
 unsafe fn write(
     node: *mut CustomScanState,
-    &Private { statement, ref places, known, .. }: &Private,
+    &Private { statement, ref places, label, known, .. }: &Private,
     triggers: &Triggers,
     returned: &mut Option<Returned>,
 ) -> Result<u64, OrochiError> {
@@ -157,7 +160,8 @@ unsafe fn write(
         }
         let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
         let table = target::open((*entry).relid);
-        let mut target = Target::of(table.rel())?.with_transition_tables(triggers.tables);
+        let distribution = Distribution::parse(&plan_tree::text(label)).ok();
+        let mut target = Target::distributed(table.rel(), distribution)?.with_transition_tables(triggers.tables);
         let parameters = (*estate).es_param_list_info;
         let statement = match known.is_null() {
             true => {

@@ -1,13 +1,34 @@
-//! UPDATE and DELETE for which the asking node has named the shard ([`part::alias_of_shard`]) are planned for that alone.
+//! SELECT, UPDATE and DELETE for which the asking node has named the shard ([`part::alias_of_shard`]) are planned for that alone.
 //!
 //! A plan that is kept would have all shards of the node otherwise: each execution would lock and open them, and PREPARE TRANSACTION write down those locks.
 
 use super::target::has_triggers;
-use crate::cluster::part;
-use crate::pg::compat::{self, pointers};
-use crate::pg::{OpenRel, Rel, partition, values};
+use crate::cluster::{part, snapshot};
+use crate::pg::{OpenRel, Rel, compat, partition, values};
 use pgrx::pg_sys::*;
 use std::ffi::CStr;
+
+/// Whether a statement has one table, under an alias that names a shard. Raises nothing.
+///
+/// # Safety
+/// `query` must be what the planner is called with.
+pub unsafe fn may_concern(query: *mut Query) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe { named(query).is_some() }
+}
+
+/// That table, the shard, and of how many.
+///
+/// # Safety
+/// As for [`may_concern`].
+unsafe fn named(query: *mut Query) -> Option<(*mut RangeTblEntry, (u32, u32))> {
+    // SAFETY: the caller's promise; a range table is a list of entries.
+    unsafe {
+        let tables = (*query).rtable.as_ref().filter(|tables| tables.length == 1)?;
+        let entry = (*tables.elements).ptr_value.cast::<RangeTblEntry>();
+        Some((entry, part::shard(CStr::from_ptr((*entry).alias.as_ref()?.aliasname).to_str().ok()?)?))
+    }
+}
 
 /// Puts the shard in the place of its table, where the statement does the same then. If so, its plan is for [`finish`].
 ///
@@ -17,10 +38,10 @@ use std::ffi::CStr;
 pub unsafe extern "C-unwind" fn narrow(query: *mut Query) -> bool {
     // SAFETY: the caller's promise: the statement's table is locked, and the shard is before it is opened.
     unsafe {
-        let &[entry] = pointers::<RangeTblEntry>((*query).rtable).as_slice() else { return false };
-        let alias = (*entry).alias.as_ref().and_then(|alias| CStr::from_ptr(alias.aliasname).to_str().ok());
-        let Some((number, shards)) = alias.and_then(part::shard) else { return false };
-        let is_plain = matches!((*query).commandType, CmdType::CMD_UPDATE | CmdType::CMD_DELETE)
+        let Some((entry, (number, shards))) = named(query) else { return false };
+        let is_plain = matches!((*query).commandType, CmdType::CMD_SELECT | CmdType::CMD_UPDATE | CmdType::CMD_DELETE)
+            && (*query).rowMarks.is_null()
+            && (*query).havingQual.is_null()
             && (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE
             && (*entry).inh
             && (*entry).securityQuals.is_null()
@@ -40,6 +61,8 @@ pub unsafe extern "C-unwind" fn narrow(query: *mut Query) -> bool {
         {
             return false;
         }
+        // The version of the map is checked whenever it is executed.
+        snapshot::note_plan_of_part();
         compat::leave_permissions(query, entry, oid);
         (*entry).relid = oid;
         (*entry).relkind = (*(*shard.rel().raw()).rd_rel).relkind;

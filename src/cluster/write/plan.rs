@@ -9,7 +9,7 @@ use crate::cluster::part;
 use crate::execution::custom_node;
 use crate::pg::compat::{self, list, list_of_ints, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::error_fields;
+use crate::pg::{error_fields, plan_tree};
 use pgrx::pg_sys::*;
 use std::ffi::CStr;
 use std::result::Result;
@@ -265,7 +265,10 @@ unsafe fn node(modify: *mut ModifyTable, statement: *mut Query, places: &[i32]) 
         let numbers = std::iter::once((*modify).nominalRelation.cast_signed()).chain(places.iter().copied());
         let known = if inserts { pieces(statement) } else { Direct::of(statement).map(|direct| direct.encode()) };
         let private = [statement.cast::<Node>(), list_of_ints(numbers).cast()].into_iter();
-        (*scan).custom_private = list(private.chain(known.map(|known| known.cast())));
+        let entry = list_nth((*statement).rtable, (*statement).resultRelation - 1).cast::<RangeTblEntry>();
+        let label = Distribution::of((*entry).relid).map(|distribution| distribution.to_string());
+        let label = plan_tree::string(&label.unwrap_or_default());
+        (*scan).custom_private = list(private.chain([label]).chain(known.map(|known| known.cast())));
         (*scan).methods = &raw const SCAN_METHODS.0;
         scan
     }

@@ -45,9 +45,13 @@ pub fn distribution(table: pg_sys::Oid) -> Result<Option<Distribution>, OrochiEr
 impl Target {
     /// That of a table, which stays open as long as this is used.
     pub fn of(table: Rel) -> Result<Self, OrochiError> {
+        Self::distributed(table, Distribution::of(table.oid()))
+    }
+
+    /// The same where a plan has what the table says of itself.
+    pub fn distributed(table: Rel, distribution: Option<Distribution>) -> Result<Self, OrochiError> {
         let missing = || OrochiError::Internal(format!("\"{}\" is not distributed any more", table.name()));
-        let (map, distribution) =
-            (map::current()?.ok_or_else(missing)?, Distribution::of(table.oid()).ok_or_else(missing)?);
+        let (map, distribution) = (map::current()?.ok_or_else(missing)?, distribution.ok_or_else(missing)?);
         let place = match distribution {
             Distribution::Reference => {
                 let mut nodes: Vec<_> = map.nodes.iter().map(|node| node.id).collect();
