@@ -17,7 +17,7 @@ def connection(server, database):
     ok(session, "SET search_path = public, orochi")
     ok(session, "CREATE TYPE size AS ENUM ('small', 'large', 'larger')")
     for method in ("heap", "columnar"):
-        ok(session, f"""CREATE TABLE {method} USING {method} AS SELECT g AS k, g % 1000 AS few, g * 7919 % 100003 / 7.0 AS f, md5(g::text) AS t,
+        ok(session, f"""CREATE TABLE {method} USING {method} AS SELECT g AS k, g % 1000 AS few, g::bigint * 7919 % 100003 / 7.0 AS f, md5(g::text) AS t,
             (g % 50 / 3.0)::numeric(9, 2) AS n, (ARRAY['small', 'large', 'larger']::size[])[g % 3 + 1] AS e, CASE WHEN g % 10 > 0 THEN g % 77 END AS o
             FROM generate_series(1, {ROWS}) g""")
         ok(session, f"ANALYZE {method}")
