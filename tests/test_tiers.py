@@ -415,7 +415,9 @@ def test_policy(tiers):
 
 def test_standby(make_server, store, copies):
     """A standby reads cold chunks by a worker of its own, and keeps objects until it has come so far."""
-    primary = make_server(config={**store.settings(), "orochi.object_keep_minutes": 0}, name="primary")
+    # Nobody else is to look at the table on the primary.
+    config = {**store.settings(), "orochi.object_keep_minutes": 0, "orochi.mover_enabled": "off", "autovacuum": "off"}
+    primary = make_server(config=config, name="primary")
     primary.create_database("tiers")
     standby = primary.replica(config={"hot_standby_feedback": "off"})
     copies.append(standby)

@@ -124,7 +124,8 @@ pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<pg_sys::I
 pub fn far_in_use(store: &Store) -> Result<Vec<FarRef>, OrochiError> {
     let mut found = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
-        let mut items = store.scan(range, Snap::any());
+        // A description is known to be dead only after somebody has looked at who deleted it, and nobody else may come.
+        let mut items = store.scan(range, Snap::latest());
         while let Some(stored) = items.next_any() {
             found.extend(parse_meta(store, &stored)?.far);
         }
