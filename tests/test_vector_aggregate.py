@@ -52,6 +52,16 @@ def test_explain(session):
     assert scan["Rows Removed by Filter"] + scan["Actual Rows"] == int(ok(session, "SELECT count(*) FROM v")[0][0])
 
 
+def test_spill_once(session):
+    """With memory for more files, groups are spread over as many, and values of one length take little more than their bits."""
+    ok(session, "CREATE TEMP TABLE many USING columnar AS SELECT i::int8 AS k FROM generate_series(1, 400000) i; ANALYZE many")
+    configure(session, {"work_mem": 4096, "hash_mem_multiplier": "2"})
+    sql = "SELECT sum(DISTINCT k * 7919) FROM many"
+    found, = aggregations(session, sql, analyze=True)
+    assert found["Batches"] == 1 + 64 and found["Disk Usage"] * 1024 < 400000 * 6
+    assert ok(session, sql) == [(str(7919 * 400000 * 400001 // 2),)]
+
+
 def test_spill(session):
     """More groups than memory may hold go to temporary files, and come back."""
     expected = ok(session, CHECK.format(GROUPS.replace("FROM v", "FROM h")))

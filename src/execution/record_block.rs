@@ -1,6 +1,7 @@
 //! Records go to temporary files by blocks, compressed: most of their bytes are the upper ones of small numbers.
 //!
-//! A block is three words: how many records it has, and its bytes as they are and as they are stored. The records follow, then the length of each.
+//! A block is three words: how many records it has, and its bytes as they are and as they are stored. The records follow, then the length of each. Records of one length are compressed
+//! byte by byte, the first of all, then the second: that brings together what is alike.
 
 use super::records::broken;
 use crate::pg::error::OrochiError;
@@ -43,7 +44,13 @@ impl Block {
         let lengths: &[u8] = bytemuck::cast_slice(&self.lengths);
         let plain = self.bytes.len() + large.len() + lengths.len();
         let mut pieces = [self.bytes.as_slice(), large, lengths];
-        let compressed = large.is_empty().then(|| lz4_flex::block::compress(&pieces.concat()));
+        let compressed = large.is_empty().then(|| {
+            let mut all = pieces.concat();
+            if let Some(len) = common_length(&self.lengths) {
+                transpose(&self.bytes, len, &mut all[..self.bytes.len()]);
+            }
+            lz4_flex::block::compress(&all)
+        });
         if let Some(compressed) = compressed.as_ref().filter(|compressed| compressed.len() < plain) {
             pieces = [compressed, &[], &[]];
         }
@@ -54,6 +61,19 @@ impl Block {
         self.bytes.shrink_to(2 * FULL);
         self.lengths.clear();
         (3 * WORD + stored) as u64
+    }
+}
+
+/// The length of all records, if they have the same.
+fn common_length<T: Copy + PartialEq + TryInto<usize>>(lengths: &[T]) -> Option<usize> {
+    let first = lengths.first().filter(|first| lengths.iter().all(|length| length == *first))?;
+    (*first).try_into().ok().filter(|len| *len > 0)
+}
+
+/// Makes columns of rows that have `width` bytes. Both sides have as many.
+fn transpose(rows: &[u8], width: usize, columns: &mut [u8]) {
+    for (place, column) in columns.chunks_exact_mut((rows.len() / width).max(1)).enumerate() {
+        column.iter_mut().zip(rows.chunks_exact(width)).for_each(|(byte, row)| *byte = row[place]);
     }
 }
 
@@ -82,5 +102,12 @@ pub fn read(file: &mut TempFile, bytes: &mut Vec<u8>, lengths: &mut Vec<usize>) 
     let end = bytes.len() - count * WORD;
     lengths.extend(bytes[end..].as_chunks().0.iter().map(|length| u64::from_ne_bytes(*length) as usize));
     bytes.truncate(end);
+    if stored < plain && common_length(&lengths[lengths.len() - count..]).is_some() {
+        let (columns, records) = (bytes[start..].to_vec(), &mut bytes[start..]);
+        if columns.len() % count != 0 {
+            return Err(broken());
+        }
+        transpose(&columns, count, records);
+    }
     if is_whole { Ok(true) } else { Err(broken()) }
 }

@@ -4,10 +4,18 @@ use super::record_block::Block;
 use super::shared_state::SharedState;
 use crate::pg::temp_file::TempFile;
 
-/// Files that rows are spread over at a time.
-pub const FILES: usize = 16;
+/// Files that rows are spread over at a time, unless there is memory for more.
+pub const FILES: usize = 1 << BITS;
 /// Bits of a hash that tell these files apart.
 pub const BITS: u32 = 4;
+const MOST_BITS: u32 = 6;
+/// Bytes that an open file takes with its block.
+const FILE_MEMORY: usize = 32 << 10;
+
+/// Bits for as many files as take a quarter of some memory: the more there are, the fewer have to be spread again.
+pub fn bits_within(memory: usize) -> u32 {
+    (memory / 4 / FILE_MEMORY).max(FILES).ilog2().min(MOST_BITS)
+}
 
 /// Files that are being written, each of which is made for its first row.
 #[derive(Default)]
@@ -22,9 +30,9 @@ pub struct Written {
 }
 
 impl Spread {
-    /// Begins to write, unless it has begun.
-    pub fn open(&mut self) {
-        self.0.resize_with(FILES, || None);
+    /// Begins to write to the files that so many bits tell apart, unless it has begun.
+    pub fn open(&mut self, bits: u32) {
+        self.0.resize_with(1 << bits, || None);
     }
 
     /// Whether rows are being written.
@@ -37,7 +45,7 @@ impl Spread {
     /// # Safety
     /// The current memory context must live as long as the files.
     pub unsafe fn write(&mut self, hash: u64, record: &[u8], shared: Option<(SharedState, &str)>) -> Written {
-        let part = hash as usize % FILES;
+        let part = hash as usize & self.0.len().wrapping_sub(1);
         let mut written = Written { opened: false, bytes: 0 };
         if let Some(place) = self.0.get_mut(part) {
             let (file, block) = place.get_or_insert_with(|| {

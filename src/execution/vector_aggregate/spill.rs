@@ -8,7 +8,7 @@ use crate::encoding::{Physical, Selection};
 use crate::execution::aggregate::{Aggregate, Groups, KeyValue, Reader, put};
 use crate::execution::batch::{Column, Kind, MAX_ROWS, content};
 use crate::execution::records::{self, Records};
-use crate::execution::spread::{BITS, Spread};
+use crate::execution::spread::{self, BITS, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::temp_file::TempFile;
@@ -27,6 +27,8 @@ pub struct Spill {
     open: Spread,
     /// How often the groups at hand were spread.
     pub level: u32,
+    /// Bits of the hash that each level takes.
+    bits: Option<u32>,
     /// Files written in all, for EXPLAIN.
     pub partitions: u64,
     /// Bytes written in all, for EXPLAIN.
@@ -79,15 +81,17 @@ impl State {
             shared.spill();
         }
         let mut spill = std::mem::take(&mut self.spill);
-        let Spill { open, level, record, partitions, bytes, .. } = &mut spill;
-        open.open();
+        let Spill { open, level, bits, record, partitions, bytes, .. } = &mut spill;
+        let alone = || spread::bits_within(limit() / self.tables.div_ceil(2));
+        let bits = *bits.get_or_insert_with(|| if self.shared.is_some() { BITS } else { alone() });
+        open.open(bits);
         let before = *bytes;
         for group in 0..self.groups.len() {
             if group % MAX_ROWS == 0 {
                 pgrx::check_for_interrupts!();
             }
             self.save(group, record);
-            let hash = self.groups.key_hash(group) >> (*level * BITS);
+            let hash = self.groups.key_hash(group) >> (*level * bits);
             // SAFETY: the context lives as long as the query.
             let written = unsafe { open.write(hash, record, shared.map(|shared| (shared, GROUPS))) };
             *partitions += u64::from(written.opened);

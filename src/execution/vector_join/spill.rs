@@ -123,8 +123,8 @@ impl Spill {
     }
 
     fn open(&mut self) {
-        self.build.open();
-        self.probe.open();
+        self.build.open(BITS);
+        self.probe.open(BITS);
     }
 
     /// Lets the others read what was written.
