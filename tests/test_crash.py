@@ -10,7 +10,7 @@ from harness import settings, twins
 from harness.actors import Cast
 from harness.readers import Reader, StatementReader, compaction, vacuum
 from harness.session import ok, perform
-from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, Writer
+from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter
 
 ROUNDS = settings.size(5, 100)
 SECONDS = settings.size(2.5, 8)
@@ -39,7 +39,7 @@ def primary(make_server):
 def _cast(primary, replica, number):
     # A seed of its own for each round: key ranges are not used twice.
     seed = f"{settings.SEED}/{number}"
-    actors = [Writer(primary, PAIR, PAIR, writer, seed) for writer in range(WRITERS)]
+    actors = [HeavyWriter(primary, PAIR, PAIR, writer, seed) for writer in range(WRITERS)]
     actors += [Reader(primary, PAIR, PAIR, "reader", seed), Reader(replica, PAIR, PAIR, "replica_reader", seed, keep=1.0),
                StatementReader(replica, PAIR, PAIR, "replica_statements", seed),
                vacuum(primary, PAIR, PAIR, seed, pause=0.5), compaction(primary, PAIR, PAIR, seed, pause=0.2)]

@@ -12,7 +12,7 @@ from harness.actors import Cast
 from harness.randomsql import Column, Generator
 from harness.readers import Reader, StatementReader, compaction, vacuum
 from harness.session import perform
-from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, Writer
+from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter
 
 STREAMS = 3
 #: Statements of all streams; each runs on both tables.
@@ -214,7 +214,7 @@ def test_concurrent_writers(server, database):
             cursor.execute(f"INSERT INTO {prefix}_w SELECT i, 0, i %% 17, 'start', i FROM generate_series(1, %s) i", (SHARED_KEYS,))
     connection.close()
     seed = settings.SEED
-    actors = [Writer(server, database, "w", number, seed) for number in range(6)]
+    actors = [HeavyWriter(server, database, "w", number, seed) for number in range(6)]
     actors += [Reader(server, database, "w", "reader", seed), StatementReader(server, database, "w", "statements", seed),
                vacuum(server, database, "w", seed), compaction(server, database, "w", seed)]
     with Cast(actors) as cast:

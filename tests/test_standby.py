@@ -27,6 +27,7 @@ def _changes(method):
         "row store": ([table, "SET orochi.row_store_rows = 1000000", fill], ["DELETE FROM t WHERE id > 10", "VACUUM (PROCESS_TOAST false) t"]),
         "stripes": ([table, fill, *compact], ["DELETE FROM t WHERE id > 10", "VACUUM (PROCESS_TOAST false) t"]),
         "merged stripes": ([table, fill, *compact], ["DELETE FROM t WHERE id > 10", *compact, "VACUUM (PROCESS_TOAST false) t"]),
+        "new stripes": ([table, fill, *compact], ["UPDATE t SET v = v + 1", *compact, "UPDATE t SET v = v + 1"]),
         "killed entries": ([table, fill, *compact],
                            ["UPDATE t SET v = v + 1 WHERE id <= 10", "SET enable_seqscan = off", "SET enable_bitmapscan = off",
                             *(["UPDATE t SET v = v + 1 WHERE id <= 10", "SELECT count(v) FROM t WHERE id <= 10"] * 60)]),

@@ -130,6 +130,33 @@ class Writer(Actor):
         self._both(cursor, "UPDATE {} SET k = k + %s WHERE k BETWEEN %s AND %s", (shift, low, low + 40))
 
 
+class HeavyWriter(Writer):
+    """Also updates one row again and again, and changes so many neighbouring rows that they get bulk tombstones."""
+
+    def _one(self, cursor):
+        if self.random.random() < 0.9:
+            super()._one(cursor)
+            return
+        key, tables = self._shared_key()
+        for _ in range(self.random.choice((3, 30))):
+            self._both(cursor, "UPDATE {} SET v = v + 1 WHERE k = %s RETURNING v", (key,), tables)
+
+    def _many(self, cursor):
+        if self.random.random() < 0.6:
+            super()._many(cursor)
+            return
+        low = self.random.randrange(SHARED_KEYS - 200)
+        keys = self.random.choice(((low, low + 200), (self.next_key - self.bulk_rows, self.next_key)))
+        sql = self.random.choice((
+            "UPDATE {} SET v = v + 3 WHERE k BETWEEN %s AND %s",
+            "UPDATE {} SET g = (g + 1) %% 17 WHERE k BETWEEN %s AND %s AND k %% 2 = 0",
+            "DELETE FROM {} WHERE k BETWEEN %s AND %s AND k %% 3 = 0",
+            """MERGE INTO {} t USING generate_series(%s::bigint, %s::bigint) i ON t.k = i
+               WHEN MATCHED AND i %% 5 = 0 THEN DELETE WHEN MATCHED THEN UPDATE SET v = v - 1"""))
+        cursor.execute("SET LOCAL orochi.row_store_rows = 10")
+        self._both(cursor, sql, keys)
+
+
 class Locker(Actor):
     """Holds row locks of every strength for a moment."""
 
