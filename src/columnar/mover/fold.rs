@@ -3,6 +3,7 @@
 use super::passed::Passed;
 use super::rewrite::{command, describe_anew};
 use crate::columnar::store::Store;
+use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::write_buffer;
 use crate::encoding::DeleteBitmap;
@@ -13,14 +14,26 @@ use crate::pg::snapshot::LatestMvcc;
 /// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
 /// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.
 pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
+    let mut passed = Passed::default();
+    let rows = passed.load(store, described, snapshot);
+    fold_loaded(store, described, passed, &rows)
+}
+
+/// The same with the tombstones at hand, and the rows that they are on.
+pub fn fold_loaded(
+    store: &Store,
+    described: &Described,
+    mut passed: Passed,
+    rows: &TombstoneSet,
+) -> Result<bool, OrochiError> {
     let fail = |error| write_buffer::writer_error(store.table(), &error);
     let old = stripe::open_described(store, *described)?;
     let mut bitmap = match old.deleted() {
         Some(deleted) => deleted.clone(),
         None => DeleteBitmap::new(described.meta.row_count).map_err(fail)?,
     };
-    let (mut passed, mut folded) = (Passed::default(), 0);
-    for row in passed.load(store, described, snapshot).rows() {
+    let mut folded = 0;
+    for row in rows.rows() {
         let Some(at) = old.find(store, row)? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
         passed.leave_out(row);

@@ -1,11 +1,12 @@
 //! Making one stripe out of several small ones, or anew out of one that has lost many rows.
 
-use super::fold::fold;
+use super::fold::fold_loaded;
 use super::passed::Passed;
 use super::rewrite::{fresh_snapshot, into_one};
 use super::{Effort, stripes};
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{RowNumber, SPARSE_SPAN};
+use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::options::Options;
 use crate::encoding::StripeMeta;
@@ -13,6 +14,7 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::snapshot::LatestMvcc;
 use std::ops::Range;
+use std::time::Duration;
 
 /// In the background this many small stripes are merged at least, unless they fill a stripe.
 const ENOUGH: usize = 8;
@@ -43,18 +45,27 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
     let start = all.partition_point(|described| described.meta.first_row < from);
     for (i, described) in all.iter().enumerate().skip(start) {
         pgrx::check_for_interrupts!();
-        let marked = marked_rows(store, &all, i, &snapshot)?;
+        let mut passed = Passed::default();
+        let tombstones = passed.load(store, described, &snapshot);
+        let marked = marked_rows(store, described, &tombstones)?;
         let worn = marked + described.meta.deleted_count > described.meta.row_count / worn_part(effort)
             // What has no rows left can go without being read.
             && (!stays_far(&described.meta, effort) || marked + described.meta.deleted_count >= described.meta.row_count);
         if worn {
             rewrite(store, &all[i..=i], &snapshot)?;
         }
-        if worn || (marked >= many_tombstones(effort) && fold(store, described, &snapshot)?) {
+        if worn || (marked >= many_tombstones(effort) && fold_loaded(store, described, passed, &tombstones)?) {
             return Ok(Some(described.meta.first_row + 1));
         }
     }
     Ok(None)
+}
+
+/// How long it is not worth looking for worn stripes again: a second for each full million of rows. A look reads all tombstones, and the more stripes they are
+/// spread over, the longer each takes to get enough of them.
+pub fn time_to_wear(store: &Store) -> Result<Duration, OrochiError> {
+    let rows: u64 = stripes(store, &fresh_snapshot(), None)?.iter().map(|it| u64::from(it.meta.row_count)).sum();
+    Ok(Duration::from_secs((rows / 1_000_000).min(10)))
 }
 
 /// A stripe that has lost more than one row of so many is written anew. All its bytes are then left to be vacuumed.
@@ -75,12 +86,11 @@ fn many_tombstones(effort: Effort) -> u32 {
 }
 
 /// How many rows of a stripe are marked as deleted for every snapshot. Tombstones in the stripe's interval may be of other stripes.
-fn marked_rows(store: &Store, all: &[Described], index: usize, snapshot: &LatestMvcc) -> Result<u32, OrochiError> {
-    let tombstones = Passed::default().load(store, &all[index], snapshot);
+fn marked_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) -> Result<u32, OrochiError> {
     if tombstones.is_empty() {
         return Ok(0);
     }
-    let stripe = stripe::open_described(store, all[index])?;
+    let stripe = stripe::open_described(store, *described)?;
     let mut found = 0;
     for row in tombstones.rows() {
         found += u32::from(stripe.find(store, row)?.is_some());

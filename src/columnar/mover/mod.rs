@@ -58,6 +58,10 @@ pub enum Effort {
 /// themselves and use them up one after the other.
 const OVERLAP: u32 = 64;
 
+/// In a large table, gaps in the file and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
+/// waits for VACUUM.
+const SELDOM: u32 = 5;
+
 /// Where this process is with a table.
 #[derive(Clone, Copy)]
 struct Progress {
@@ -238,7 +242,7 @@ fn move_batch(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     if now.whole {
         // What the pass has not met was rolled back or deleted, or is left where it is.
         pressure::take_off(table, std::mem::take(&mut now.expected));
-        now.whole_passes.rest();
+        now.whole_passes.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
     }
     now.merge_due
         || merge_small(store, now, effort)
@@ -276,7 +280,7 @@ fn renew_worn(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     let next = now.worn.spend(|| merge::renew_worn(store, from, now.goal, effort).or_raise());
     now.worn_from = next.unwrap_or(0);
     if next.is_none() {
-        now.worn.rest();
+        now.worn.rest_at_least(merge::time_to_wear(store).or_raise());
         // Writers may delete faster than stripes are written anew.
         now.worn_done = now.goal.is_some();
     }
@@ -319,7 +323,7 @@ fn pack(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     let Progress { packs, packing, .. } = now;
     let more = packs.spend(|| pack::pack(store, packing, effort).or_raise());
     if !more {
-        now.packs.rest();
+        now.packs.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
     }
     more
 }

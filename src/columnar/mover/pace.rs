@@ -42,7 +42,12 @@ impl Pace {
 
     /// All has been looked at.
     pub fn rest(&mut self) {
-        let rest = rest_after(std::mem::take(&mut self.spent));
+        self.rest_at_least(Duration::ZERO);
+    }
+
+    /// The same where the next look would find nothing before some time has passed.
+    pub fn rest_at_least(&mut self, least: Duration) {
+        let rest = rest_after(std::mem::take(&mut self.spent)).max(least);
         self.until = (!rest.is_zero()).then(|| Instant::now() + rest);
     }
 }

@@ -12,6 +12,7 @@ use crate::columnar::store::{Store, Stored, activity, tid, tombstones};
 use crate::columnar::stripe::{self, Described, blob};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use crate::pg::page::Page;
 use crate::pg::room;
 use crate::pg::snapshot::LatestMvcc;
 use crate::pg::tuple::OVERHEAD;
@@ -19,8 +20,6 @@ use pgrx::pg_sys;
 
 /// Pages of the end that one step looks at.
 const BATCH: u32 = 1024;
-/// Tuples that a page has at most.
-const TUPLES_PER_PAGE: u16 = 291;
 /// Pages that a file may have more than its stripes need, whatever these are.
 const SPARE: u64 = 64;
 
@@ -101,7 +100,8 @@ fn move_page(
 ) -> Result<bool, OrochiError> {
     // What this transaction has written or removed is not to be touched again.
     let is_others = |stored: &Stored| stored.visible() && !stored.pinned.is_ours();
-    for offset in 1..=TUPLES_PER_PAGE {
+    let items = Page::read(store.relation(), now.tail - 1).items();
+    for offset in 1..=items {
         let at = tid::place(now.tail - 1, offset);
         let Some(stored) = store.fetch(at, snapshot.snap()).filter(is_others) else { continue };
         let is_full_piece = stored.pinned.payload().len() == blob::PIECE;
