@@ -57,6 +57,8 @@ static COMPRESSION: GucSetting<Compression> = GucSetting::<Compression>::new(Com
 static COMPRESSION_LEVEL: GucSetting<i32> = GucSetting::<i32>::new(3);
 /// Holds the directories of some thousand stripes and the decoded vectors of an OLTP working set.
 static CACHE_SIZE_MB: GucSetting<i32> = GucSetting::<i32>::new(64);
+/// -1: it grows with `shared_buffers`, which is where a heap has the rows that are asked for.
+static SHARED_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(-1);
 /// A day: some hundred chunks hold most of what is asked for, and a chunk's indexes fit in memory.
 static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
 /// The numbers of shards that a table may have.
@@ -223,6 +225,20 @@ fn define_storage() {
         Userset,
         GucFlags::UNIT_MB,
     );
+    // A session that defines such a setting is ended.
+    if crate::pg::server::preloading() {
+        int(
+            text(
+                c"orochi.shared_cache_mb",
+                c"Shared memory for decoded vectors of which single rows are read.",
+                c"-1 is an eighth of shared_buffers.",
+            ),
+            &SHARED_CACHE_MB,
+            -1..=1_048_576,
+            GucContext::Postmaster,
+            GucFlags::UNIT_MB,
+        );
+    }
 }
 
 fn define_execution() {
@@ -615,6 +631,13 @@ pub fn compression_level() -> i32 {
 /// `orochi.cache_size_mb`, in bytes.
 pub fn cache_size_bytes() -> usize {
     mebibytes(&CACHE_SIZE_MB)
+}
+
+/// `orochi.shared_cache_mb`, in bytes.
+#[inline]
+pub fn shared_cache_bytes() -> usize {
+    let eighth = || (crate::pg::server::shared_buffers() / 8) >> 20;
+    usize::try_from(SHARED_CACHE_MB.get()).unwrap_or_else(|_| eighth()) << 20
 }
 
 /// `orochi.read_frozen`.

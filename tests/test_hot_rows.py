@@ -63,6 +63,18 @@ def test_versions_are_not_met(connect, sql):
     assert blocks(other, sql) < 300
 
 
+def test_full_pages_of_the_index(connect):
+    """They lose the entries of rows that have left their stripes, and none of rows that are on their way into one."""
+    session, other = connect("columnar", **BY_INDEX), connect("columnar", **BY_INDEX)
+    fill(session, 4000)
+    for turn in range(1, 5):
+        ok(other, "BEGIN; UPDATE t SET v = v + 1 WHERE id % 2 = 0")
+        ok(session, "UPDATE t SET v = v + 1 WHERE id % 2 = 1")
+        ok(other, "COMMIT")
+        ok(session, "CALL orochi.columnar_compact('t')")
+        assert ok(session, "SELECT count(*), min(v), max(v) FROM t WHERE id > 0") == [("4000", str(turn), str(turn))]
+
+
 def test_cursors(connect):
     moves = ["NEXT", "NEXT", "PRIOR", "PRIOR", "NEXT", "PRIOR", "NEXT", "NEXT", "NEXT", "LAST", "FIRST", "BACKWARD ALL", "ALL", "ABSOLUTE 1", "RELATIVE 0"]
     declare = "BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c SCROLL CURSOR FOR SELECT * FROM t WHERE id = 7"

@@ -169,8 +169,9 @@ pub unsafe fn fetch(table: Rel, row: RowNumber, slot: *mut pg_sys::TupleTableSlo
     let Statement { finder, reader, .. } = &mut *statement;
     let is_fetched = Store::open_again(table).is_some_and(|store| {
         let Some((stripe, at)) = finder.find(&store, row).or_raise() else { return false };
+        let found = || Some(Found::Stripe(stripe.clone(), at));
         // SAFETY: the caller's promise; the reader is this table's.
-        unsafe { by_number::fetch_with(&store, row, slot, reader, || Some(Found::Stripe(stripe.clone(), at))) }
+        unsafe { by_number::fetch_with(&store, row, slot, reader, by_number::Rows::Many, found) }
     });
     put_back(statement);
     is_fetched

@@ -41,6 +41,7 @@ pub fn init() {
     shmem::register(&pressure::AREA);
     shmem::register(&known_tombstones::AREA);
     shmem::register(&store::span_lock::AREA);
+    shmem::register(&stripe::shared_cache::AREA);
     shmem::register(&rewrites::AREA);
     crate::monitor::health::register(health::check);
     crate::monitor::metrics::register(pressure::measure);

@@ -7,6 +7,7 @@ use super::store::span_lock::SpanLock;
 use super::store::{Probe, Store, Stored, row, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::heap;
 use crate::pg::snapshot::{DirtySnapshot, Snap};
 use pgrx::pg_sys;
 
@@ -166,6 +167,8 @@ fn insert_lock_tuple(store: &Store, row: RowNumber) -> Handle {
 /// Marks a stripe row as deleted that has no lock tuple, unless its state has changed meanwhile. Whoever wants the row from then on meets
 /// the tombstone, and waits for our transaction.
 pub fn delete_if_free(store: &Store, row: RowNumber, cid: pg_sys::CommandId) -> bool {
+    // Not while others wait for the span.
+    heap::assign_xid();
     if_free(store, row, || insert_tombstone(store, row, cid)).is_some()
 }
 

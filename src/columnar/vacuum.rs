@@ -2,6 +2,7 @@
 
 use super::read::finder::Finder;
 use super::read::lookup::{self, Expected};
+use super::read::snapshot_stripes::PageRows;
 use super::store::bulk_tombstone::rows_of_word;
 use super::store::key::{Item, KeyRange, RowNumber, block_start};
 use super::store::row_set::RowSet;
@@ -76,7 +77,7 @@ impl Judge {
         }
         // The lock that VACUUM holds keeps the mover away, so no other row can come to be in a stripe.
         let covered = || self.expected.has(row) || self.held.contains(row);
-        let Some(removed_by) = lookup::dead_unless_covered(&self.store, row, self.horizon, covered) else {
+        let Some(removed_by) = lookup::dead_to_all(&self.store, row, self.horizon, covered) else {
             return false;
         };
         self.tell_standbys(removed_by);
@@ -243,11 +244,13 @@ pub unsafe fn index_delete_tuples(table: Rel, request: *mut pg_sys::TM_IndexDele
         let horizon = Horizon::recent(table);
         let mut removed_by = pg_sys::InvalidTransactionId;
         let (mut found, mut in_vain, mut freed) = (false, 0, 0);
+        let mut rows = PageRows::default();
         for i in 0..(*request).ndeltids as usize {
             let delete = &*(*request).deltids.add(i);
             let status = &mut *(*request).status.add(delete.id as usize);
             let Some(row) = tid::from_tid(delete.tid).filter(|_| !hoping || status.promising) else { continue };
-            if let Some(xid) = lookup::dead_to_all(&store, row, horizon) {
+            let covered = || rows.is_covered(&store, row).or_raise();
+            if let Some(xid) = lookup::dead_to_all(&store, row, horizon, covered) {
                 status.knowndeletable = true;
                 removed_by = newer(removed_by, xid);
                 (found, in_vain, freed) = (true, 0, freed + i32::from(status.freespace));

@@ -25,6 +25,7 @@ mod directory;
 mod encode;
 mod error;
 mod exceptions;
+pub mod flat;
 mod floats;
 mod footer;
 mod footer_codec;

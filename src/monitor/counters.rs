@@ -39,6 +39,8 @@ counters! {
     StripesSkipped => "stripes_skipped_total", "Stripes that scans have skipped without reading them.";
     VectorsScanned => "vectors_scanned_total", "Vectors that scans have decoded.";
     VectorsSkipped => "vectors_skipped_total", "Vectors that scans have skipped by their zone maps.";
+    SharedCacheHits => "shared_cache_hits_total", "Single rows of stripes that were taken from the shared cache.";
+    SharedCacheMisses => "shared_cache_misses_total", "Single rows of stripes that were not there.";
     AnchorsCreated => "anchors_created_total", "Anchors created to lock or update stripe rows.";
     MoverRuns => "mover_runs_total", "Runs of the mover.";
     MoverErrors => "mover_errors_total", "Runs of the mover that failed.";

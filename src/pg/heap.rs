@@ -253,3 +253,9 @@ pub fn note_serializable_read(table: Rel, snapshot: Snap) {
         }
     }
 }
+
+/// Gives the current (sub)transaction its id, unless it has one.
+pub fn assign_xid() {
+    // SAFETY: rows are changed inside a transaction.
+    unsafe { pg_sys::GetCurrentTransactionId() };
+}

@@ -4,11 +4,13 @@
 //! leads to. Here a leaf is locked once, and what lies between the ends is copied. Pages are laid out as access/nbtree.h says for B-trees of version 4, which
 //! PostgreSQL 12 to 18 make.
 
-use super::Rel;
 use super::error::OrochiError;
 use super::keyscan::{Key, KeyRange};
 use super::page::Page;
+use super::relation::FileId;
+use super::{Rel, recent_pages};
 use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
+use std::cell::RefCell;
 
 /// What a B-tree says of itself in its first block, behind the page header.
 #[repr(C)]
@@ -42,6 +44,8 @@ struct Entry {
 
 const MAGIC: u32 = 0x053162;
 const VERSION: u32 = 4;
+/// BTP_LEAF
+const LEAF: u16 = 1;
 /// BTP_DELETED and BTP_HALF_DEAD
 const GONE: u16 = 1 << 2 | 1 << 4;
 /// INDEX_ALT_TID_MASK: the TID says something else than where a tuple is.
@@ -56,15 +60,37 @@ const MOST: usize = pg_sys::BLCKSZ as usize / size_of::<ItemPointerData>();
 /// What separates two pages: columns that it lacks are before all values.
 type Separator = (i64, i64);
 
+/// Ranges that begin above the first, and not above the second, begin on a leaf.
+#[derive(Clone, Copy)]
+struct Bounds(Separator, Separator);
+
+impl Bounds {
+    fn have(self, from: Separator) -> bool {
+        self.0 < from && from <= self.1
+    }
+}
+
+thread_local! {
+    /// Leaves at which ranges have begun lately, the last one first. A change of a row asks for the same few several times.
+    static RECENT: RefCell<[Option<(FileId, Bounds, BlockNumber)>; 8]> = const { RefCell::new([None; 8]) };
+}
+
 /// A page that is locked until it is dropped. Nothing may raise an ERROR meanwhile.
 struct Locked(Page);
 
 impl Locked {
-    fn read(index: Rel, block: BlockNumber) -> Self {
-        let page = Page::read(index, block);
+    fn new(page: Page) -> Self {
         // SAFETY: the page is pinned.
         unsafe { pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_SHARE as i32) };
         Self(page)
+    }
+
+    /// What a leaf says of itself, whatever its block was used for before.
+    fn bounds(&self) -> Option<Bounds> {
+        let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | GONE) == LEAF)?;
+        let (first, high) = if opaque.next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
+        let low = if opaque.previous == 0 { (i64::MIN, i64::MIN) } else { widened(self.key(first)?) };
+        Some(Bounds(low, high))
     }
 
     /// What lies at a place of the page, which must be within it.
@@ -145,7 +171,7 @@ impl Locked {
 impl Drop for Locked {
     fn drop(&mut self) {
         if !super::unwinding() {
-            // SAFETY: locked by `read`.
+            // SAFETY: locked by `new`.
             unsafe { pg_sys::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32) };
         }
     }
@@ -155,44 +181,69 @@ impl Drop for Locked {
 pub struct Leaves {
     index: Rel,
     range: KeyRange,
-    /// The leaf that comes next.
-    next: Option<BlockNumber>,
+    next: Next,
     /// Entries that a primary server has found to lead to nothing may lead to something on its standby.
     with_dead: bool,
 }
 
+/// The leaf that comes next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    First,
+    Block(BlockNumber),
+    None,
+}
+
 impl Leaves {
-    /// Finds the first leaf. A snapshot must be in use, as it keeps pages from being used for something else while this is under way.
-    pub fn new(index: Rel, range: KeyRange) -> Result<Self, OrochiError> {
+    /// A snapshot must be in use, as it keeps pages from being used for something else while this is under way.
+    pub fn new(index: Rel, range: KeyRange) -> Self {
         // SAFETY: a flag of the transaction.
         let with_dead = unsafe { pg_sys::TransactionStartedDuringRecovery() };
-        let mut leaves = Self { index, range, next: None, with_dead };
         // While TRUNCATE rebuilds indexes there is none to look into, and the range ends before it starts.
-        if range.from <= range.to {
-            leaves.next = leaves.first()?;
-        }
-        Ok(leaves)
+        let next = if range.from <= range.to { Next::First } else { Next::None };
+        Self { index, range, next, with_dead }
     }
 
     fn damaged(&self, block: BlockNumber) -> OrochiError {
         OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not one of its B-tree") }
     }
 
-    fn first(&self) -> Result<Option<BlockNumber>, OrochiError> {
+    /// The leaf where the range begins; none if the index is empty.
+    fn first(&self) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
+        let (file, from) = (self.index.file(), widened(self.range.from));
+        let known = RECENT.with_borrow_mut(|recent| {
+            let found = recent.iter().position(|leaf| leaf.is_some_and(|leaf| leaf.0 == file && leaf.1.have(from)));
+            let place = found.unwrap_or(recent.len() - 1);
+            recent[..=place].rotate_right(1);
+            recent[0].take().filter(|_| found.is_some())
+        });
+        let with_bounds = |(block, leaf): (BlockNumber, Locked)| (block, leaf.bounds(), leaf);
+        let again = known.and_then(|(.., block)| Some((block, Locked::new(recent_pages::again(self.index, block)?))));
+        let found = match again.map(with_bounds).filter(|(_, bounds, _)| bounds.is_some_and(|it| it.have(from))) {
+            None => self.search(from)?.map(with_bounds),
+            found => found,
+        };
+        Ok(found.map(|(block, bounds, leaf)| {
+            RECENT.with_borrow_mut(|recent| recent[0] = bounds.map(|bounds| (file, bounds, block)));
+            (block, leaf)
+        }))
+    }
+
+    /// The same from the root.
+    fn search(&self, from: Separator) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
         let header = size_of::<pg_sys::PageHeaderData>();
-        let meta = Locked::read(self.index, 0).at::<Meta>(header);
+        let meta = Locked::new(recent_pages::read(self.index, 0)).at::<Meta>(header);
         let known = meta.filter(|meta| meta.magic == MAGIC && meta.version == VERSION);
         let mut block = known.ok_or_else(|| self.damaged(0))?.root;
         if block == 0 {
             return Ok(None);
         }
-        let from = (self.range.from.id.into(), self.range.from.seq.into());
         loop {
             pgrx::check_for_interrupts!();
-            let step = descend(&Locked::read(self.index, block), from);
-            match step.ok_or_else(|| self.damaged(block))? {
+            let page = Locked::new(recent_pages::read(self.index, block));
+            match descend(&page, from).ok_or_else(|| self.damaged(block))? {
                 Some(next) => block = next,
-                None => return Ok(Some(block)),
+                None => return Ok(Some((block, page))),
             }
         }
     }
@@ -200,16 +251,20 @@ impl Leaves {
     /// Adds the places that the entries of the next leaf lead to, in the order of their keys; false if there are no more. What is there may be another tuple by
     /// the time it is looked at, but none that an ordinary snapshot taken before sees.
     pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
-        let Some(block) = self.next else { return Ok(false) };
         pgrx::check_for_interrupts!();
         // Most looks at a single row find one place or none.
         let room = if places.is_empty() { 0 } else { MOST };
         places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
             detail: format!("{} places of rows could not be kept.", places.len() + MOST),
         })?;
-        let next = self.read(&Locked::read(self.index, block), places);
-        self.next = next.ok_or_else(|| self.damaged(block))?;
-        Ok(self.next.is_some())
+        let leaf = match std::mem::replace(&mut self.next, Next::None) {
+            Next::First => self.first()?,
+            Next::Block(block) => Some((block, Locked::new(Page::read(self.index, block)))),
+            Next::None => None,
+        };
+        let Some((block, leaf)) = leaf else { return Ok(false) };
+        self.next = self.read(&leaf, places).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
+        Ok(self.next != Next::None)
     }
 
     /// Reads a leaf, and says which one is next. `None` if it is damaged.
@@ -223,15 +278,21 @@ impl Leaves {
         // All but the last page of a level begin with what separates them from the next.
         let (first, end) = (if next.is_some() { 2 } else { 1 }, page.0.items() + 1);
         let start = page.first_not(first, end, |number| Some(page.key(number)? < from))?;
-        let stop = page.first_not(start, end, |number| Some(page.key(number)? <= to))?;
+        let is_within = |number| Some(page.key(number)? <= to);
+        // Most looks at a single row find nothing.
+        let stop = if start < end && is_within(start)? { page.first_not(start + 1, end, is_within)? } else { start };
         // Within one id all numbers count, else only those of rows, tombstones and stripes: byte streams have others.
         let any_seq = from.id == to.id;
         for number in start..stop {
             page.add(number, self.with_dead, any_seq, places)?;
         }
-        let goes_on = stop == end && next.is_some() && page.separator(1)? <= (to.id.into(), to.seq.into());
+        let goes_on = stop == end && next.is_some() && page.separator(1)? <= widened(to);
         Some(next.filter(|_| goes_on))
     }
+}
+
+fn widened(key: Key) -> Separator {
+    (key.id.into(), key.seq.into())
 }
 
 /// The page to look at after this one on the way to the leaf where `from` would be: one further right if this one was split meanwhile, or below it. `Some(None)` at the

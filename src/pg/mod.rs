@@ -55,6 +55,7 @@ pub mod query_snapshot;
 pub mod random;
 pub mod ranks;
 pub mod read_ahead;
+pub mod recent_pages;
 pub mod regclass;
 pub mod reindex;
 pub mod relation;

@@ -17,6 +17,19 @@ impl Page {
         Self(unsafe { pg_sys::ReadBufferExtended(relation.raw(), main, block, normal, std::ptr::null_mut()) })
     }
 
+    /// Takes over a pin.
+    ///
+    /// # Safety
+    /// The buffer must be pinned, and nobody else is to release that pin.
+    pub(super) unsafe fn pinned(buffer: pg_sys::Buffer) -> Self {
+        Self(buffer)
+    }
+
+    /// Leaves the pin to the caller.
+    pub fn into_buffer(self) -> pg_sys::Buffer {
+        std::mem::ManuallyDrop::new(self).0
+    }
+
     /// The buffer that it is in.
     pub fn buffer(&self) -> pg_sys::Buffer {
         self.0
@@ -26,7 +39,7 @@ impl Page {
 impl Drop for Page {
     fn drop(&mut self) {
         if !super::unwinding() {
-            // SAFETY: pinned by `read`.
+            // SAFETY: the pin is this one's own.
             unsafe { pg_sys::ReleaseBuffer(self.0) };
         }
     }

@@ -320,6 +320,14 @@ pub struct FileId {
     pub number: u32,
 }
 
+impl FileId {
+    /// A number of 16 bits that is the same in all processes, and seldom near that of another file.
+    #[inline]
+    pub fn scattered(self) -> usize {
+        ((self.number ^ self.database.rotate_left(16)).wrapping_mul(0x9e37_79b9) >> 16) as usize
+    }
+}
+
 /// An open relation that is closed on drop; its lock is kept until the end of the transaction.
 pub struct OpenRel(Rel);
 
@@ -334,6 +342,12 @@ impl OpenRel {
             }
             Self(Rel::new(relation))
         }
+    }
+
+    /// Opens a relation that belongs to a table which is open, and so is there.
+    pub fn part(oid: pg_sys::Oid, lock: u32) -> Self {
+        // SAFETY: relation_open raises an ERROR rather than returning an invalid relation.
+        Self(unsafe { Rel::new(pg_sys::relation_open(oid, lock as pg_sys::LOCKMODE)) })
     }
 
     /// Opens a table for something that only its owner may do. He is asked for before the lock, for who waits for one holds up all others who come later;

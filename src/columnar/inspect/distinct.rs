@@ -1,7 +1,7 @@
 //! How many values of a stripe's column are different.
 
 use crate::columnar::store::Store;
-use crate::columnar::stripe::OpenStripe;
+use crate::columnar::stripe::{Keep, OpenStripe};
 use crate::encoding::{MAX_VECTOR_ROWS, MAX_VECTORS_WITHOUT, Selection, Sketch};
 use crate::pg::error::OrochiError;
 
@@ -15,7 +15,7 @@ pub fn count(store: &Store, stripe: &OpenStripe, column: usize) -> Result<Option
         None => {
             for vector in 0..footer.vector_count() {
                 pgrx::check_for_interrupts!();
-                let found = stripe.vector(store, column, vector, false, None)?;
+                let found = stripe.vector(store, column, vector, Keep::Nowhere, None)?;
                 let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
                 let values = (0..MAX_VECTOR_ROWS).filter_map(|row| found.get(row));
                 values.for_each(|value| sketch.add(&entry.column_type, value));

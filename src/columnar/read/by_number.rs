@@ -19,8 +19,16 @@ use std::rc::Rc;
 /// `slot` must be one of ours, for the table's row type.
 pub unsafe fn fetch(store: &Store, row: RowNumber, snapshot: Snap, slot: *mut pg_sys::TupleTableSlot) -> bool {
     let known = (snapshot.kind() == Kind::Any).then(|| last_found::get(store.table(), row)).flatten();
+    let find = || known.or_else(|| lookup::find(store, row, snapshot));
     // SAFETY: the caller's promise.
-    unsafe { fetch_with(store, row, slot, &mut None, || known.or_else(|| lookup::find(store, row, snapshot))) }
+    unsafe { fetch_with(store, row, slot, &mut None, Rows::Few, find) }
+}
+
+/// How many rows are fetched one after the other.
+#[derive(Clone, Copy)]
+pub enum Rows {
+    Few,
+    Many,
 }
 
 /// As [`fetch`], with what finds the row, and what has read the last one.
@@ -32,6 +40,7 @@ pub unsafe fn fetch_with(
     row: RowNumber,
     slot: *mut pg_sys::TupleTableSlot,
     last: &mut Option<RowReader>,
+    rows: Rows,
     find: impl FnOnce() -> Option<Found>,
 ) -> bool {
     // SAFETY: the caller's promise; rows are made in the slot's own memory context.
@@ -44,7 +53,10 @@ pub unsafe fn fetch_with(
             Some(Found::Stripe(stripe, at)) => {
                 let row_reader = reader_of(&stripe, last);
                 row_reader.want(wanted(slot));
-                row_reader.fill(store, at, slot).or_raise();
+                match rows {
+                    Rows::Few => row_reader.fill_single(store, at, slot).or_raise(),
+                    Rows::Many => row_reader.fill(store, at, slot).or_raise(),
+                }
                 (*slot).tts_tid = tid::to_tid(row);
                 materialize(slot);
                 set_system(slot, row_reader.system());
@@ -92,6 +104,17 @@ pub unsafe fn key_intact(store: &Store, old: RowNumber, new: *mut pg_sys::TupleT
     let keys = key_columns(store.table());
     if keys.is_empty() {
         return true;
+    }
+    if let Some(Found::Stripe(stripe, at)) = last_found::get(store.table(), old) {
+        let mut reader = RowReader::new(stripe);
+        // SAFETY: the caller's promise; the descriptor is valid while the table is open.
+        let is_same = |all: bool, column: &usize| unsafe {
+            let before = reader.shared_value(at, *column, values::attributes(store.table().desc()).get(*column)?)?;
+            Some(all && has_value(store.table(), new, *column, before))
+        };
+        if let Some(is_intact) = keys.iter().try_fold(true, is_same) {
+            return is_intact;
+        }
     }
     let before = OwnSlot::new(store);
     // SAFETY: the caller's promise; the other slot is one of ours, and has a row when its values are looked at.

@@ -1,5 +1,6 @@
 //! Fetching rows for index scans.
 
+use super::by_number::Rows;
 use super::reader::RowReader;
 use super::snapshot_stripes::SnapshotStripes;
 use super::{by_number, cursor, last_found, lookup, superseded};
@@ -10,6 +11,9 @@ use crate::pg::memory::ContextOwned;
 use crate::pg::snapshot::Snap;
 use crate::pg::{Rel, heap};
 use pgrx::pg_sys;
+
+/// A scan that fetches more rows leaves alone what sessions share: it would drive out what they need.
+const FEW: usize = 32;
 
 /// A fetch: core's part, then ours.
 #[repr(C)]
@@ -71,6 +75,7 @@ struct FetchState {
     dead: Doubt,
     /// What has read the last row.
     last: Option<RowReader>,
+    fetched: usize,
 }
 
 /// Whether to ask if a row is dead to all. That costs as much as looking a row up, and while an old snapshot lives the answer is no for
@@ -189,7 +194,9 @@ pub unsafe fn fetch(
             cursor::check_rewrite(store, snapshot);
         }
         heap::note_serializable_row_read(table, row_tid, snapshot);
-        by_number::fetch_with(store, row, slot, &mut state.last, || {
+        state.fetched += 1;
+        let rows = if state.fetched <= FEW { Rows::Few } else { Rows::Many };
+        by_number::fetch_with(store, row, slot, &mut state.last, rows, || {
             let found = lookup::find_among(store, row, snapshot, &mut state.stripes)?;
             if snapshot.is_plain() {
                 last_found::note(table, row, &found);

@@ -209,6 +209,15 @@ impl Expected {
             let _numbering = NumberingLock::take(store.table());
             metapage::next_block(store.table())
         };
+        Self::before(store, next_block)
+    }
+
+    /// The same for rows that had their index entries before, and so their reservations.
+    pub fn of_indexed(store: &Store) -> Self {
+        Self::before(store, metapage::next_block(store.table()))
+    }
+
+    fn before(store: &Store, next_block: u32) -> Self {
         Self { end: block_start(next_block), in_progress: intervals_in_progress(store, next_block) }
     }
 
@@ -261,15 +270,6 @@ pub fn in_stripe_now(store: &Store, row: RowNumber) -> bool {
     stripe::find_row(store, row, Snap::latest()).or_raise().is_some()
 }
 
-/// True if nobody, on whatever snapshot, can see the row version any more, so that its index entries may go.
-///
-/// Returns the newest transaction that a standby's snapshot must not be older than, or `None` if the row lives. It is invalid if
-/// whatever said that the row is dead is gone itself: core has then told the standbys when it removed that.
-pub fn dead_to_all(store: &Store, row: RowNumber, horizon: Horizon) -> Option<pg_sys::TransactionId> {
-    let covered = || is_covered(store, row);
-    dead_unless_covered(store, row, horizon, covered)
-}
-
 /// As [`dead_to_all`], for a scan that has just looked the row up among some stripes.
 pub fn dead_to_all_among(
     store: &Store,
@@ -277,14 +277,18 @@ pub fn dead_to_all_among(
     horizon: Horizon,
     stripes: &mut SnapshotStripes,
 ) -> Option<pg_sys::TransactionId> {
-    dead_unless_covered(store, row, horizon, || match stripes.may_have(store, row).or_raise() {
+    dead_to_all(store, row, horizon, || match stripes.may_have(store, row).or_raise() {
         Some(may_have) => may_have,
         None => is_covered(store, row),
     })
 }
 
-/// As [`dead_to_all`], with `covered` to say whether some stripe or reservation has a row of which nothing else is known.
-pub fn dead_unless_covered(
+/// Whether nobody, on whatever snapshot, can see the row version any more, so that its index entries may go. `covered` says whether some stripe or reservation
+/// has a row of which nothing else is known.
+///
+/// Returns the newest transaction that a standby's snapshot must not be older than, or `None` if the row lives. It is invalid if
+/// whatever said that the row is dead is gone itself: core has then told the standbys when it removed that.
+pub fn dead_to_all(
     store: &Store,
     row: RowNumber,
     horizon: Horizon,
@@ -324,7 +328,7 @@ pub fn dead_unless_covered(
 }
 
 /// True if some stripe or reservation has the row, now.
-fn is_covered(store: &Store, row: RowNumber) -> bool {
+pub fn is_covered(store: &Store, row: RowNumber) -> bool {
     covered_by_committed_stripe(store, row) || covered_by_new_stripe(store, row)
 }
 

@@ -2,10 +2,11 @@
 
 mod access;
 mod held;
+mod single;
 
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, System};
-use crate::columnar::stripe::{OpenStripe, columns};
+use crate::columnar::stripe::{Keep, OpenStripe, columns};
 use crate::encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use crate::pg::error::OrochiError;
 use crate::pg::values;
@@ -41,7 +42,9 @@ pub struct RowReader {
     /// Columns that [`Self::narrow`] has decoded already.
     narrowed: Held,
     wanted: Option<Rc<[bool]>>,
-    keep: bool,
+    keep: Keep,
+    /// Values of a single row.
+    copies: Vec<Vec<u64>>,
     /// What could not be read, if that is to be taken for NULL.
     damage: Option<Vec<OrochiError>>,
 }
@@ -49,7 +52,7 @@ pub struct RowReader {
 impl RowReader {
     /// A reader of all columns that goes through the cache.
     pub fn new(stripe: Rc<OpenStripe>) -> Self {
-        Self { keep: true, ..Self::for_scan(stripe, None) }
+        Self { keep: Keep::InSession, ..Self::for_scan(stripe, None) }
     }
 
     /// A reader for a scan, of the wanted columns (all if `None`), past the cache.
@@ -66,7 +69,8 @@ impl RowReader {
             filled: 0,
             narrowed: Held::default(),
             wanted,
-            keep: false,
+            keep: Keep::Nowhere,
+            copies: Vec::new(),
             damage: None,
         }
     }
@@ -195,7 +199,7 @@ impl RowReader {
         }
         self.unwanted.clear();
         // Who goes through the cache may want a single row.
-        let many = !self.keep && self.selected.count() >= MANY;
+        let many = self.keep == Keep::Nowhere && self.selected.count() >= MANY;
         for (column, attribute) in attributes.iter().enumerate() {
             let access = match () {
                 () if attribute.attisdropped => Access::Null,
@@ -239,15 +243,18 @@ impl RowReader {
         self.stripe.finish(store, column, found, &self.selected)
     }
 
+    fn has_type(&self, column: usize, attribute: &pg_sys::FormData_pg_attribute) -> bool {
+        let found = self.stripe.footer().columns().get(column).map(|c| c.column_type.physical);
+        found == Some(columns::column_type(attribute).physical)
+    }
+
     fn check_type(
         &self,
         store: &Store,
         column: usize,
         attribute: &pg_sys::FormData_pg_attribute,
     ) -> Result<(), OrochiError> {
-        let expected = columns::column_type(attribute).physical;
-        let found = self.stripe.footer().columns().get(column).map(|c| c.column_type.physical);
-        if found == Some(expected) {
+        if self.has_type(column, attribute) {
             return Ok(());
         }
         Err(OrochiError::Corrupted {
@@ -281,7 +288,7 @@ impl RowReader {
             }
         }
         self.filled += 1;
-        if self.keep && self.filled == SEVERAL && self.selected.count() >= MANY {
+        if self.keep != Keep::Nowhere && self.filled == SEVERAL && self.selected.count() >= MANY {
             for (_, access) in &mut self.columns {
                 *access = std::mem::replace(access, Access::Null).ready();
             }

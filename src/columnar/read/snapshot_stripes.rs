@@ -3,7 +3,7 @@
 //! Who looks up one row asks the storage relation's index for the descriptions around it, and meets there those of the stripes that the mover has
 //! replaced and that old snapshots still keep. A snapshot sees the same stripes as long as it lives, so an index scan lists them once.
 
-use super::lookup::Expected;
+use super::lookup::{self, Expected};
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage};
@@ -137,7 +137,7 @@ impl SnapshotStripes {
         }
         let present = match &mut self.present {
             Some(present) => present,
-            none => none.insert(Present::read(store)?),
+            none => none.insert(Present::read(store, Expected::read(store))?),
         };
         Ok(Some(present.may_have(store, row)?))
     }
@@ -149,6 +149,26 @@ impl SnapshotStripes {
                 > *self.worth_it.get_or_insert_with(|| {
                     AT_LEAST + u64::from(metapage::next_block(store.table())) / BLOCKS_PER_LOOKUP
                 })
+    }
+}
+
+/// Says of the rows on a page of an index, which is locked, whether some stripe or reservation has them.
+#[derive(Default)]
+pub struct PageRows {
+    asked: u64,
+    /// The snapshot keeps in the row store what the mover takes out after the stripes were listed.
+    listed: Option<(LatestMvcc, Present)>,
+}
+
+impl PageRows {
+    /// To find that no stripe has a row takes a dozen scans of the storage relation's index, so a list pays at once unless it is long.
+    pub fn is_covered(&mut self, store: &Store, row: RowNumber) -> Result<bool, OrochiError> {
+        self.asked += 1;
+        let worth_it = || 1 + u64::from(metapage::next_block(store.table())) / (4 * BLOCKS_PER_LOOKUP);
+        if self.listed.is_none() && self.asked > worth_it() {
+            self.listed = Some((LatestMvcc::take(), Present::read(store, Expected::of_indexed(store))?));
+        }
+        self.listed.as_ref().map_or_else(|| Ok(lookup::is_covered(store, row)), |(_, now)| now.may_have(store, row))
     }
 }
 
@@ -190,8 +210,7 @@ impl List {
 }
 
 impl Present {
-    fn read(store: &Store) -> Result<Self, OrochiError> {
-        let expected = Expected::read(store);
+    fn read(store: &Store, expected: Expected) -> Result<Self, OrochiError> {
         // A merge that commits meanwhile could hide the old stripes and the new one from all but an MVCC snapshot, which in turn does not
         // see what this command has written.
         let consistent = LatestMvcc::take();

@@ -5,7 +5,8 @@
 
 use super::key::MAX_BLOCKS;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::page::Page;
+use crate::pg::{OpenRel, Rel, recent_pages};
 use pgrx::pg_sys;
 
 const MAGIC: u32 = 0x4f52_4f43;
@@ -52,6 +53,12 @@ impl Meta {
 struct Locked(pg_sys::Buffer);
 
 impl Locked {
+    fn new(page: Page, mode: u32) -> Self {
+        // SAFETY: the page is pinned.
+        unsafe { pg_sys::LockBuffer(page.buffer(), mode as i32) };
+        Self(page.into_buffer())
+    }
+
     fn meta(&self) -> *mut Meta {
         // SAFETY: the buffer is pinned and holds a page, which is larger than header and content.
         unsafe { pg_sys::BufferGetPage(self.0).cast::<u8>().add(CONTENT).cast() }
@@ -67,24 +74,9 @@ impl Locked {
 impl Drop for Locked {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: pinned and locked by `lock_existing`.
+            // SAFETY: pinned and locked by `new`.
             unsafe { pg_sys::UnlockReleaseBuffer(self.0) }
         }
-    }
-}
-
-fn lock_existing(table: Rel, mode: u32) -> Locked {
-    // SAFETY: block 0 exists; the relation is open.
-    unsafe {
-        let buffer = pg_sys::ReadBufferExtended(
-            table.raw(),
-            pg_sys::ForkNumber::MAIN_FORKNUM,
-            0,
-            pg_sys::ReadBufferMode::RBM_NORMAL,
-            std::ptr::null_mut(),
-        );
-        pg_sys::LockBuffer(buffer, mode as i32);
-        Locked(buffer)
     }
 }
 
@@ -134,10 +126,7 @@ fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
 
 /// The metapage's content, unchecked; `None` if the page is not there or was never written.
 fn peek(table: Rel) -> Option<Meta> {
-    if table.physical_blocks() == 0 {
-        return None;
-    }
-    let locked = lock_existing(table, pg_sys::BUFFER_LOCK_SHARE);
+    let locked = Locked::new(recent_pages::read_if_there(table, 0)?, pg_sys::BUFFER_LOCK_SHARE);
     // SAFETY: the page is pinned and share-locked; its content is plain data.
     (!locked.is_new()).then(|| unsafe { *locked.meta() })
 }
@@ -171,12 +160,9 @@ fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
 fn has_tuples(heap: Rel) -> bool {
     (0..heap.physical_blocks()).any(|block| {
         pgrx::check_for_interrupts!();
-        // SAFETY: the relation is open and has the block; the page is pinned and share-locked while its header is read.
+        let locked = Locked::new(Page::read(heap, block), pg_sys::BUFFER_LOCK_SHARE);
+        // SAFETY: the page is pinned and share-locked while its header is read.
         unsafe {
-            let mode = pg_sys::ReadBufferMode::RBM_NORMAL;
-            let main = pg_sys::ForkNumber::MAIN_FORKNUM;
-            let locked = Locked(pg_sys::ReadBufferExtended(heap.raw(), main, block, mode, std::ptr::null_mut()));
-            pg_sys::LockBuffer(locked.0, pg_sys::BUFFER_LOCK_SHARE as i32);
             let header = pg_sys::BufferGetPage(locked.0).cast::<pg_sys::PageHeaderData>();
             usize::from((*header).pd_lower) > std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp)
         }
@@ -185,8 +171,8 @@ fn has_tuples(heap: Rel) -> bool {
 
 /// Locks the metapage for a change. It may be new: the file is made long enough if need be, unless the storage relation says that numbers were given before.
 fn lock_for_change(table: Rel) -> Locked {
-    if table.physical_blocks() > 0 {
-        let locked = lock_existing(table, pg_sys::BUFFER_LOCK_EXCLUSIVE);
+    if let Some(page) = recent_pages::read_if_there(table, 0) {
+        let locked = Locked::new(page, pg_sys::BUFFER_LOCK_EXCLUSIVE);
         if !locked.is_new() {
             return locked;
         }
@@ -194,7 +180,7 @@ fn lock_for_change(table: Rel) -> Locked {
     if read(table).is_none() {
         extend(table);
     }
-    lock_existing(table, pg_sys::BUFFER_LOCK_EXCLUSIVE)
+    Locked::new(recent_pages::read(table, 0), pg_sys::BUFFER_LOCK_EXCLUSIVE)
 }
 
 /// Changes the metapage, making it if need be, and returns what `change` returns.

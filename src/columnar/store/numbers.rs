@@ -4,8 +4,8 @@ use super::key::{ROWS_PER_BLOCK, RowNumber, block_start};
 use super::metapage;
 use crate::pg::Rel;
 use crate::pg::relation::FileId;
+use hashbrown::HashMap;
 use std::cell::RefCell;
-use std::collections::HashMap;
 
 /// Tables remembered at most; beyond that all are forgotten, which only costs numbers.
 const REMEMBERED: usize = 1024;

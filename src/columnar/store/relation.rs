@@ -54,7 +54,10 @@ impl Store {
 
     /// Opens the storage relation for reading; `None` if the table has none, and so no rows.
     pub fn open(table: Rel) -> Option<Self> {
-        Self::open_with(table, pg_sys::AccessShareLock)
+        // A statement that changes the table is going to need the stronger lock, and so takes one instead of two.
+        // SAFETY: the table is open.
+        let changes = unsafe { pg_sys::CheckRelationLockedByMe(table.raw(), pg_sys::RowExclusiveLock as _, false) };
+        Self::open_with(table, if changes { pg_sys::RowExclusiveLock } else { pg_sys::AccessShareLock })
     }
 
     /// Opens the storage relation for writing, making it if the table came without one (a heap table of fixed-width columns
@@ -87,7 +90,7 @@ impl Store {
 
     fn open_with(table: Rel, lock: u32) -> Option<Self> {
         let oid = Some(table.storage_relation()).filter(|oid| *oid != pg_sys::InvalidOid)?;
-        Some(Self::of(table, OpenRel::table(oid, lock), lock)).inspect(|store| _ = store.indexes())
+        Some(Self::of(table, OpenRel::part(oid, lock), lock)).inspect(|store| _ = store.indexes())
     }
 
     #[inline]
@@ -264,7 +267,7 @@ impl Store {
             {}
             return false;
         };
-        let mut leaves = Leaves::new(self.indexes()[0].rel(), range).or_raise();
+        let mut leaves = Leaves::new(self.indexes()[0].rel(), range);
         let (mut places, mut more) = (Vec::new(), true);
         let (mut all, mut gone) = (0, 0);
         while more {
@@ -291,7 +294,7 @@ impl Store {
 
     /// Where the index entries of a range of keys lead to, in the order of the keys.
     pub fn places(&self, range: KeyRange) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
-        let (mut leaves, mut places) = (Leaves::new(self.indexes()[0].rel(), range)?, Vec::new());
+        let (mut leaves, mut places) = (Leaves::new(self.indexes()[0].rel(), range), Vec::new());
         while leaves.next(&mut places)? {}
         Ok(places)
     }
@@ -441,5 +444,14 @@ mod tests {
             met += found.len();
         }
         assert!(met > 30_000, "{met}");
+        // Leaves that were of use before, for rows that follow each other and for others.
+        let rows = (0..1500).chain((0..3000).map(|number| number * 7919 % 140_000)).map(RowNumber);
+        let ranges = |row| [[KeyRange::row(row), KeyRange::lock_tuples(row, row)], KeyRange::tombstones(row, row)];
+        for range in rows.flat_map(ranges).flatten() {
+            let mut scan = store.key_scan(&range);
+            let expected = std::iter::from_fn(|| scan.next()).map(pgrx::itemptr::item_pointer_get_both);
+            let found = store.places(range).expect("places");
+            assert!(found.into_iter().map(pgrx::itemptr::item_pointer_get_both).eq(expected), "{range:?}");
+        }
     }
 }

@@ -35,9 +35,7 @@ pub struct Turn(Option<(&'static AtomicU64, u64)>);
 impl SpanLock {
     pub fn take(table: Rel, span: Span) -> Self {
         let lock = TupleLock::take(table, tid::to_tid(span.first()));
-        let file = table.file();
-        let start = (file.number ^ file.database.rotate_left(16)).wrapping_mul(0x9e37_79b9) >> 16;
-        let count = AREA.get().map(|counts| &counts.0[(start as usize + span.0 as usize) % COUNTS]);
+        let count = AREA.get().map(|counts| &counts.0[(table.file().scattered() + span.0 as usize) % COUNTS]);
         Self { _lock: lock, turn: Turn(count.map(|count| (count, count.fetch_add(1, Ordering::AcqRel) + 1))) }
     }
 }

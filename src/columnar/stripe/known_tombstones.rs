@@ -14,7 +14,6 @@ use crate::pg::server::shmem::Area;
 use crate::pg::snapshot::Snap;
 use crate::pg::{compat, heap, server};
 use pgrx::pg_sys::TransactionId;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -38,9 +37,7 @@ impl Default for TombstoneCounts {
 
 impl TombstoneCounts {
     fn of(&self, file: FileId, neighbourhood: u64) -> &AtomicU64 {
-        let mut hasher = DefaultHasher::new();
-        (file, neighbourhood).hash(&mut hasher);
-        &self.0[hasher.finish() as usize % COUNTS]
+        &self.0[(file.scattered() + neighbourhood as usize) % COUNTS]
     }
 
     /// Of all rows of a stripe. It never grows less, and grows with each of its parts.

@@ -8,6 +8,8 @@ pub mod known_tombstones;
 mod pieces;
 pub mod read_ahead;
 mod recent;
+mod ring;
+pub mod shared_cache;
 pub mod summaries;
 
 use super::store::key::{Item, KeyRange, RowNumber};
@@ -19,6 +21,7 @@ use crate::encoding::{
 };
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::recent_pages;
 use crate::pg::relation::FileId;
 use crate::pg::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
@@ -50,6 +53,16 @@ pub fn note_change() {
 /// How often it has said so.
 pub fn changes() -> u64 {
     CHANGES.get()
+}
+
+/// Where a vector is kept that has been decoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// Scans of whole stripes would only flush the caches.
+    Nowhere,
+    InSession,
+    /// There, and in the cache of all sessions.
+    Shared,
 }
 
 /// A stripe that can be read.
@@ -220,8 +233,8 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
 
 /// Whether a snapshot sees the same description in the same place. That may hold another tuple by now, or be gone: VACUUM cuts off empty pages.
 pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Result<bool, OrochiError> {
-    let there = tid::block(&described.tid) < store.relation().physical_blocks();
-    let seen = there.then(|| store.fetch(described.tid, snapshot)).flatten().filter(Stored::visible);
+    let page = recent_pages::read_if_there(store.relation(), tid::block(&described.tid));
+    let seen = page.and_then(|_pinned| store.fetch(described.tid, snapshot)).filter(Stored::visible);
     match seen.filter(|stored| matches!(stored.item, Item::Stripe { .. })) {
         Some(stored) => Ok(parse_meta(store, &stored)? == described.meta),
         None => Ok(false),
@@ -443,18 +456,18 @@ impl OpenStripe {
             .map_err(|error| self.place_column(store, column, error))
     }
 
-    /// A vector of a column, whose values [`Self::finish`] makes ready. With `keep` it goes through the cache, which scans of whole stripes would only flush; they pass on the memory
-    /// of a vector that they are done with.
+    /// A vector of a column, whose values [`Self::finish`] makes ready. Scans pass on the memory of a vector that they are done with.
     pub fn vector(
         &self,
         store: &Store,
         column: usize,
         vector: usize,
-        keep: bool,
+        keep: Keep,
         recycled: Option<Rc<Vector>>,
     ) -> Result<Rc<Vector>, OrochiError> {
         let part = Part::Vector(column as u32, vector as u32);
-        if keep && let Some(Entry::Vector(found)) = cache::get(self.file, self.meta.blob.id, part) {
+        let is_kept = keep != Keep::Nowhere;
+        if is_kept && let Some(Entry::Vector(found)) = cache::get(self.file, self.meta.blob.id, part) {
             return Ok(found);
         }
         let directory = self.directory(store, column)?;
@@ -472,14 +485,17 @@ impl OpenStripe {
             found
         });
         let mut found = found.map_err(fail)?;
-        if keep {
+        if is_kept {
             found.finish(&Selection::first(MAX_VECTOR_ROWS)).map_err(|e| fail(e.into()))?;
+        }
+        if keep == Keep::Shared {
+            shared_cache::put(self, column, vector as u32, &found);
         }
         match Rc::get_mut(&mut place) {
             Some(memory) => *memory = found,
             None => place = Rc::new(found),
         }
-        if keep {
+        if is_kept {
             cache::put(self.file, self.meta.blob.id, part, Entry::Vector(place.clone()));
         }
         Ok(place)

@@ -155,6 +155,11 @@ pub fn no_check(_: &Vector, _: &ColumnType, _: &VectorEntry) {}
 
 /// What holds of every decoded vector: alignment, zones, agreement of the ways to look at it.
 pub fn check_vector(vector: &Vector, column: &ColumnType, entry: &VectorEntry) {
+    let mut bytes = vec![0xaa; flat::len(vector)];
+    flat::write(vector, &mut bytes);
+    for row in 0..=vector.len() {
+        assert_eq!(flat::get(&bytes, column.physical, row), (row < vector.len()).then(|| vector.get(row)));
+    }
     assert_eq!((vector.len(), vector.null_count()), (entry.rows.into(), entry.null_count.into()));
     assert!(vector.get(vector.len()).is_none() && vector.is_null(vector.len()));
     let mut zone: Option<Zone> = None;

@@ -147,6 +147,22 @@ pub unsafe fn forget_file(relation: pg_sys::Relation) {
     }
 }
 
+/// Pins a buffer if it holds a block of a relation's main fork.
+///
+/// # Safety
+/// `relation` must be open, and `buffer` one that the server has.
+#[inline]
+pub unsafe fn pin_recent(relation: pg_sys::Relation, block: pg_sys::BlockNumber, buffer: pg_sys::Buffer) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe {
+        #[cfg(feature = "pg15")]
+        let file = (*relation).rd_node;
+        #[cfg(not(feature = "pg15"))]
+        let file = (*relation).rd_locator;
+        pg_sys::ReadRecentBuffer(file, pg_sys::ForkNumber::MAIN_FORKNUM, block, buffer)
+    }
+}
+
 /// The storage manager's entry of a relation's file.
 ///
 /// # Safety

@@ -34,12 +34,21 @@ impl LwLock {
     }
 
     fn acquire(&self, mode: pg_sys::LWLockMode::Type) -> LwLockGuard {
-        let lock = self.lock.load(Ordering::Acquire);
+        // SAFETY: null, or set by `attach`.
+        unsafe { LwLockGuard::acquire(self.lock.load(Ordering::Acquire), mode) }
+    }
+}
+
+impl LwLockGuard {
+    /// # Safety
+    /// `lock` must be null, or a lock that lives as long as the process.
+    #[inline]
+    pub(super) unsafe fn acquire(lock: *mut pg_sys::LWLock, mode: pg_sys::LWLockMode::Type) -> Self {
         if !lock.is_null() {
-            // SAFETY: set by `attach`, lives as long as the process.
+            // SAFETY: the caller's promise.
             unsafe { pg_sys::LWLockAcquire(lock, mode) };
         }
-        LwLockGuard { lock }
+        Self { lock }
     }
 }
 

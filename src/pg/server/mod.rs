@@ -5,6 +5,7 @@ pub mod database;
 pub mod lwlock;
 pub mod process;
 pub mod restored;
+pub mod shared_words;
 pub mod shmem;
 pub mod threads;
 pub mod top_level;
@@ -21,6 +22,13 @@ use std::ffi::CStr;
 pub fn preloading() -> bool {
     // SAFETY: a plain flag of this process.
     unsafe { pg_sys::process_shared_preload_libraries_in_progress }
+}
+
+/// Bytes of `shared_buffers`.
+#[inline]
+pub fn shared_buffers() -> usize {
+    // SAFETY: a setting that does not change while the server runs.
+    usize::try_from(unsafe { pg_sys::NBuffers }).unwrap_or(0) * pg_sys::BLCKSZ as usize
 }
 
 /// True while pg_upgrade runs the server: nothing may be written, no worker may run.

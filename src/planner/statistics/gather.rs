@@ -2,7 +2,7 @@
 
 use super::growth::Distinct;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, OpenStripe, columns};
+use crate::columnar::stripe::{self, Described, Keep, OpenStripe, columns};
 use crate::encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -226,7 +226,7 @@ impl Gatherer<'_> {
             }
             self.bytes -= len;
             read += len;
-            let found = open.vector(self.store, self.column, vector, false, None)?;
+            let found = open.vector(self.store, self.column, vector, Keep::Nowhere, None)?;
             let found = open.finish(self.store, self.column, found, &Selection::first(MAX_VECTOR_ROWS))?;
             let mut sketch = Sketch::default();
             let rows = 0..usize::from(entry.rows);
