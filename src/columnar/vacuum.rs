@@ -244,11 +244,16 @@ pub unsafe fn index_delete_tuples(table: Rel, request: *mut pg_sys::TM_IndexDele
         let horizon = Horizon::recent(table);
         let mut removed_by = pg_sys::InvalidTransactionId;
         let (mut found, mut in_vain, mut freed) = (false, 0, 0);
-        let mut rows = PageRows::default();
-        for i in 0..(*request).ndeltids as usize {
-            let delete = &*(*request).deltids.add(i);
-            let status = &mut *(*request).status.add(delete.id as usize);
-            let Some(row) = tid::from_tid(delete.tid).filter(|_| !hoping || status.promising) else { continue };
+        let entries = std::slice::from_raw_parts((*request).deltids, (*request).ndeltids as usize).iter();
+        let mut entries: Vec<_> = entries
+            .filter_map(|entry| Some((tid::from_tid(entry.tid)?, (*request).status.add(entry.id as usize))))
+            .filter(|(_, status)| !hoping || (**status).promising)
+            .collect();
+        // Versions that were replaced have the lower numbers, so the living ones are seldom looked at.
+        entries.sort_unstable_by_key(|(row, _)| *row);
+        let mut rows = PageRows::new(&store, entries.len());
+        for (row, status) in entries {
+            let status = &mut *status;
             let covered = || rows.is_covered(&store, row).or_raise();
             if let Some(xid) = lookup::dead_to_all(&store, row, horizon, covered) {
                 status.knowndeletable = true;
@@ -260,7 +265,7 @@ pub unsafe fn index_delete_tuples(table: Rel, request: *mut pg_sys::TM_IndexDele
             } else {
                 in_vain += 1;
             }
-            if hoping && (in_vain >= GIVE_UP_AFTER || freed >= (*request).bottomupfreespace) {
+            if hoping && in_vain >= if freed >= (*request).bottomupfreespace { 1 } else { GIVE_UP_AFTER } {
                 break;
             }
         }

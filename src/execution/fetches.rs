@@ -16,9 +16,12 @@ pub fn prepare(node: *mut PlanState) {
     unsafe {
         let (scan, slot, looks_at) = match (*node).type_ {
             NodeTag::T_IndexScanState => {
-                let scan = &(*node.cast::<IndexScanState>()).ss;
+                let IndexScanState { ss: scan, iss_RelationDesc: index, .. } = &*node.cast::<IndexScanState>();
                 let plan = &*scan.ps.plan.cast::<IndexScan>();
-                (scan, scan.ss_ScanTupleSlot, Some([plan.indexqualorig, plan.indexorderbyorig]))
+                // A B-tree never has its conditions checked again.
+                let is_exact = index.as_ref().is_some_and(|index| (*index.rd_rel).relam == BTREE_AM_OID);
+                let conditions = if is_exact { std::ptr::null_mut() } else { plan.indexqualorig };
+                (scan, scan.ss_ScanTupleSlot, Some([conditions, plan.indexorderbyorig]))
             }
             // Whether its rows are visible is all that it wants to know.
             NodeTag::T_IndexOnlyScanState => {

@@ -58,7 +58,7 @@ pub enum Effort {
 /// themselves and use them up one after the other.
 const OVERLAP: u32 = 64;
 
-/// In a large table, gaps in the file and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
+/// In a large table, gaps in the file, unused lock tuples and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
 /// waits for VACUUM.
 const SELDOM: u32 = 5;
 
@@ -310,7 +310,7 @@ fn sweep(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     }
     let more = now.sweeps.spend(|| sweep::sweep(store, effort).or_raise());
     if !more {
-        now.sweeps.rest();
+        now.sweeps.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
     }
     more
 }

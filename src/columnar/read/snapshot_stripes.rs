@@ -4,9 +4,9 @@
 //! replaced and that old snapshots still keep. A snapshot sees the same stripes as long as it lives, so an index scan lists them once.
 
 use super::lookup::{self, Expected};
-use crate::columnar::store::key::RowNumber;
-use crate::columnar::store::tombstones::TombstoneSet;
-use crate::columnar::store::{Store, metapage};
+use crate::columnar::store::key::{KeyRange, RowNumber};
+use crate::columnar::store::tombstones::{self, TombstoneSet};
+use crate::columnar::store::{Probe, Store, metapage};
 use crate::columnar::stripe::{self, Described, OpenStripe, known_tombstones};
 use crate::encoding::Position;
 use crate::pg::error::OrochiError;
@@ -91,7 +91,7 @@ pub struct SnapshotStripes {
 
 /// What a list says about a row.
 pub enum Listed {
-    /// There is no list: the snapshot is not one of which it would hold, or the scan has looked up too few rows.
+    /// There is no list: the snapshot is not one of which it would hold, or the scan has looked up too few rows and no recent stripe has this one.
     Unknown,
     /// No stripe has the row, or its delete bitmap has it.
     Nowhere,
@@ -107,14 +107,25 @@ fn may_list(snapshot: Snap) -> bool {
     snapshot.kind() == Kind::Mvcc && !heap::is_serializable() && !compat::snapshots_expire()
 }
 
+/// Looks into the stripes that the session has used lately, which saves a look into the row store.
+fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
+    let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(Listed::Unknown) };
+    let mut items = Probe::new(store, KeyRange::tombstones(row, row), snapshot);
+    let mut seen = std::iter::from_fn(|| items.next_any()).filter(|stored| stored.visible());
+    Ok(if seen.any(|stored| tombstones::is_on(store, &stored, row)) { Listed::Dead } else { Listed::At(stripe, at) })
+}
+
 impl SnapshotStripes {
     /// Finds the stripe that holds a row.
     ///
     /// What it keeps is of this snapshot, which has to live until the next call.
     pub fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
-        if !may_list(snapshot) || !self.pays(store) {
+        if !may_list(snapshot) {
             self.list = None;
             return Ok(Listed::Unknown);
+        }
+        if !self.pays(store) {
+            return find_in_recent(store, row, snapshot);
         }
         let version =
             Version { file: store.relation().file(), snapshot: snapshot.identity(), changes: stripe::changes() };
@@ -153,19 +164,21 @@ impl SnapshotStripes {
 }
 
 /// Says of the rows on a page of an index, which is locked, whether some stripe or reservation has them.
-#[derive(Default)]
 pub struct PageRows {
-    asked: u64,
+    is_worth_a_list: bool,
     /// The snapshot keeps in the row store what the mover takes out after the stripes were listed.
     listed: Option<(LatestMvcc, Present)>,
 }
 
 impl PageRows {
-    /// To find that no stripe has a row takes a dozen scans of the storage relation's index, so a list pays at once unless it is long.
+    /// For so many rows at most. To find that no stripe has one takes a dozen scans of the storage relation's index, so a list soon pays.
+    pub fn new(store: &Store, rows: usize) -> Self {
+        let cost = 4 + u64::from(metapage::next_block(store.table())) / BLOCKS_PER_LOOKUP;
+        Self { is_worth_a_list: rows as u64 > cost, listed: None }
+    }
+
     pub fn is_covered(&mut self, store: &Store, row: RowNumber) -> Result<bool, OrochiError> {
-        self.asked += 1;
-        let worth_it = || 1 + u64::from(metapage::next_block(store.table())) / (4 * BLOCKS_PER_LOOKUP);
-        if self.listed.is_none() && self.asked > worth_it() {
+        if self.is_worth_a_list && self.listed.is_none() {
             self.listed = Some((LatestMvcc::take(), Present::read(store, Expected::of_indexed(store))?));
         }
         self.listed.as_ref().map_or_else(|| Ok(lookup::is_covered(store, row)), |(_, now)| now.may_have(store, row))

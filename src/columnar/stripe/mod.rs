@@ -209,8 +209,7 @@ pub fn find_row(
 }
 
 fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<OpenStripe>, Position)>, OrochiError> {
-    let file = store.relation().file();
-    if let Some(found) = search_recent(store, file, row, snapshot)? {
+    if let Some(found) = search_recent(store, row, snapshot)? {
         return Ok(Some(found));
     }
     for range in KeyRange::stripes_covering(row.block()) {
@@ -223,7 +222,7 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
             }
             let stripe = open_described(store, described)?;
             if let Some(at) = stripe.find(store, row)? {
-                recent::note(file, described);
+                recent::note(store.relation().file(), described);
                 return Ok(Some((stripe, at)));
             }
         }
@@ -242,13 +241,12 @@ pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Res
 }
 
 /// Looks into the stripes that were of use lately, as far as the snapshot sees them. No snapshot sees a row in two stripes.
-fn search_recent(
+pub fn search_recent(
     store: &Store,
-    file: FileId,
     row: RowNumber,
     snapshot: Snap,
 ) -> Result<Option<(Rc<OpenStripe>, Position)>, OrochiError> {
-    let mut tried = 0;
+    let (file, mut tried) = (store.relation().file(), 0);
     while let Some(described) = recent::candidate(file, row.0, tried) {
         if !is_unchanged(store, &described, snapshot)? {
             recent::forget(file, described.tid);
