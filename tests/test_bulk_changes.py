@@ -5,7 +5,7 @@ import random
 import pytest
 
 from harness import settings
-from harness.session import ok, perform
+from harness.session import blocks, ok, perform
 from test_large_writes import in_background, wait_blocked
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
@@ -174,6 +174,15 @@ def test_many_rows(connect, options):
             if tidy.startswith("VACUUM"):
                 assert ok(ours, "SELECT reltuples::bigint FROM pg_class WHERE oid = 't'::regclass") == ok(heap, "SELECT count(*) FROM t"), sql
     assert metric(ours, "bulk_tombstones_total") > made
+
+
+def test_upsert_of_many_rows(connect):
+    """It locks each row before it updates it, and does not look at the locks of all neighbours for each."""
+    session = connect("columnar")
+    fill(session, 4000)
+    upsert = "INSERT INTO t SELECT generate_series(1, 4000) ON CONFLICT (id) DO UPDATE SET v = t.v + 1"
+    assert blocks(session, upsert) < 4000 * 150
+    assert ok(session, "SELECT count(*), sum(v) FROM t") == [("4000", "4000")]
 
 
 def test_nothing_is_left(make_server):

@@ -214,7 +214,11 @@ impl Statement {
         let state = self.spans.entry(span).or_insert_with(unknown);
         let lock = SpanLock::take(table, span);
         if !lock.turn.follows(state.turn) {
-            state.held = held(store, span);
+            // ON CONFLICT locks each row first, and would have the whole span read for each.
+            if held(store, row, row).contains(row) {
+                return None;
+            }
+            state.held = held(store, span.first(), span.last());
         }
         state.turn = lock.turn;
         if state.held.contains(row) {
@@ -232,10 +236,10 @@ impl Statement {
     }
 }
 
-/// The rows of a span that have a lock tuple or a tombstone, of transactions in progress too.
-fn held(store: &Store, span: Span) -> SpanRows {
-    let (mut rows, mut dirty) = (SpanRows::none(span), DirtySnapshot::new());
-    let mut holders = store.scan_holders(span.first(), span.last(), dirty.snap());
+/// Which of the rows `from..=to` of a span have a lock tuple or a tombstone, of transactions in progress too.
+fn held(store: &Store, from: RowNumber, to: RowNumber) -> SpanRows {
+    let (mut rows, mut dirty) = (SpanRows::none(Span::of(from)), DirtySnapshot::new());
+    let mut holders = store.scan_holders(from, to, dirty.snap());
     while let Some(stored) = holders.next_any() {
         match stored.item {
             _ if !stored.visible() => {}
