@@ -176,6 +176,19 @@ def test_many_rows(connect, options):
     assert metric(ours, "bulk_tombstones_total") > made
 
 
+def test_first_bulk_tombstone(connect):
+    """Who has found a row by its key while the table had none meets the first one, whether another session has made it or his own."""
+    by_key = "SELECT id FROM t WHERE id = 3000"
+    session = connect("columnar", enable_seqscan="off", enable_bitmapscan="off")
+    for deleter in (connect("columnar"), session):
+        fill(session, 4000)
+        assert ok(session, by_key) == ok(session, f"BEGIN; DECLARE c CURSOR FOR {by_key}; {by_key}") == [("3000",)]
+        ok(deleter, "DELETE FROM t WHERE id > 2000")
+        assert ok(session, by_key) == []
+        assert ok(session, "FETCH ALL FROM c") == [("3000",)]
+        ok(session, "COMMIT")
+
+
 def test_upsert_of_many_rows(connect):
     """It locks each row before it updates it, and does not look at the locks of all neighbours for each."""
     session = connect("columnar")

@@ -149,19 +149,19 @@ pub fn presume(store: &Store, row: RowNumber) -> Resolved {
 
 /// Makes the lock tuple of a stripe row, unless the row's state has changed meanwhile.
 pub fn make_lock_tuple(store: &Store, row: RowNumber) -> Option<Handle> {
-    if_free(store, row, || insert_lock_tuple(store, row))
+    if_free(store, row, |now| insert_lock_tuple(store, row, now))
 }
 
 /// The lock tuple of a version that an update in progress has replaced or made, for who shares its key; none if its tombstone is not that one any more.
 pub fn lock_tuple_beside(store: &Store, row: RowNumber, ending: Option<Ending>) -> Option<Handle> {
     let _lock = SpanLock::take(store.table(), Span::of(row));
     let now = Holders::of(store, row);
-    (now.ending == ending).then(|| now.living_lock_tuple().unwrap_or_else(|| insert_lock_tuple(store, row)))
+    (now.ending == ending).then(|| now.living_lock_tuple().unwrap_or_else(|| insert_lock_tuple(store, row, &now)))
 }
 
-fn insert_lock_tuple(store: &Store, row: RowNumber) -> Handle {
+fn insert_lock_tuple(store: &Store, row: RowNumber, now: &Holders) -> Handle {
     counters::add(Counter::AnchorsCreated, 1);
-    Handle::LockTuple(store.insert_lock_tuple(row))
+    Handle::LockTuple(store.insert_lock_tuple(row, now.lock_tuple.is_some()))
 }
 
 /// Marks a stripe row as deleted that has no lock tuple, unless its state has changed meanwhile. Whoever wants the row from then on meets
@@ -169,7 +169,7 @@ fn insert_lock_tuple(store: &Store, row: RowNumber) -> Handle {
 pub fn delete_if_free(store: &Store, row: RowNumber, cid: pg_sys::CommandId) -> bool {
     // Not while others wait for the span.
     heap::assign_xid();
-    if_free(store, row, || insert_tombstone(store, row, cid)).is_some()
+    if_free(store, row, |_| insert_tombstone(store, row, cid)).is_some()
 }
 
 /// Marks a row as deleted.
@@ -181,8 +181,8 @@ pub fn insert_tombstone(store: &Store, row: RowNumber, cid: pg_sys::CommandId) {
 
 /// Does something with a row that was found [`Resolved::Free`] if it still is, while nobody else can. It has not left the stripes: a tombstone that is newer than
 /// the statement's snapshot stays.
-fn if_free<T>(store: &Store, row: RowNumber, work: impl FnOnce() -> T) -> Option<T> {
+fn if_free<T>(store: &Store, row: RowNumber, work: impl FnOnce(&Holders) -> T) -> Option<T> {
     let _lock = SpanLock::take(store.table(), Span::of(row));
     let now = Holders::of(store, row);
-    (now.living_lock_tuple().is_none() && now.ending.is_none()).then(work)
+    (now.living_lock_tuple().is_none() && now.ending.is_none()).then(|| work(&now))
 }

@@ -241,6 +241,7 @@ impl Leaves {
         loop {
             pgrx::check_for_interrupts!();
             let page = Locked::new(recent_pages::read(self.index, block));
+            page.0.fetch_all_line_pointers();
             match descend(&page, from).ok_or_else(|| self.damaged(block))? {
                 Some(next) => block = next,
                 None => return Ok(Some((block, page))),

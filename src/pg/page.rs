@@ -177,6 +177,13 @@ impl Page {
         offsets.filter_map(|offset| self.tuple(offset)).for_each(|(header, len)| fetch(header.cast(), len));
     }
 
+    /// The same for all line pointers, before a search jumps about among them.
+    #[inline]
+    pub fn fetch_all_line_pointers(&self) {
+        let len = LINE_POINTERS + usize::from(self.items()) * size_of::<pg_sys::ItemIdData>();
+        (0..len).step_by(AHEAD).for_each(|place| fetch(self.start().wrapping_add(place), AHEAD));
+    }
+
     fn fetch_line_pointers(&self) {
         // SAFETY: the page is pinned.
         fetch(unsafe { pg_sys::BufferGetPage(self.0) }.cast_const().cast(), LINE_POINTERS_AHEAD);

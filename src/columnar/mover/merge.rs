@@ -61,11 +61,11 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
     Ok(None)
 }
 
-/// How long it is not worth looking for worn stripes again: a second for each full million of rows. A look reads all tombstones, and the more stripes they are
+/// How long it is not worth looking for worn stripes again: two seconds for each full million of rows. A look reads all tombstones, and the more stripes they are
 /// spread over, the longer each takes to get enough of them.
 pub fn time_to_wear(store: &Store) -> Result<Duration, OrochiError> {
     let rows: u64 = stripes(store, &fresh_snapshot(), None)?.iter().map(|it| u64::from(it.meta.row_count)).sum();
-    Ok(Duration::from_secs((rows / 1_000_000).min(10)))
+    Ok(Duration::from_secs((rows / 1_000_000 * 2).min(12)))
 }
 
 /// A stripe that has lost more than one row of so many is written anew. All its bytes are then left to be vacuumed.

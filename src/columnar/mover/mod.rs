@@ -60,7 +60,7 @@ const OVERLAP: u32 = 64;
 
 /// In a large table, gaps in the file, unused lock tuples and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
 /// waits for VACUUM.
-const SELDOM: u32 = 5;
+const SELDOM: u32 = 4;
 
 /// Where this process is with a table.
 #[derive(Clone, Copy)]

@@ -524,12 +524,13 @@ impl RowsCursor {
     }
 }
 
-/// Raises an error if the table was rewritten by a transaction that the snapshot does not see.
-pub fn check_rewrite(store: &Store, snapshot: Snap) {
-    let Some(meta) = metapage::read(store.table()) else { return };
+/// Raises an error if the table was rewritten by a transaction that the snapshot does not see. Returns the metapage.
+pub fn check_rewrite(store: &Store, snapshot: Snap) -> Option<metapage::Meta> {
+    let meta = metapage::read(store.table())?;
     if snapshot.kind() == Kind::Mvcc && snapshot.misses(meta.rewrite_xid) {
         Err::<(), _>(OrochiError::RewrittenSince { relation: store.table().name() }).or_raise();
     }
+    Some(meta)
 }
 
 #[cfg(test)]

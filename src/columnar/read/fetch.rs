@@ -70,7 +70,6 @@ impl ColumnarFetch {
 #[derive(Default)]
 struct FetchState {
     store: Option<Store>,
-    checked: bool,
     stripes: SnapshotStripes,
     dead: Doubt,
     /// What has read the last row.
@@ -189,10 +188,8 @@ pub unsafe fn fetch(
             state.store = Store::open(table);
         }
         let Some(store) = &state.store else { return false };
-        if !state.checked {
-            state.checked = true;
-            cursor::check_rewrite(store, snapshot);
-        }
+        let meta = (state.fetched == 0).then(|| cursor::check_rewrite(store, snapshot)).flatten();
+        state.stripes.has_no_bulk_tombstones = meta.is_some_and(|meta| !meta.has_bulk_tombstones());
         heap::note_serializable_row_read(table, row_tid, snapshot);
         state.fetched += 1;
         let rows = if state.fetched <= FEW { Rows::Few } else { Rows::Many };

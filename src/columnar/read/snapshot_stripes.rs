@@ -87,6 +87,8 @@ pub struct SnapshotStripes {
     worth_it: Option<u64>,
     list: Option<(Version, List)>,
     present: Option<Present>,
+    /// It is known that the snapshot sees none.
+    pub has_no_bulk_tombstones: bool,
 }
 
 /// What a list says about a row.
@@ -107,14 +109,6 @@ fn may_list(snapshot: Snap) -> bool {
     snapshot.kind() == Kind::Mvcc && !heap::is_serializable() && !compat::snapshots_expire()
 }
 
-/// Looks into the stripes that the session has used lately, which saves a look into the row store.
-fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
-    let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(Listed::Unknown) };
-    let mut items = Probe::new(store, KeyRange::tombstones(row, row), snapshot);
-    let mut seen = std::iter::from_fn(|| items.next_any()).filter(|stored| stored.visible());
-    Ok(if seen.any(|stored| tombstones::is_on(store, &stored, row)) { Listed::Dead } else { Listed::At(stripe, at) })
-}
-
 impl SnapshotStripes {
     /// Finds the stripe that holds a row.
     ///
@@ -125,7 +119,7 @@ impl SnapshotStripes {
             return Ok(Listed::Unknown);
         }
         if !self.pays(store) {
-            return find_in_recent(store, row, snapshot);
+            return self.find_in_recent(store, row, snapshot);
         }
         let version =
             Version { file: store.relation().file(), snapshot: snapshot.identity(), changes: stripe::changes() };
@@ -151,6 +145,18 @@ impl SnapshotStripes {
             none => none.insert(Present::read(store, Expected::read(store))?),
         };
         Ok(Some(present.may_have(store, row)?))
+    }
+
+    /// Looks into the stripes that the session has used lately, which saves a look into the row store.
+    fn find_in_recent(&self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
+        let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(Listed::Unknown) };
+        let has_tombstone = |range| {
+            let mut items = Probe::new(store, [range], snapshot);
+            std::iter::from_fn(|| items.next_any()).any(|it| it.visible() && tombstones::is_on(store, &it, row))
+        };
+        let [single, bulk] = KeyRange::tombstones(row, row);
+        let is_dead = has_tombstone(single) || (!self.has_no_bulk_tombstones && has_tombstone(bulk));
+        Ok(if is_dead { Listed::Dead } else { Listed::At(stripe, at) })
     }
 
     fn pays(&mut self, store: &Store) -> bool {

@@ -79,14 +79,6 @@ pub fn block_start(block: u32) -> RowNumber {
     RowNumber(u64::from(block) * ROWS_PER_BLOCK)
 }
 
-impl Key {
-    /// Whether it is that of a lock tuple or a tombstone.
-    #[inline]
-    pub fn is_of_stripe_row(self) -> bool {
-        self.seq >= 0 && (LOCK_BASE..WIDE_BASE).contains(&self.id)
-    }
-}
-
 /// What a storage tuple is, as its key tells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item {
@@ -257,8 +249,6 @@ mod unit {
             assert!(holds(&lock_tuples, Item::LockTuple(row)) && holds(&tombstones, Item::Tombstone(row)));
             let span = Span::of(row);
             assert!([span.first(), span.last()].into_iter().all(|other| holds(&bulk, Item::BulkTombstone(other))));
-            assert!(Item::LockTuple(row).key().is_of_stripe_row() && Item::Tombstone(row).key().is_of_stripe_row());
-            assert!(!Item::Row { row, part: 0 }.key().is_of_stripe_row());
         }
     }
 

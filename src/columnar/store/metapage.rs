@@ -35,6 +35,11 @@ pub struct Meta {
 }
 
 impl Meta {
+    /// False if no snapshot that was taken before the page was read sees a bulk tombstone.
+    pub fn has_bulk_tombstones(&self) -> bool {
+        self.version >= WITH_BULK_TOMBSTONES
+    }
+
     fn new() -> Self {
         Self {
             magic: MAGIC,
@@ -217,7 +222,7 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
 
 /// Says that the table is about to get a bulk tombstone.
 pub fn allow_bulk_tombstones(table: Rel) {
-    if read(table).is_none_or(|meta| meta.version < WITH_BULK_TOMBSTONES) {
+    if read(table).is_none_or(|meta| !meta.has_bulk_tombstones()) {
         update(table, |meta| {
             meta.version = WITH_BULK_TOMBSTONES;
             Ok(())

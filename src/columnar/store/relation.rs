@@ -140,12 +140,16 @@ impl Store {
 
     /// Inserts a tuple and its index entry.
     pub fn insert(&self, key: Key, payload: &[u8], cid: pg_sys::CommandId, options: u32) -> pg_sys::ItemPointerData {
+        let tid = self.insert_tuple(key, payload, cid, options);
+        self.insert_index_entry(key, tid, false);
+        tid
+    }
+
+    fn insert_tuple(&self, key: Key, payload: &[u8], cid: pg_sys::CommandId, options: u32) -> pg_sys::ItemPointerData {
         TUPLE.with_borrow_mut(|buffer| {
             let tuple = buffer.form(key.id, key.seq, payload);
             // SAFETY: `form` made a well-formed storage tuple.
-            let tid = unsafe { heap::insert(self.relation(), tuple, cid, options) };
-            self.insert_index_entry(key, tid);
-            tid
+            unsafe { heap::insert(self.relation(), tuple, cid, options) }
         })
     }
 
@@ -153,9 +157,12 @@ impl Store {
     ///
     /// So has its index entry to. When an index is new in this transaction (REINDEX) its entries go with it, and so must the lock tuple; nobody
     /// else can look for it meanwhile.
-    pub fn insert_lock_tuple(&self, row: RowNumber) -> pg_sys::ItemPointerData {
+    pub fn insert_lock_tuple(&self, row: RowNumber, had_one: bool) -> pg_sys::ItemPointerData {
         let passing = self.indexes().iter().any(|index| index.rel().is_new_in_transaction());
-        self.insert(Item::LockTuple(row).key(), &[], 0, if passing { 0 } else { pg_sys::HEAP_INSERT_FROZEN })
+        let key = Item::LockTuple(row).key();
+        let tid = self.insert_tuple(key, &[], 0, if passing { 0 } else { pg_sys::HEAP_INSERT_FROZEN });
+        self.insert_index_entry(key, tid, had_one);
+        tid
     }
 
     /// Inserts a row tuple on probation (ON CONFLICT): it counts only once it is confirmed.
@@ -173,7 +180,7 @@ impl Store {
                 pgrx::itemptr::item_pointer_set_all(&mut (*(*tuple).t_data).t_ctid, token, 0xfffe);
                 heap::insert(self.relation(), tuple, cid, pg_sys::HEAP_INSERT_SPECULATIVE)
             };
-            self.insert_index_entry(key, tid);
+            self.insert_index_entry(key, tid, false);
             tid
         })
     }
@@ -196,7 +203,7 @@ impl Store {
             let outcome = unsafe { heap::update(self.relation(), tid, tuple, cid, crosscheck, wait, key_intact) };
             if outcome.0 == heap::TM_Result::TM_Ok {
                 // SAFETY: heap_update stored the new TID.
-                self.insert_index_entry(key, unsafe { (*tuple).t_self });
+                self.insert_index_entry(key, unsafe { (*tuple).t_self }, false);
             }
             // SAFETY: as above; a tuple that was not stored has an xmax of zero.
             let xmax = unsafe { heap::raw_xmax(&*(*tuple).t_data) };
@@ -204,12 +211,10 @@ impl Store {
         })
     }
 
-    fn insert_index_entry(&self, key: Key, mut tid: pg_sys::ItemPointerData) {
+    /// An index that is told that it has `had_key` looks for dead entries before it splits a page. For other keys that finds a handful, and takes longer than a split.
+    fn insert_index_entry(&self, key: Key, mut tid: pg_sys::ItemPointerData, had_key: bool) {
         let mut values = [pg_sys::Datum::from(key.id), pg_sys::Datum::from(key.seq)];
         let mut nulls = [false; 2];
-        // Lock tuples and tombstones come where there were others, most of them dead by now. The index, told that a key has not changed, looks for such
-        // before it splits a page.
-        let among_dead = key.is_of_stripe_row();
         for index in self.indexes() {
             if !index.rel().is_ready_index() {
                 continue;
@@ -223,7 +228,7 @@ impl Store {
                     &mut tid,
                     self.relation().raw(),
                     pg_sys::IndexUniqueCheck::UNIQUE_CHECK_NO,
-                    among_dead,
+                    had_key,
                     std::ptr::null_mut(),
                 );
             }
