@@ -80,6 +80,14 @@ def alive(pid):
     return stat is not None and stat[0] not in "ZX"
 
 
+def _has_threads(pid):
+    """A process is a zombie when its first thread has ended; the others keep its shared memory."""
+    try:
+        return len(os.listdir(f"/proc/{pid}/task")) > 1
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 def children(pid):
     """Process ids of the direct children of `pid`: PostgreSQL's processes all belong to the postmaster."""
     found = []
@@ -110,12 +118,14 @@ def send(pid, number):
 def kill_family(popen):
     """Kills a postmaster and all its children with signal 9 as one blow."""
     send(popen.pid, signal.SIGSTOP)
+    # Until it has stopped it may finish making a child, which would keep the next postmaster from starting.
+    wait_until(lambda: (_stat(popen.pid) or "X")[0] in "TZX", 30, "the postmaster stops", 0.001)
     family = children(popen.pid)
     for pid in family:
         send(pid, signal.SIGKILL)
     send(popen.pid, signal.SIGKILL)
     popen.wait()
-    wait_until(lambda: not any(alive(pid) for pid in family), 30, "killed processes disappear")
+    wait_until(lambda: not any(alive(pid) or _has_threads(pid) for pid in family), 30, "killed processes disappear")
 
 
 def wait_until(condition, seconds, what, interval=0.02):
