@@ -209,6 +209,30 @@ def test_columnar_table_of_a_subscriber(server, database, session, identity):
         leave(server, subscriber, target, f"s_{database}")
 
 
+def test_subscriber_beside_the_mover(server, database, session):
+    """A row without a key is looked for by a scan, during which it may leave the row store."""
+    target = f"{database}_subscriber"
+    server.create_database(target)
+    subscriber = server.connect(target)
+    try:
+        ok(session, "CREATE TABLE c_s (id int, v int); ALTER TABLE c_s REPLICA IDENTITY FULL; CREATE PUBLICATION one FOR TABLE c_s")
+        ok(session, "INSERT INTO c_s SELECT i, 0 FROM generate_series(1, 200) i")
+        ok(subscriber, "CREATE TABLE c_s (id int, v int) USING columnar")
+        ok(session, f"SELECT pg_create_logical_replication_slot('s_{database}', 'pgoutput')")
+        ok(subscriber, f"CREATE SUBSCRIPTION s_{database} CONNECTION '{server.dsn(database)}' PUBLICATION one WITH (create_slot = false)")
+        process.wait_until(lambda: ok(subscriber, "SELECT count(*) FROM c_s") == [("200",)], 60, "the first rows arrive")
+
+        def has_arrived(total):
+            ok(subscriber, "CALL orochi.columnar_compact('c_s')")
+            return ok(subscriber, "SELECT sum(v) FROM c_s") == [(str(total),)]
+
+        for turn in range(1, 6):
+            ok(session, "UPDATE c_s SET v = v + 1")
+            process.wait_until(lambda total=200 * turn: has_arrived(total), 60, "all updates arrive")
+    finally:
+        leave(server, subscriber, target, f"s_{database}")
+
+
 def test_apply_waits_for_nobody_else(server, database, session):
     """A change finds its row by all columns, although another session has rows in the table that are not committed yet."""
     target = f"{database}_busy"

@@ -191,6 +191,12 @@ impl<F: Filter> Cursor<F> {
         })
     }
 
+    /// Whether the snapshot sees other stripes by now, as a dirty one may.
+    pub fn is_outdated(&self, store: &Store) -> Result<bool, OrochiError> {
+        let id = |described: &stripe::Described| described.meta.stripe_id;
+        Ok(!stripe::list(store, self.snapshot)?.iter().map(id).eq(self.plan.stripes.iter().map(id)))
+    }
+
     /// Goes back before the first row.
     pub fn rewind(&mut self) {
         self.open = None;

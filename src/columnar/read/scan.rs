@@ -12,7 +12,7 @@ use crate::columnar::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::horizon::Horizon;
 use crate::pg::memory::ContextOwned;
-use crate::pg::snapshot::Snap;
+use crate::pg::snapshot::{Kind, Snap};
 use crate::pg::{Rel, heap};
 use pgrx::pg_sys;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -235,6 +235,9 @@ pub unsafe fn end(scan: pg_sys::TableScanDesc) {
 pub unsafe fn rescan(scan: pg_sys::TableScanDesc) {
     // SAFETY: the caller's promise.
     let state = unsafe { state(scan) };
+    if let Some(store) = state.store.as_ref().filter(|_| state.snapshot.kind() == Kind::Dirty) {
+        (state.cursor, state.blocks) = (None, metapage::next_block(store.table()));
+    }
     if let Some(cursor) = &mut state.cursor {
         cursor.rewind();
     }
@@ -281,9 +284,15 @@ unsafe fn ready<'a>(scan: pg_sys::TableScanDesc) -> Result<Option<Ready<'a>>, Or
 pub unsafe fn next(scan: pg_sys::TableScanDesc, forward: bool, slot: *mut pg_sys::TupleTableSlot) -> bool {
     // SAFETY: the caller's promise.
     unsafe {
-        let found = match ready(scan).or_raise() {
-            Some((store, cursor, mut units)) => cursor.next(store, &mut units, forward, slot).or_raise(),
-            None => false,
+        let found = loop {
+            let is_dirty = state(scan).snapshot.kind() == Kind::Dirty;
+            let Some((store, cursor, mut units)) = ready(scan).or_raise() else { break false };
+            let found = cursor.next(store, &mut units, forward, slot).or_raise();
+            // A subscriber looks for one row with a dirty snapshot, and the mover may have put that into a stripe meanwhile.
+            if found || !is_dirty || !cursor.is_outdated(store).or_raise() {
+                break found;
+            }
+            rescan(scan);
         };
         if found {
             crate::pg::compat::count_scan_rows((*scan).rs_rd, 1);
