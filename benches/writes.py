@@ -26,6 +26,7 @@ SIDES = ("heap", "columnar")
 CONFIG = {
     "fsync": "on",
     "shared_buffers": "2GB",
+    "orochi.shared_cache_mb": "-1",
     "max_wal_size": "8GB",
     "checkpoint_timeout": "10min",
     "autovacuum": "on",

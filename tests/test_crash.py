@@ -25,6 +25,7 @@ def primary(make_server):
               "full_page_writes": "on", "shared_buffers": "16MB", "wal_keep_size": "2GB"}
     if settings.COLUMNAR:
         config["orochi.mover_naptime_ms"] = "100"
+        config["orochi.shared_cache_mb"] = settings.size("0", "-1")
     server = make_server(config=config, name="crash")
     server.create_database(PAIR)
     connection = server.connect(PAIR)

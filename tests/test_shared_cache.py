@@ -22,6 +22,14 @@ TABLES = f"""
     ALTER TABLE c ADD PRIMARY KEY (id), DROP gone, ADD later text DEFAULT 'later'"""
 
 
+@pytest.fixture(name="server")
+def server_with_cache(make_server):
+    """One with a cache."""
+    server = make_server(config={"orochi.shared_cache_mb": -1}, name="cache")
+    server.create_database("cache")
+    return server
+
+
 @pytest.mark.parametrize("megabytes", [0, 2, 32])
 def test_rows_are_a_heaps(make_server, megabytes):
     """Without a cache, with one that is overwritten all the time, and with one that has room."""
@@ -47,9 +55,9 @@ def test_rows_are_a_heaps(make_server, megabytes):
     session.close()
 
 
-def test_a_new_session_decodes_nothing(server, database):
+def test_a_new_session_decodes_nothing(server):
     """What another one has decoded; a scan of many rows leaves nothing behind but its first."""
-    first, second = (server.connect(database, options=BY_INDEX) for _ in range(2))
+    first, second = (server.connect("cache", options=BY_INDEX) for _ in range(2))
     ok(first, TABLES)
     for session in (first, second):
         ok(session, "SELECT * FROM c WHERE id = 2000")
@@ -62,11 +70,11 @@ def test_a_new_session_decodes_nothing(server, database):
     second.close()
 
 
-def test_numbers_of_files_come_again(server, database):
+def test_numbers_of_files_come_again(server):
     """A database that is made anew under its number has the same files with other values."""
-    server.query("CREATE TABLE t (id int PRIMARY KEY, v text) USING columnar; INSERT INTO t VALUES (0, '')", database=database)
+    server.query("CREATE TABLE t (id int PRIMARY KEY, v text) USING columnar; INSERT INTO t VALUES (0, '')", database="cache")
     for word in ("one", "two"):
-        server.query(f'CREATE DATABASE again TEMPLATE "{database}" OID 3000000')
+        server.query("CREATE DATABASE again TEMPLATE cache OID 3000000")
         session = server.connect("again", options=BY_INDEX)
         ok(session, "INSERT INTO t SELECT i, %s || i FROM generate_series(1, 3000) i", (word,))
         for _ in range(2):
