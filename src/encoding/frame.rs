@@ -199,7 +199,7 @@ pub(super) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
     let base = unzigzag(cursor.varint()?);
     let width = head & !PATCHED;
     if head & PATCHED == 0 {
-        return unpack(cursor, width, T::nearest(base), out);
+        return unpack(cursor, width, T::low_bits(base), out);
     }
     let count = cursor.varint()? as usize;
     if count > out.len() {
@@ -207,12 +207,12 @@ pub(super) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
     }
     let mut patches = cursor.fork();
     cursor.skip_varints(2 * count)?;
-    unpack(cursor, width, T::nearest(base), out)?;
+    unpack(cursor, width, T::low_bits(base), out)?;
     for _ in 0..count {
         let (index, offset) = (patches.varint()?, patches.varint()?);
         let value = usize::try_from(index).ok().and_then(|index| out.get_mut(index));
         *value.ok_or(EncodingError::inconsistent(WHAT, "a patch lies behind its values"))? =
-            T::nearest(base.wrapping_add(offset as i64));
+            T::low_bits(base.wrapping_add(offset as i64));
     }
     Ok(())
 }

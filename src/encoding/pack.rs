@@ -29,15 +29,15 @@ pub(super) fn packed_len(count: usize, width: u8) -> usize {
 
 /// What packed numbers become.
 pub(super) trait Unpacked: Copy {
-    /// The number, or the nearest one that there is.
-    fn nearest(number: i64) -> Self;
-    /// The number that lies so far above this one: modulo 2^64, or the greatest one.
+    /// The low bits of a number. The base of a frame may be one that the type does not have, although it has all members.
+    fn low_bits(number: i64) -> Self;
+    /// The low bits of the number that lies so far above this one.
     fn plus(self, offset: u64) -> Self;
 }
 
 impl Unpacked for i64 {
     #[inline(always)]
-    fn nearest(number: i64) -> i64 {
+    fn low_bits(number: i64) -> i64 {
         number
     }
 
@@ -49,13 +49,13 @@ impl Unpacked for i64 {
 
 impl Unpacked for u16 {
     #[inline(always)]
-    fn nearest(number: i64) -> u16 {
-        number.clamp(0, i64::from(u16::MAX)) as u16
+    fn low_bits(number: i64) -> u16 {
+        number as u16
     }
 
     #[inline(always)]
     fn plus(self, offset: u64) -> u16 {
-        self.saturating_add(offset.min(u64::from(u16::MAX)) as u16)
+        self.wrapping_add(offset as u16)
     }
 }
 

@@ -6,7 +6,7 @@ use super::super::bytes::Cursor;
 use super::super::decimal::{Decimal, MAX_RENDERED};
 use super::super::directory::Encoding;
 use super::super::integers::{self, IntegerScratch};
-use super::super::pack::{pack, packed_len, unpack};
+use super::super::pack::{Unpacked, pack, packed_len, unpack};
 use super::*;
 
 fn integers_of_all_shapes() -> impl Strategy<Value = Vec<i64>> {
@@ -83,8 +83,8 @@ proptest! {
         prop_assert_eq!(back, expected);
         prop_assert!(width == 0 || count == 0 || unpack(&mut Cursor::new(&bytes[1..], "test"), width, 0, &mut vec![0i64; count]).is_err());
         let mut short = vec![0u16; count];
-        unpack(&mut Cursor::new(&bytes, "test"), width, 5, &mut short).unwrap();
-        prop_assert!(short.iter().zip(&values).all(|(short, value)| u64::from(*short) == value.saturating_add(5).min(u64::from(u16::MAX))));
+        unpack(&mut Cursor::new(&bytes, "test"), width, u16::low_bits(-5), &mut short).unwrap();
+        prop_assert!(short.iter().zip(&values).all(|(short, value)| *short == value.wrapping_sub(5) as u16));
     }
 
     #[test]

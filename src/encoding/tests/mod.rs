@@ -9,6 +9,7 @@ mod kept;
 mod limits;
 mod parts;
 mod round_trip;
+mod skewed;
 mod statistics;
 mod texts;
 
