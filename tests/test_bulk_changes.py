@@ -247,3 +247,18 @@ def test_triggers_and_foreign_keys(connect):
             ok(session, sql)
         found.append([sorted(ok(session, f"SELECT * FROM {table}"), key=str) for table in ("t", "child", "log")])
     assert found[1] == found[0]
+
+
+@pytest.mark.parametrize("begin", ["DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, v int, s text) USING columnar", "TRUNCATE t"])
+def test_crash_with_minimal_wal(make_server, begin):
+    """A file that its own transaction has made gets no WAL, so a record of one change would take back all that came later on its page."""
+    server = make_server(config={"wal_level": "minimal", "max_wal_senders": "0", "wal_skip_threshold": "0"})
+    server.create_database("b")
+    session = server.connect("b", options={"default_table_access_method": "columnar"})
+    fill(session, 10)
+    ok(session, f"""BEGIN; {begin}; INSERT INTO t SELECT i, 0, 's' FROM generate_series(1, 6000) i;
+                    UPDATE t SET v = 1 WHERE id % 2 = 0; DELETE FROM t WHERE id % 3 = 0; INSERT INTO t VALUES (0, 7); COMMIT""")
+    session.close()
+    server.crash()
+    server.start()
+    assert server.scalar("SELECT (count(*), sum(v)) FROM t", database="b") == "(4001,2007)"

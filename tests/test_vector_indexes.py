@@ -321,6 +321,25 @@ def test_crash_and_replica(make_server, copies, kind):
         session.close()
 
 
+@METHOD
+def test_crash_with_minimal_wal(make_server, kind):
+    """Rows that come after the index in its own transaction get no WAL, so replay must not bring back the index as it was built."""
+    server = make_server(config={"wal_level": "minimal", "max_wal_senders": "0", "wal_skip_threshold": "0"}, name="vectors")
+    server.create_database("v")
+    session = server.connect("v", options=PATH)
+    fill(session, rows=300)
+    ok(session, "BEGIN")
+    index(session, kind)
+    ok(session, "INSERT INTO items SELECT -id, 1, v + v FROM items WHERE id <= 50; COMMIT")
+    session.close()
+    server.crash()
+    server.start()
+    session = server.connect("v", options=PATH)
+    ok(session, BY_INDEX)
+    assert ok(session, f"SELECT count(*) FROM (SELECT id FROM items ORDER BY v <-> '{[0] * 12}') s") == ok(session, "SELECT count(v) FROM items")
+    session.close()
+
+
 def test_create_vector_index(db):
     """One function for both kinds; a column without dimensions is indexed by an expression."""
     ok(db, "CREATE TABLE items (id int, v vector(3), loose halfvec)")

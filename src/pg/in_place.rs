@@ -43,7 +43,7 @@ pub fn set_bits(
 /// # Safety
 /// The page must be locked exclusively, and have the pieces behind `start`.
 unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8])]) {
-    let (mut record, mut len, is_logged) = ([0u8; MOST], 0, storage.is_logged());
+    let (mut record, mut len, needs_wal) = ([0u8; MOST], 0, storage.needs_wal());
     // SAFETY: the caller's promise; the record outlives XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
     unsafe {
         let base = pg_sys::BufferGetPage(page.buffer()).cast::<u8>();
@@ -57,7 +57,7 @@ unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8]
             }
         }
         pg_sys::MarkBufferDirty(page.buffer());
-        if is_logged {
+        if needs_wal {
             pg_sys::XLogBeginInsert();
             pg_sys::XLogRegisterBuffer(0, page.buffer(), pg_sys::REGBUF_STANDARD as u8);
             pg_sys::XLogRegisterBufData(0, record.as_mut_ptr().cast(), len as _);

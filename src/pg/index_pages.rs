@@ -132,7 +132,7 @@ pub fn write(index: Rel, block: u32, contents: &[u8]) {
 pub fn log_all(index: Rel) {
     // SAFETY: the index is open, and all of its pages are filled.
     unsafe {
-        if (*(*index.raw()).rd_rel).relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT {
+        if index.needs_wal() {
             pg_sys::log_newpage_range(index.raw(), pg_sys::ForkNumber::MAIN_FORKNUM, 0, index.physical_blocks(), true);
         }
     }

@@ -94,6 +94,14 @@ impl Rel {
         self.persistence() as u8 == pg_sys::RELPERSISTENCE_PERMANENT
     }
 
+    /// True if changes of its pages have to be logged. With `wal_level = minimal` those of a file that this transaction has made must not be: replay of one would
+    /// take back the later ones, which are not.
+    pub fn needs_wal(self) -> bool {
+        // SAFETY: a setting that never changes.
+        let is_minimal = unsafe { pg_sys::wal_level } == pg_sys::WalLevel::WAL_LEVEL_MINIMAL as i32;
+        self.is_logged() && !(is_minimal && self.is_new_in_transaction())
+    }
+
     /// True if its replica identity is the primary key, if it has one.
     pub fn has_default_identity(self) -> bool {
         self.form().relreplident as u8 == pg_sys::REPLICA_IDENTITY_DEFAULT
