@@ -119,11 +119,14 @@ def one_change(server: Server, title: str, sql: str, rows: int) -> Iterator[Figu
     """A statement on a copy of the tables."""
     with sides_in(server, "changed", "filled") as sides:
         sides[0].run(QUERY)
-        before, _ = sides[1].timed(QUERY, 3)
+        sides[1].run(QUERY)
         heap = sides[0].change(sql)
         with Watch(sides[1].session.info.backend_pid) as memory:
             ours = sides[1].change(sql)
-        after, found = sides[1].timed(QUERY, 3)
+        # The table as it was takes turns with it, for the machine may be faster or slower by now.
+        with sides_in(server, "filled") as unchanged:
+            turns = [(unchanged[1].timed(QUERY)[0], *sides[1].timed(QUERY)) for _ in range(3)]
+        before, after, found = min(turn[0] for turn in turns), min(turn[1] for turn in turns), turns[0][2]
         yield f"{title}: seconds", heap[0], ours[0], 2.5
         yield "  WAL, MB", heap[1], ours[1], 1.5
         # A heap does not grow by DELETE.
