@@ -26,7 +26,6 @@ SIDES = ("heap", "columnar")
 CONFIG = {
     "fsync": "on",
     "shared_buffers": "2GB",
-    "orochi.shared_cache_mb": "-1",
     "max_wal_size": "8GB",
     "checkpoint_timeout": "10min",
     "autovacuum": "on",
@@ -84,6 +83,7 @@ def turns(server, directory, operation, rows, seconds, turn):
                 sys.exit(f"{side}: {rows} rows are not enough to delete for {seconds} seconds")
             rates[side].append(rate)
             latencies[side].append(latency)
+        print(f"  turn {number + 1}: " + ", ".join(f"{side} {rates[side][-1]:.0f}/s" for side in SIDES), flush=True)
     return ({side: statistics.mean(rates[side]) for side in SIDES}, {side: statistics.mean(latencies[side]) for side in SIDES})
 
 

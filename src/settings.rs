@@ -57,8 +57,8 @@ static COMPRESSION: GucSetting<Compression> = GucSetting::<Compression>::new(Com
 static COMPRESSION_LEVEL: GucSetting<i32> = GucSetting::<i32>::new(3);
 /// Holds the directories of some thousand stripes and the decoded vectors of an OLTP working set.
 static CACHE_SIZE_MB: GucSetting<i32> = GucSetting::<i32>::new(64);
-/// None while it is experimental (docs/runbook.md).
-static SHARED_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(0);
+/// Grows with the buffer pool, by which people say how much memory there is.
+static SHARED_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(-1);
 /// A day: some hundred chunks hold most of what is asked for, and a chunk's indexes fit in memory.
 static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
 /// The numbers of shards that a table may have.

@@ -16,6 +16,7 @@ ROUNDS = settings.size(5, 100)
 SECONDS = settings.size(2.5, 8)
 WRITERS = 4
 PAIR = "crash"
+STORAGE_INDEX = f"pg_index JOIN pg_class ON indrelid = reltoastrelid WHERE relname = 'c_{PAIR}'"
 
 
 @pytest.fixture
@@ -25,10 +26,11 @@ def primary(make_server):
               "full_page_writes": "on", "shared_buffers": "16MB", "wal_keep_size": "2GB"}
     if settings.COLUMNAR:
         config["orochi.mover_naptime_ms"] = "100"
-        config["orochi.shared_cache_mb"] = settings.size("0", "-1")
     server = make_server(config=config, name="crash")
     server.create_database(PAIR)
     connection = server.connect(PAIR)
+    # Where it is installed.
+    perform(connection, "CREATE EXTENSION amcheck")
     with connection.cursor() as cursor:
         twins.create(cursor, PAIR, COLUMNS, INDEXES)
         for prefix in ("h", "c"):
@@ -50,6 +52,8 @@ def _cast(primary, replica, number):
 def _check(server, where):
     twins.assert_equal(server, PAIR, PAIR, where)
     twins.assert_index_agrees(server, PAIR, "k", PAIR)
+    if server.scalar("SELECT count(*) FROM pg_extension WHERE extname = 'amcheck'", database=PAIR) == "1":
+        server.query(f"SELECT bt_index_check(indexrelid) FROM {STORAGE_INDEX}", database=PAIR)
 
 
 def _trim(primary):
@@ -112,10 +116,15 @@ def test_promoted_replica(primary, copies):
     """A replica promoted when its primary dies goes on writing where it was."""
     replica = primary.replica()
     copies.append(replica)
+    # Orochi writes records of B-trees itself: replay stops if it does not make the same page of one.
+    primary.configure({"wal_consistency_checking": "btree"})
+    primary.reload()
     cast = _cast(primary, replica, "promotion")
     with cast:
         cast.play(SECONDS / 2)
         cast.stop()
+        if primary.scalar("SELECT count(*) FROM pg_extension WHERE extname = 'amcheck'", database=PAIR) == "1":
+            primary.query(f"SELECT bt_index_parent_check(indexrelid, true, true) FROM {STORAGE_INDEX}", database=PAIR)
         primary.wait_for_replay(replica)
         primary.crash()
     replica.query("SELECT pg_promote()")

@@ -25,7 +25,7 @@ TABLES = f"""
 @pytest.fixture(name="server")
 def server_with_cache(make_server):
     """One with a cache."""
-    server = make_server(config={"orochi.shared_cache_mb": -1}, name="cache")
+    server = make_server(name="cache")
     server.create_database("cache")
     return server
 
@@ -50,6 +50,10 @@ def test_rows_are_a_heaps(make_server, megabytes):
 
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(use, (1, 2, 3)))
+        # Stripes whose row numbers have gaps.
+        ok(session, "DELETE FROM h WHERE id % 7 = 0; DELETE FROM c WHERE id % 7 = 0")
+        ok(session, "CALL orochi.columnar_compact('c')")
+        list(pool.map(use, (2, 3, 4)))
     assert ok(session, "(TABLE c EXCEPT TABLE h) UNION ALL (TABLE h EXCEPT TABLE c)") == []
     assert (metric(session, "shared_cache_hits_total") > 0) == (megabytes > 0)
     session.close()

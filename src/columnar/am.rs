@@ -3,7 +3,7 @@
 use super::dml::{self, Change};
 use super::index_build::{self, Build, Extent};
 use super::read::scan::{self, Shared};
-use super::read::{by_number, fetch, lookup};
+use super::read::{by_number, fetch, last_found, lookup};
 use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
 use super::stripe::far;
@@ -253,7 +253,8 @@ unsafe extern "C-unwind" fn tuple_fetch_row_version(
             return true;
         }
         heap::note_serializable_row_read(table, *item, Snap::new(snapshot));
-        Store::open(table).is_some_and(|store| by_number::fetch(&store, row, Snap::new(snapshot), slot))
+        let fetch = |store: &Store| by_number::fetch(store, row, Snap::new(snapshot), slot);
+        last_found::store(table).map_or_else(|| Store::open(table).is_some_and(|it| fetch(&it)), |it| fetch(&it))
     }
 }
 

@@ -13,6 +13,7 @@ use super::write::route::{self, Route};
 use super::write::write_buffer;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrRaise;
+use crate::pg::infallible;
 use crate::pg::relation::FileId;
 use crate::pg::snapshot::DirtySnapshot;
 use crate::pg::{Rel, in_place};
@@ -105,7 +106,7 @@ fn with_statement<T>(
 ) -> Option<T> {
     let file = table.file();
     // SAFETY: rows are changed inside a transaction.
-    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
     let known = take(|known| known.file == file && known.cid == cid && known.subtransaction == subtransaction);
     let store = if known.is_some() { Store::open_again(table)? } else { Store::open_for_write(table) };
     let mut statement = known.unwrap_or_else(|| {
@@ -191,10 +192,10 @@ impl Statement {
     fn end(&mut self, store: &Store, row: RowNumber, new: Option<Replacement>) -> Option<Option<Successor>> {
         let (table, span, cid) = (store.table(), Span::of(row), self.cid);
         let before = self.last.replace(span);
+        let reserved = |new: Replacement| {
+            write_buffer::reserved_number(table, cid).map(|row| Some(Successor { row, keeps_key: new.keeps_key }))
+        };
         if let Some(state) = self.spans.get_mut(&span).filter(|state| !state.held.contains(row)) {
-            let reserved = |new: Replacement| {
-                write_buffer::reserved_number(table, cid).map(|row| Some(Successor { row, keeps_key: new.keeps_key }))
-            };
             let turn = state.turn;
             if let Some(successor) = new.map_or(Some(None), reserved)
                 && state.add(store, row, successor, cid, || turn.is_last())
@@ -212,7 +213,7 @@ impl Statement {
         }
         let unknown = || SpanState { turn: Turn::default(), held: SpanRows::none(span), open: None, updated: 0 };
         let state = self.spans.entry(span).or_insert_with(unknown);
-        let lock = SpanLock::take(table, span);
+        let lock = SpanLock::whole(store, span);
         if !lock.turn.follows(state.turn) {
             // ON CONFLICT locks each row first, and would have the whole span read for each.
             if held(store, row, row).contains(row) {
@@ -224,10 +225,16 @@ impl Statement {
         if state.held.contains(row) {
             return None;
         }
-        let successor = new.map(|Replacement { keeps_key, stripes }| Successor {
-            row: write_buffer::next_number(table, cid, stripes),
-            keeps_key,
-        });
+        let Some(successor) = new.map_or(Some(None), reserved) else {
+            // Numbers are reserved for a row that is free, but not under the lock.
+            drop(lock);
+            write_buffer::reserve(table, cid, new?.stripes);
+            let ended = self.end(store, row, new);
+            if ended.is_none() {
+                write_buffer::give_up(table, cid);
+            }
+            return ended;
+        };
         if !state.has_room(successor) {
             let room = (expected + expected / 4).max(state.updated).clamp(MIN_SUCCESSORS, MAX_SUCCESSORS);
             state.open = Some(Open::insert(store, row, cid, if new.is_some() { room } else { 0 }));

@@ -1,6 +1,6 @@
 //! UPDATE and DELETE (docs/storage.md, "Writing").
 
-use super::read::{by_number, lookup};
+use super::read::{by_number, last_found, lookup};
 use super::row_state::{self, By, Handle, Holders, Resolved};
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
@@ -12,6 +12,7 @@ use crate::pg::snapshot::Snap;
 use crate::pg::values::PallocTuple;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
+use std::rc::Rc;
 
 /// After an operation on `handle` found it deleted: true if only the mover was at it, so that the row lives on elsewhere.
 pub fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
@@ -139,6 +140,11 @@ impl Change {
     }
 }
 
+/// The storage relation, which the statement's index scan mostly has open.
+fn open(table: Rel) -> Rc<Store> {
+    last_found::store(table).unwrap_or_else(|| Rc::new(Store::open_for_write(table)))
+}
+
 /// Deletes a row.
 pub fn delete(
     table: Rel,
@@ -151,7 +157,7 @@ pub fn delete(
         deleted(table, row);
         return (TM_Result::TM_Ok, TM_FailureData::default());
     }
-    let store = Store::open_for_write(table);
+    let store = open(table);
     loop {
         let handle = match claim(&store, row, change, changing_partition) {
             Claim::Handle(handle) => handle,
@@ -265,7 +271,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
         return Updated { result: TM_Result::TM_Ok, failure: TM_FailureData::default(), lock_mode };
     }
     pressure::admit(table, change.cid);
-    let store = Store::open_for_write(table);
+    let store = open(table);
     // SAFETY: the caller's promise.
     let (tuple, key_intact) = unsafe { (PallocTuple::from_slot(table, new), by_number::key_intact(&store, old, new)) };
     let image = tuple.image();

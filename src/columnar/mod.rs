@@ -40,7 +40,10 @@ pub fn init() {
     options::register();
     shmem::register(&pressure::AREA);
     shmem::register(&known_tombstones::AREA);
+    shmem::register(&store::metapage::CHANGES);
     shmem::register(&store::span_lock::AREA);
+    shmem::register(&store::span_lock::SPANS);
+    shmem::register(&store::span_lock::ROWS);
     shmem::register(&stripe::shared_cache::AREA);
     shmem::register(&rewrites::AREA);
     crate::monitor::health::register(health::check);

@@ -2,12 +2,11 @@
 
 use super::read::{last_found, lookup, snapshot_stripes};
 use super::store::bulk_tombstone::{self, Successor};
-use super::store::key::{Item, KeyRange, RowNumber, Span};
+use super::store::key::{Item, KeyRange, RowNumber};
 use super::store::span_lock::SpanLock;
 use super::store::{Probe, Store, Stored, row, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::heap;
 use crate::pg::snapshot::{DirtySnapshot, Snap};
 use pgrx::pg_sys;
 
@@ -154,7 +153,7 @@ pub fn make_lock_tuple(store: &Store, row: RowNumber) -> Option<Handle> {
 
 /// The lock tuple of a version that an update in progress has replaced or made, for who shares its key; none if its tombstone is not that one any more.
 pub fn lock_tuple_beside(store: &Store, row: RowNumber, ending: Option<Ending>) -> Option<Handle> {
-    let _lock = SpanLock::take(store.table(), Span::of(row));
+    let _lock = SpanLock::row(store, row);
     let now = Holders::of(store, row);
     (now.ending == ending).then(|| now.living_lock_tuple().unwrap_or_else(|| insert_lock_tuple(store, row, &now)))
 }
@@ -167,8 +166,6 @@ fn insert_lock_tuple(store: &Store, row: RowNumber, now: &Holders) -> Handle {
 /// Marks a stripe row as deleted that has no lock tuple, unless its state has changed meanwhile. Whoever wants the row from then on meets
 /// the tombstone, and waits for our transaction.
 pub fn delete_if_free(store: &Store, row: RowNumber, cid: pg_sys::CommandId) -> bool {
-    // Not while others wait for the span.
-    heap::assign_xid();
     if_free(store, row, |_| insert_tombstone(store, row, cid)).is_some()
 }
 
@@ -182,7 +179,7 @@ pub fn insert_tombstone(store: &Store, row: RowNumber, cid: pg_sys::CommandId) {
 /// Does something with a row that was found [`Resolved::Free`] if it still is, while nobody else can. It has not left the stripes: a tombstone that is newer than
 /// the statement's snapshot stays.
 fn if_free<T>(store: &Store, row: RowNumber, work: impl FnOnce(&Holders) -> T) -> Option<T> {
-    let _lock = SpanLock::take(store.table(), Span::of(row));
+    let _lock = SpanLock::row(store, row);
     let now = Holders::of(store, row);
     (now.living_lock_tuple().is_none() && now.ending.is_none()).then(|| work(&now))
 }

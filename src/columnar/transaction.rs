@@ -1,6 +1,6 @@
 //! What happens to write buffers when transactions and subtransactions end.
 
-use super::read::superseded;
+use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
 use super::{bulk, rewrites};
@@ -21,6 +21,7 @@ pub fn register() {
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, argument: *mut std::ffi::c_void) {
     if event == pg_sys::XactEvent::XACT_EVENT_ABORT {
         compat::restore_prefetch();
+        last_found::forget();
     }
     if activity::is_touched() {
         // SAFETY: core's arguments.
@@ -58,6 +59,9 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     parent: pg_sys::SubTransactionId,
     argument: *mut std::ffi::c_void,
 ) {
+    if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+        last_found::forget();
+    }
     if !write_buffer::is_empty() || bulk::is_active() {
         // SAFETY: core's arguments.
         unsafe { end_subtransaction(event, id, parent, argument) };

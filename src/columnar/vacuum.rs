@@ -19,6 +19,9 @@ use pgrx::pg_sys;
 const TELL_SINGLY: u32 = 16;
 /// An index that hopes for dead rows is content with what it hears until so many in a row turn out to live.
 const GIVE_UP_AFTER: u32 = 8;
+/// It hears of none unless one in so many entries of its page has a key twice. With less the page would be full again soon, and each look takes as long as
+/// several splits.
+const WORTH_HOPING: usize = 3;
 
 /// The transaction before `xid`, or an older one.
 fn before(xid: pg_sys::TransactionId) -> pg_sys::TransactionId {
@@ -249,6 +252,9 @@ pub unsafe fn index_delete_tuples(table: Rel, request: *mut pg_sys::TM_IndexDele
             .filter_map(|entry| Some((tid::from_tid(entry.tid)?, (*request).status.add(entry.id as usize))))
             .filter(|(_, status)| !hoping || (**status).promising)
             .collect();
+        if hoping && entries.len() * WORTH_HOPING < (*request).ndeltids as usize {
+            return none_deletable(request);
+        }
         // Versions that were replaced have the lower numbers, so the living ones are seldom looked at.
         entries.sort_unstable_by_key(|(row, _)| *row);
         let mut rows = PageRows::new(&store, entries.len());

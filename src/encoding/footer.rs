@@ -212,6 +212,11 @@ impl Footer {
         block.map(|block| (block.offset, block.len as usize))
     }
 
+    /// The checksum of these bytes.
+    pub fn row_block_checksum(&self, vector: usize) -> Option<u64> {
+        self.row_numbers.entries().get(vector).map(|block| block.checksum)
+    }
+
     /// The row numbers of a vector. `bytes` are those that [`Footer::row_block_range`] points to, none without a block.
     pub fn row_block(&self, vector: usize, bytes: &[u8]) -> Result<RowBlock> {
         let range = self.ordinals(vector)?;

@@ -3,6 +3,7 @@
 use super::Rel;
 use super::compat;
 use super::snapshot::{Kind, Snap};
+use crate::pg::infallible;
 use pgrx::pg_sys;
 
 pub use pg_sys::{LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
@@ -193,7 +194,7 @@ pub fn moved_partitions(tid: &pg_sys::ItemPointerData) -> bool {
 #[inline]
 pub fn is_current(xid: pg_sys::TransactionId) -> bool {
     // SAFETY: a pure test.
-    unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xid) }
+    unsafe { infallible::TransactionIdIsCurrentTransactionId(xid) }
 }
 
 /// Whether a transaction that a tuple names has committed, for all snapshots that are taken from now on.
@@ -211,6 +212,9 @@ pub fn wait_for(storage: Rel, xid: pg_sys::TransactionId, mut tid: pg_sys::ItemP
 /// Checks a write that was just done for conflicts with serializable readers: of the row that it replaced or removed,
 /// if there was one, or else of the whole table. Readers note a read before they read, so none is missed.
 pub fn check_serializable_write(table: Rel, replaced: Option<pg_sys::ItemPointerData>) {
+    if !is_serializable() {
+        return;
+    }
     // SAFETY: the relation is open; no TID and no block means the whole relation.
     unsafe {
         match replaced {

@@ -6,6 +6,7 @@ use super::Rel;
 use super::error::OrochiError;
 use super::page::Page;
 use super::tuple::OVERHEAD;
+use crate::pg::infallible;
 use pgrx::pg_sys;
 
 /// Bytes of the record's data at most: each piece has its place on the page and its length, two bytes each, and its bytes (generic_xlog.c).
@@ -27,13 +28,13 @@ pub fn set_bits(
     };
     // SAFETY: the page is pinned, and locked exclusively until the change is logged; all pieces lie within the tuple.
     unsafe {
-        pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
+        infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
         let tuple = page.item(offset).filter(|(_, len, flags)| *flags == pg_sys::LP_NORMAL && fits(*len));
         let may = may();
         if let Some((start, ..)) = tuple.filter(|_| may) {
             write(storage, &page, start + OVERHEAD, pieces);
         }
-        pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
+        infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
         tuple
             .map(|_| may)
             .ok_or_else(|| OrochiError::Internal("a tuple of this transaction is not where it was".into()))
@@ -56,14 +57,12 @@ unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8]
                 len += part.len();
             }
         }
-        pg_sys::MarkBufferDirty(page.buffer());
+        infallible::MarkBufferDirty(page.buffer());
         if needs_wal {
-            pg_sys::XLogBeginInsert();
-            pg_sys::XLogRegisterBuffer(0, page.buffer(), pg_sys::REGBUF_STANDARD as u8);
-            pg_sys::XLogRegisterBufData(0, record.as_mut_ptr().cast(), len as _);
-            let end = pg_sys::XLogInsert(pg_sys::RmgrIds::RM_GENERIC_ID as u8, 0);
-            let lsn = &mut (*base.cast::<pg_sys::PageHeaderData>()).pd_lsn;
-            (lsn.xlogid, lsn.xrecoff) = ((end >> 32) as u32, end as u32);
+            infallible::XLogBeginInsert();
+            infallible::XLogRegisterBuffer(0, page.buffer(), pg_sys::REGBUF_STANDARD as u8);
+            infallible::XLogRegisterBufData(0, record.as_mut_ptr().cast(), len as _);
+            page.set_lsn(infallible::XLogInsert(pg_sys::RmgrIds::RM_GENERIC_ID as u8, 0));
         }
         pg_sys::CritSectionCount -= 1;
     }

@@ -4,11 +4,16 @@
 //! leads to. Here a leaf is locked once, and what lies between the ends is copied. Pages are laid out as access/nbtree.h says for B-trees of version 4, which
 //! PostgreSQL 12 to 18 make.
 
+mod insert;
+
+pub use insert::insert;
+
 use super::error::OrochiError;
 use super::keyscan::{Key, KeyRange};
 use super::page::Page;
 use super::relation::FileId;
 use super::{Rel, recent_pages};
+use crate::pg::infallible;
 use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
 use std::cell::RefCell;
 
@@ -80,9 +85,25 @@ struct Locked(Page);
 
 impl Locked {
     fn new(page: Page) -> Self {
+        Self::in_mode(page, pg_sys::BUFFER_LOCK_SHARE)
+    }
+
+    fn in_mode(page: Page, mode: u32) -> Self {
         // SAFETY: the page is pinned.
-        unsafe { pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_SHARE as i32) };
+        unsafe { infallible::LockBuffer(page.buffer(), mode as i32) };
         Self(page)
+    }
+
+    /// Locks it in a mode, unless that is the shared one. It may be changed in between.
+    fn raise(self, mode: u32) -> Self {
+        if mode != pg_sys::BUFFER_LOCK_SHARE {
+            // SAFETY: the page is pinned and locked.
+            unsafe {
+                infallible::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
+                infallible::LockBuffer(self.0.buffer(), mode as i32);
+            }
+        }
+        self
     }
 
     /// What a leaf says of itself, whatever its block was used for before.
@@ -172,7 +193,7 @@ impl Drop for Locked {
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: locked by `new`.
-            unsafe { pg_sys::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32) };
+            unsafe { infallible::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32) };
         }
     }
 }
@@ -208,8 +229,8 @@ impl Leaves {
         OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not one of its B-tree") }
     }
 
-    /// The leaf where the range begins; none if the index is empty.
-    fn first(&self) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
+    /// The leaf where the range begins; none if the index is empty. If it is locked exclusively it may have been split or deleted just now.
+    fn first(&self, mode: u32) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
         let (file, from) = (self.index.file(), widened(self.range.from));
         let known = RECENT.with_borrow_mut(|recent| {
             let found = recent.iter().position(|leaf| leaf.is_some_and(|leaf| leaf.0 == file && leaf.1.have(from)));
@@ -218,9 +239,10 @@ impl Leaves {
             recent[0].take().filter(|_| found.is_some())
         });
         let with_bounds = |(block, leaf): (BlockNumber, Locked)| (block, leaf.bounds(), leaf);
-        let again = known.and_then(|(.., block)| Some((block, Locked::new(recent_pages::again(self.index, block)?))));
+        let again =
+            known.and_then(|(.., block)| Some((block, Locked::in_mode(recent_pages::again(self.index, block)?, mode))));
         let found = match again.map(with_bounds).filter(|(_, bounds, _)| bounds.is_some_and(|it| it.have(from))) {
-            None => self.search(from)?.map(with_bounds),
+            None => self.search(from)?.map(|(block, leaf)| with_bounds((block, leaf.raise(mode)))),
             found => found,
         };
         Ok(found.map(|(block, bounds, leaf)| {
@@ -259,7 +281,7 @@ impl Leaves {
             detail: format!("{} places of rows could not be kept.", places.len() + MOST),
         })?;
         let leaf = match std::mem::replace(&mut self.next, Next::None) {
-            Next::First => self.first()?,
+            Next::First => self.first(pg_sys::BUFFER_LOCK_SHARE)?,
             Next::Block(block) => Some((block, Locked::new(Page::read(self.index, block)))),
             Next::None => None,
         };

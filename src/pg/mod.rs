@@ -33,6 +33,7 @@ pub mod horizon;
 pub mod in_place;
 pub mod index;
 pub mod index_pages;
+pub mod infallible;
 pub mod kept_rows;
 pub mod keyscan;
 pub mod label;

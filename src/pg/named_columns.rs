@@ -1,5 +1,6 @@
 //! The columns that expressions name.
 
+use super::{compat, infallible};
 use pgrx::pg_sys::*;
 
 /// Which columns of a relation the expressions name. A whole row names all.
@@ -9,14 +10,23 @@ use pgrx::pg_sys::*;
 pub unsafe fn wanted_columns<const N: usize>(lists: [*mut List; N], relation: Index, natts: i32) -> Vec<bool> {
     // SAFETY: the caller's promise.
     unsafe {
-        let mut used = std::ptr::null_mut();
-        for list in lists {
-            pull_varattnos(list.cast(), relation, &mut used);
+        let (mut used, mut columns) = (std::ptr::null_mut(), vec![false; natts as usize]);
+        for node in lists.into_iter().flat_map(|list| compat::pointers::<Node>(list)) {
+            // Most are plain columns or the row's TID, which takes no walk.
+            let is_entry = (*node).type_ == NodeTag::T_TargetEntry;
+            let node = if is_entry { (*node.cast::<TargetEntry>()).expr.cast() } else { node };
+            match ((*node).type_ == NodeTag::T_Var).then(|| &*node.cast::<Var>()) {
+                Some(var) if var.varno as Index != relation || var.varlevelsup > 0 || var.varattno < 0 => {}
+                Some(var) if (1..=natts).contains(&var.varattno.into()) => columns[var.varattno as usize - 1] = true,
+                _ => pull_varattnos(node, relation, &mut used),
+            }
         }
-        let named = |attribute: i32| bms_is_member(attribute - FirstLowInvalidHeapAttributeNumber, used);
-        let whole = named(0);
-        let columns = (1..=natts).map(|attribute| whole || named(attribute)).collect();
-        bms_free(used);
+        if !used.is_null() {
+            let named = |attribute| infallible::bms_is_member(attribute - FirstLowInvalidHeapAttributeNumber, used);
+            let whole = named(0);
+            columns.iter_mut().zip(1..).for_each(|(column, attribute)| *column |= whole || named(attribute));
+            bms_free(used);
+        }
         columns
     }
 }

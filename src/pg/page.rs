@@ -4,6 +4,7 @@ use super::Rel;
 use super::server::process::breathe;
 use super::snapshot::Snap;
 use super::tuple::View;
+use crate::pg::infallible;
 use pgrx::pg_sys;
 
 /// A pinned page.
@@ -40,7 +41,7 @@ impl Drop for Page {
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: the pin is this one's own.
-            unsafe { pg_sys::ReleaseBuffer(self.0) };
+            unsafe { infallible::ReleaseBuffer(self.0) };
         }
     }
 }
@@ -128,7 +129,7 @@ impl Reader {
         let (mut run, mut all_certain) = (Run { places, gone: 0, seen: 0 }, true);
         // SAFETY: the page is pinned, and locked while transactions are looked up and hints written.
         unsafe {
-            pg_sys::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
+            infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
             for (number, place) in places.iter().enumerate() {
                 let Some((header, len)) = page.tuple(pgrx::itemptr::item_pointer_get_both(*place).1) else {
                     run.gone |= 1 << number;
@@ -141,7 +142,7 @@ impl Reader {
                 });
                 run.seen |= u64::from(seen) << number;
             }
-            pg_sys::LockBuffer(page.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+            infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
         }
         (run, all_certain)
     }
@@ -162,6 +163,16 @@ impl Page {
     pub fn is_durable(&self) -> bool {
         // SAFETY: the page is pinned.
         unsafe { !pg_sys::XLogNeedsFlush(pg_sys::BufferGetLSNAtomic(self.0)) }
+    }
+
+    /// Says where the WAL record of its last change ends.
+    ///
+    /// # Safety
+    /// The page must be locked exclusively.
+    pub(super) unsafe fn set_lsn(&self, end: pg_sys::XLogRecPtr) {
+        // SAFETY: the page is pinned, and the caller's promise.
+        let lsn = unsafe { &mut (*pg_sys::BufferGetPage(self.0).cast::<pg_sys::PageHeaderData>()).pd_lsn };
+        (lsn.xlogid, lsn.xrecoff) = ((end >> 32) as u32, end as u32);
     }
 
     /// Whether the page says that every snapshot sees all of its tuples. It must be locked.

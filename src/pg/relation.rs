@@ -1,7 +1,7 @@
 //! Relations: a copyable handle and an owning guard.
 
 use super::error::OrochiError;
-use super::{compat, server};
+use super::{compat, infallible, server};
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString};
 
@@ -298,10 +298,37 @@ impl Rel {
         !index.is_null() && unsafe { (*index).indisready }
     }
 
+    /// What the access method has kept with the relation in this session. It goes when the relation's catalog entries or its file change.
+    ///
+    /// # Safety
+    /// The access method must be ours, and always keep the same type.
+    #[inline]
+    pub unsafe fn kept<T: Copy>(self) -> Option<T> {
+        // SAFETY: null, or what `keep` has put there.
+        unsafe { self.data().rd_amcache.cast::<T>().as_ref().copied() }
+    }
+
+    /// Keeps a value so.
+    ///
+    /// # Safety
+    /// As for [`Self::kept`].
+    pub unsafe fn keep<T: Copy>(self, value: T) {
+        // SAFETY: the relation is open; PostgreSQL frees a single piece of that context.
+        unsafe {
+            if (*self.0).rd_amcache.is_null() {
+                (*self.0).rd_amcache = pg_sys::MemoryContextAlloc(pg_sys::CacheMemoryContext, size_of::<T>());
+            }
+            (*self.0).rd_amcache.cast::<T>().write(value);
+        }
+    }
+
     /// OIDs of the relation's indexes.
     pub fn index_oids(self) -> Vec<pg_sys::Oid> {
-        // SAFETY: RelationGetIndexList returns a fresh list of OIDs that is ours to free.
+        // SAFETY: the relation's own list is right while it is said to be; RelationGetIndexList returns a fresh one that is ours to free.
         unsafe {
+            if self.data().rd_indexvalid {
+                return compat::oid_list(self.data().rd_indexlist);
+            }
             let list = pg_sys::RelationGetIndexList(self.0);
             let oids = compat::oid_list(list);
             pg_sys::list_free(list);
@@ -436,7 +463,7 @@ impl Drop for OpenRel {
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: opened in the constructor and not closed since; NoLock keeps the lock.
-            unsafe { pg_sys::relation_close(self.0.raw(), pg_sys::NoLock as pg_sys::LOCKMODE) }
+            unsafe { infallible::relation_close(self.0.raw(), pg_sys::NoLock as pg_sys::LOCKMODE) }
         }
     }
 }
@@ -474,9 +501,7 @@ impl Drop for Turn {
 
 /// Held while row numbers are reserved for a stripe and until others can see for what. Whoever holds it knows that each number below the
 /// table's next one belongs to a reservation or a stripe that it will find, or to the row store.
-pub struct NumberingLock {
-    _lock: TupleLock,
-}
+pub struct NumberingLock(Rel, pg_sys::ItemPointerData);
 
 impl NumberingLock {
     /// Waits for the lock, which nobody holds for longer than it takes to insert a tuple.
@@ -484,24 +509,13 @@ impl NumberingLock {
         // No row has this TID, so nobody takes the lock for another purpose.
         let mut tid = pg_sys::ItemPointerData::default();
         pgrx::itemptr::item_pointer_set_all(&mut tid, pg_sys::InvalidBlockNumber - 1, 1);
-        Self { _lock: TupleLock::take(table, tid) }
-    }
-}
-
-/// An exclusive lock on a TID of a table, until it is dropped.
-pub struct TupleLock(Rel, pg_sys::ItemPointerData);
-
-impl TupleLock {
-    #[inline]
-    pub fn take(table: Rel, mut tid: pg_sys::ItemPointerData) -> Self {
         // SAFETY: the table is open; after an ERROR the lock goes with the transaction.
         unsafe { pg_sys::LockTuple(table.raw(), &mut tid, pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
         Self(table, tid)
     }
 }
 
-impl Drop for TupleLock {
-    #[inline]
+impl Drop for NumberingLock {
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: taken in `take`; the table is open.

@@ -1,7 +1,10 @@
 //! Storage tuples: building them, and reading them while their page is pinned.
 
 use super::horizon::Horizon;
-use super::{OpenRel, Rel, heap};
+use super::page::Page;
+use super::snapshot::Snap;
+use super::{OpenRel, Rel, compat, heap};
+use crate::pg::infallible;
 use pgrx::pg_sys;
 use std::marker::PhantomData;
 
@@ -113,7 +116,7 @@ pub struct Pinned {
 
 impl Pinned {
     /// Fetches the tuple at `tid` under `snapshot`, visible or not; `None` if the line pointer holds none.
-    pub fn fetch(storage: Rel, snapshot: super::snapshot::Snap, tid: pg_sys::ItemPointerData) -> Option<Self> {
+    pub fn fetch(storage: Rel, snapshot: Snap, tid: pg_sys::ItemPointerData) -> Option<Self> {
         let mut tuple = pg_sys::HeapTupleData { t_self: tid, ..Default::default() };
         let mut buffer = pg_sys::InvalidBuffer as pg_sys::Buffer;
         // SAFETY: the relation is open, the snapshot valid; with keep_buf the buffer stays pinned whenever it is set.
@@ -122,6 +125,26 @@ impl Pinned {
             return None;
         }
         Some(Self { tuple, buffer, visible })
+    }
+
+    /// The same where its page is at hand. That is not looked for again if the tuple's header says all, and reads need not be noted.
+    pub fn on_page(storage: Rel, snapshot: Snap, page: Page, tid: pg_sys::ItemPointerData) -> Option<Self> {
+        if snapshot.is_plain() && !heap::is_serializable() && !compat::snapshots_expire() {
+            // SAFETY: the page is pinned, and locked while the header is read.
+            let known = unsafe {
+                infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_SHARE as i32);
+                let tuple = page.tuple(tid.ip_posid);
+                let known = tuple.and_then(|(header, len)| Some((header, len, snapshot.certainly_sees(&*header)?)));
+                infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
+                known
+            };
+            if let Some((header, len, visible)) = known {
+                let (t_len, t_data) = (len as u32, header.cast_mut());
+                let tuple = pg_sys::HeapTupleData { t_len, t_self: tid, t_tableOid: storage.oid(), t_data };
+                return Some(Self { tuple, buffer: page.into_buffer(), visible });
+            }
+        }
+        Self::fetch(storage, snapshot, tid)
     }
 
     /// The tuple as it lies on the page.
@@ -153,9 +176,9 @@ impl Pinned {
     pub fn locked<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
         // SAFETY: the buffer is pinned; after an ERROR PostgreSQL releases the lock.
         unsafe {
-            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
+            infallible::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
             let found = look(self.payload());
-            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+            infallible::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
             found
         }
     }
@@ -182,7 +205,7 @@ impl Pinned {
     /// The command that has inserted the tuple, if that was this transaction.
     pub fn own_command(&self) -> Option<pg_sys::CommandId> {
         // SAFETY: asked only for a tuple of our own transaction.
-        let command = || unsafe { pg_sys::HeapTupleHeaderGetCmin(super::compat::header_ptr(self.header())) };
+        let command = || unsafe { pg_sys::HeapTupleHeaderGetCmin(compat::header_ptr(self.header())) };
         heap::is_current(self.xmin()).then(command)
     }
 
@@ -192,7 +215,7 @@ impl Pinned {
         // SAFETY: others change the header only while they have the page locked; the command is asked for only of our own transaction.
         self.locked(|_| unsafe {
             let (header, xid) = (self.header(), heap::update_xid(self.header()));
-            let command = || pg_sys::HeapTupleHeaderGetCmax(super::compat::header_ptr(header));
+            let command = || pg_sys::HeapTupleHeaderGetCmax(compat::header_ptr(header));
             let is_updated = xid != pg_sys::InvalidTransactionId && at(header.t_ctid) != at(self.tid());
             is_updated.then(|| (xid, heap::is_current(xid).then(command)))
         })
@@ -219,9 +242,9 @@ impl Pinned {
         let mut dead_after = pg_sys::InvalidTransactionId;
         // SAFETY: the buffer is pinned; HeapTupleSatisfiesVacuumHorizon wants it share-locked.
         let state = unsafe {
-            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
+            infallible::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_SHARE as i32);
             let state = pg_sys::HeapTupleSatisfiesVacuumHorizon(&mut self.tuple, self.buffer, &mut dead_after);
-            pg_sys::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+            infallible::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
             state
         };
         if state == HEAPTUPLE_RECENTLY_DEAD && horizon.passed(dead_after) { HEAPTUPLE_DEAD } else { state }
@@ -232,14 +255,17 @@ impl Drop for Pinned {
     fn drop(&mut self) {
         if !super::unwinding() {
             // SAFETY: `fetch` left the buffer pinned.
-            unsafe { pg_sys::ReleaseBuffer(self.buffer) }
+            unsafe { infallible::ReleaseBuffer(self.buffer) }
         }
     }
 }
 
 /// The indexes of a storage relation: the valid one first.
 pub fn storage_indexes(storage: Rel, lock: u32) -> Vec<OpenRel> {
-    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(|oid| OpenRel::index(oid, lock)).collect();
+    // Whoever rebuilds or drops one first waits for those who write to the storage relation, so these need no lock of their own.
+    let unlocked = |oid| (lock == pg_sys::RowExclusiveLock).then(|| OpenRel::again(oid)).flatten();
+    let open = |oid| unlocked(oid).unwrap_or_else(|| OpenRel::index(oid, lock));
+    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(open).collect();
     open.sort_by_key(|index| {
         // SAFETY: an open index has its pg_index row.
         !unsafe { (*(*index.rel().raw()).rd_index).indisvalid }

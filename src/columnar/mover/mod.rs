@@ -242,7 +242,7 @@ fn move_batch(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     if now.whole {
         // What the pass has not met was rolled back or deleted, or is left where it is.
         pressure::take_off(table, std::mem::take(&mut now.expected));
-        now.whole_passes.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
+        now.whole_passes.rest(SELDOM * merge::time_to_wear(store).or_raise());
     }
     now.merge_due
         || merge_small(store, now, effort)
@@ -280,7 +280,7 @@ fn renew_worn(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     let next = now.worn.spend(|| merge::renew_worn(store, from, now.goal, effort).or_raise());
     now.worn_from = next.unwrap_or(0);
     if next.is_none() {
-        now.worn.rest_at_least(merge::time_to_wear(store).or_raise());
+        now.worn.rest(merge::time_to_wear(store).or_raise());
         // Writers may delete faster than stripes are written anew.
         now.worn_done = now.goal.is_some();
     }
@@ -298,7 +298,7 @@ fn recluster(store: &Store, now: &mut Progress, effort: Effort) -> bool {
         // Sorting is no look.
         now.clustering.forget();
     } else {
-        now.clustering.rest();
+        now.clustering.rest(Duration::ZERO);
     }
     more
 }
@@ -310,7 +310,7 @@ fn sweep(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     }
     let more = now.sweeps.spend(|| sweep::sweep(store, effort).or_raise());
     if !more {
-        now.sweeps.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
+        now.sweeps.rest(SELDOM * merge::time_to_wear(store).or_raise());
     }
     more
 }
@@ -323,7 +323,7 @@ fn pack(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     let Progress { packs, packing, .. } = now;
     let more = packs.spend(|| pack::pack(store, packing, effort).or_raise());
     if !more {
-        now.packs.rest_at_least(SELDOM * merge::time_to_wear(store).or_raise());
+        now.packs.rest(SELDOM * merge::time_to_wear(store).or_raise());
     }
     more
 }

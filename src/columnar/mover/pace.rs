@@ -40,13 +40,8 @@ impl Pace {
         self.spent = Duration::ZERO;
     }
 
-    /// All has been looked at.
-    pub fn rest(&mut self) {
-        self.rest_at_least(Duration::ZERO);
-    }
-
-    /// The same where the next look would find nothing before some time has passed.
-    pub fn rest_at_least(&mut self, least: Duration) {
+    /// All has been looked at, and the next look would find nothing before the `least` time has passed.
+    pub fn rest(&mut self, least: Duration) {
         let rest = rest_after(std::mem::take(&mut self.spent)).max(least);
         self.until = (!rest.is_zero()).then(|| Instant::now() + rest);
     }
@@ -72,10 +67,10 @@ mod unit {
         let mut pace = Pace::default();
         assert!(pace.due());
         assert_eq!(pace.spend(|| 7), 7);
-        pace.rest();
+        pace.rest(Duration::ZERO);
         assert!(pace.due());
         pace.spent = Duration::from_secs(1);
-        pace.rest();
+        pace.rest(Duration::ZERO);
         assert!(!pace.due() && pace.spent.is_zero());
     }
 }

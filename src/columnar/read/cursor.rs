@@ -12,7 +12,7 @@ use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
 use crate::encoding::{Position, RowBlock, Selection};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::OrochiError;
 use crate::pg::snapshot::{DirtySnapshot, Kind, Snap};
 use pgrx::pg_sys;
 use std::rc::Rc;
@@ -530,13 +530,12 @@ impl RowsCursor {
     }
 }
 
-/// Raises an error if the table was rewritten by a transaction that the snapshot does not see. Returns the metapage.
-pub fn check_rewrite(store: &Store, snapshot: Snap) -> Option<metapage::Meta> {
-    let meta = metapage::read(store.table())?;
-    if snapshot.kind() == Kind::Mvcc && snapshot.misses(meta.rewrite_xid) {
-        Err::<(), _>(OrochiError::RewrittenSince { relation: store.table().name() }).or_raise();
+/// Raises an error if the table was rewritten by a transaction that the snapshot does not see.
+pub fn check_rewrite(store: &Store, snapshot: Snap) {
+    let rewriter = metapage::lasting(store.table()).rewrite_xid;
+    if snapshot.kind() == Kind::Mvcc && snapshot.misses(rewriter) {
+        OrochiError::RewrittenSince { relation: store.table().name() }.raise();
     }
-    Some(meta)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::pg::memory::ContextOwned;
 use crate::pg::snapshot::Snap;
 use crate::pg::{Rel, heap};
 use pgrx::pg_sys;
+use std::rc::Rc;
 
 /// A scan that fetches more rows leaves alone what sessions share: it would drive out what they need.
 const FEW: usize = 32;
@@ -69,7 +70,7 @@ impl ColumnarFetch {
 
 #[derive(Default)]
 struct FetchState {
-    store: Option<Store>,
+    store: Option<Rc<Store>>,
     stripes: SnapshotStripes,
     dead: Doubt,
     /// What has read the last row.
@@ -104,7 +105,7 @@ impl Drop for FetchState {
     fn drop(&mut self) {
         last_found::forget();
         // Only reached with a store after an ERROR; `end` and `reset` close it otherwise.
-        if let Some(store) = self.store.take() {
+        if let Some(store) = self.store.take().and_then(Rc::into_inner) {
             store.abandon();
         }
     }
@@ -185,18 +186,19 @@ pub unsafe fn fetch(
         let Some(state) = fetch.state() else { return false };
         write_buffer::settle_row(table, row);
         if state.store.is_none() {
-            state.store = Store::open(table);
+            state.store = Store::open(table).map(Rc::new);
         }
         let Some(store) = &state.store else { return false };
-        let meta = (state.fetched == 0).then(|| cursor::check_rewrite(store, snapshot)).flatten();
-        state.stripes.has_no_bulk_tombstones = meta.is_some_and(|meta| !meta.has_bulk_tombstones());
+        if state.fetched == 0 {
+            cursor::check_rewrite(store, snapshot);
+        }
         heap::note_serializable_row_read(table, row_tid, snapshot);
         state.fetched += 1;
         let rows = if state.fetched <= FEW { Rows::Few } else { Rows::Many };
         by_number::fetch_with(store, row, slot, &mut state.last, rows, || {
             let found = lookup::find_among(store, row, snapshot, &mut state.stripes)?;
             if snapshot.is_plain() {
-                last_found::note(table, row, &found);
+                last_found::note(store, row, &found);
             }
             Some(found)
         })

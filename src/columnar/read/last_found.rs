@@ -3,16 +3,19 @@
 //! It is forgotten before the scan ends. Until then the scan's snapshot keeps the stripe, and any tombstone that the row gets.
 
 use super::lookup::Found;
+use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::OpenStripe;
 use crate::encoding::Position;
 use crate::pg::Rel;
 use crate::pg::relation::FileId;
 use std::cell::RefCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 struct Last {
     file: FileId,
+    /// The scan's.
+    store: Weak<Store>,
     row: RowNumber,
     stripe: Rc<OpenStripe>,
     at: Position,
@@ -24,9 +27,15 @@ thread_local! {
 
 /// Notes what the snapshot of a statement sees.
 #[inline]
-pub fn note(table: Rel, row: RowNumber, found: &Found) {
+pub fn note(store: &Rc<Store>, row: RowNumber, found: &Found) {
     if let Found::Stripe(stripe, at) = found {
-        LAST.set(Some(Last { file: table.file(), row, stripe: stripe.clone(), at: *at }));
+        LAST.set(Some(Last {
+            file: store.table().file(),
+            store: Rc::downgrade(store),
+            row,
+            stripe: stripe.clone(),
+            at: *at,
+        }));
     }
 }
 
@@ -39,7 +48,14 @@ pub fn get(table: Rel, row: RowNumber) -> Option<Found> {
     })
 }
 
-/// A scan ends, or starts over.
+/// The storage relation of a table as that scan has it open for writing, if it is one of that table.
+#[inline]
+pub fn store(table: Rel) -> Option<Rc<Store>> {
+    let store = LAST.with_borrow(|last| last.as_ref().filter(|last| last.file == table.file())?.store.upgrade());
+    store.filter(|store| store.is_for_write() && store.table().raw() == table.raw())
+}
+
+/// A scan ends, starts over, or has lost its relations by an ERROR.
 #[inline]
 pub fn forget() {
     LAST.set(None);

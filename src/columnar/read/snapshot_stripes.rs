@@ -87,8 +87,6 @@ pub struct SnapshotStripes {
     worth_it: Option<u64>,
     list: Option<(Version, List)>,
     present: Option<Present>,
-    /// It is known that the snapshot sees none.
-    pub has_no_bulk_tombstones: bool,
 }
 
 /// What a list says about a row.
@@ -119,7 +117,7 @@ impl SnapshotStripes {
             return Ok(Listed::Unknown);
         }
         if !self.pays(store) {
-            return self.find_in_recent(store, row, snapshot);
+            return Self::find_in_recent(store, row, snapshot);
         }
         let version =
             Version { file: store.relation().file(), snapshot: snapshot.identity(), changes: stripe::changes() };
@@ -148,14 +146,11 @@ impl SnapshotStripes {
     }
 
     /// Looks into the stripes that the session has used lately, which saves a look into the row store.
-    fn find_in_recent(&self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
+    fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
         let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(Listed::Unknown) };
-        let has_tombstone = |range| {
-            let mut items = Probe::new(store, [range], snapshot);
-            std::iter::from_fn(|| items.next_any()).any(|it| it.visible() && tombstones::is_on(store, &it, row))
-        };
-        let [single, bulk] = KeyRange::tombstones(row, row);
-        let is_dead = has_tombstone(single) || (!self.has_no_bulk_tombstones && has_tombstone(bulk));
+        let mut items = Probe::new(store, KeyRange::tombstones(row, row), snapshot);
+        let is_dead =
+            std::iter::from_fn(|| items.next_any()).any(|it| it.visible() && tombstones::is_on(store, &it, row));
         Ok(if is_dead { Listed::Dead } else { Listed::At(stripe, at) })
     }
 

@@ -196,6 +196,12 @@ impl KeyRange {
         [single, Self { from, to: bulk_key(Span::of(last).last()) }]
     }
 
+    /// Whether it is the second of these.
+    #[inline]
+    pub fn is_of_bulk_tombstones(&self) -> bool {
+        (TOMBSTONE_BASE..WIDE_BASE).contains(&self.from.id) && self.from.seq >= BULK
+    }
+
     /// Pieces `first..=last` of a blob.
     pub fn pieces(blob: u32, first: u32, last: u32) -> Self {
         Self { from: Item::Blob { blob, piece: first }.key(), to: Item::Blob { blob, piece: last }.key() }
@@ -247,6 +253,10 @@ mod unit {
                 (KeyRange::row(row), KeyRange::lock_tuples(row, row), KeyRange::tombstones(row, row));
             assert!([0, MAX_PARTS - 1].into_iter().all(|part| holds(&parts, Item::Row { row, part })));
             assert!(holds(&lock_tuples, Item::LockTuple(row)) && holds(&tombstones, Item::Tombstone(row)));
+            assert_eq!(
+                [parts, lock_tuples, tombstones, bulk].map(|it| it.is_of_bulk_tombstones()),
+                [false, false, false, true]
+            );
             let span = Span::of(row);
             assert!([span.first(), span.last()].into_iter().all(|other| holds(&bulk, Item::BulkTombstone(other))));
         }

@@ -6,8 +6,10 @@
 use super::key::MAX_BLOCKS;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::page::Page;
+use crate::pg::server::{self, shmem::Area};
 use crate::pg::{OpenRel, Rel, recent_pages};
 use pgrx::pg_sys;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: u32 = 0x4f52_4f43;
 /// Version of the storage format of a new table.
@@ -34,10 +36,21 @@ pub struct Meta {
     pub rewrite_xid: u64,
 }
 
+/// What a metapage says that changes once in a file's life at most.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lasting {
+    /// False if there is none, of transactions in progress either.
+    pub has_bulk_tombstones: bool,
+    /// See [`Meta::rewrite_xid`].
+    pub rewrite_xid: u64,
+}
+
+/// How often that has changed, for all tables together. It is counted while the page is locked.
+pub static CHANGES: Area<AtomicU64> = Area::new(c"orochi metapage changes");
+
 impl Meta {
-    /// False if no snapshot that was taken before the page was read sees a bulk tombstone.
-    pub fn has_bulk_tombstones(&self) -> bool {
-        self.version >= WITH_BULK_TOMBSTONES
+    fn lasting(&self) -> Lasting {
+        Lasting { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
     }
 
     fn new() -> Self {
@@ -143,6 +156,23 @@ pub fn read(table: Rel) -> Option<Meta> {
     Some(meta)
 }
 
+/// What lasts of the metapage, which is kept with the relation until [`CHANGES`] counts on. A standby counts nothing, and keeps nothing.
+#[inline]
+pub fn lasting(table: Rel) -> Lasting {
+    let changes = CHANGES.get().map(|changes| changes.load(Ordering::Acquire));
+    // SAFETY: nothing else is kept with a columnar table.
+    if let Some((_, known)) = unsafe { table.kept::<(u64, Lasting)>() }.filter(|(then, _)| Some(*then) == changes) {
+        return known;
+    }
+    let changes = changes.filter(|_| !server::in_recovery());
+    let found = read(table).map(|meta| meta.lasting());
+    if let Some(known) = changes.zip(found) {
+        // SAFETY: as above.
+        unsafe { table.keep::<(u64, Lasting)>(known) };
+    }
+    found.unwrap_or_default()
+}
+
 /// Looks once more for a metapage that was not there. Numbers come before the rows that have them, so a storage relation that holds
 /// anything says that the page was lost, unless another backend has made it just now.
 fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
@@ -194,6 +224,7 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
     let fresh = locked.is_new();
     // SAFETY: the page is pinned and exclusively locked; its content is plain data.
     let mut meta = if fresh { Meta::new() } else { unsafe { *locked.meta() } };
+    let before = meta.lasting();
     if fresh && table.is_successor() {
         // SAFETY: a rewrite runs in a transaction that writes.
         meta.rewrite_xid = unsafe { pg_sys::GetCurrentFullTransactionId().value };
@@ -201,6 +232,9 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
     let result = check(table, &meta).and_then(|()| change(&mut meta));
     match result {
         Ok(value) => {
+            if let Some(changes) = CHANGES.get().filter(|_| meta.lasting() != before) {
+                changes.fetch_add(1, Ordering::AcqRel);
+            }
             // SAFETY: the page is initialised here or was before, and gets plain data.
             unsafe {
                 write(table, &locked, |page| {
@@ -222,7 +256,7 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
 
 /// Says that the table is about to get a bulk tombstone.
 pub fn allow_bulk_tombstones(table: Rel) {
-    if read(table).is_none_or(|meta| !meta.has_bulk_tombstones()) {
+    if read(table).is_none_or(|meta| !meta.lasting().has_bulk_tombstones) {
         update(table, |meta| {
             meta.version = WITH_BULK_TOMBSTONES;
             Ok(())

@@ -1,7 +1,7 @@
 //! Reading the few tuples that there are of one row or some neighbours. To begin an index scan would take longer than all the rest.
 
 use super::key::KeyRange;
-use super::{Store, Stored};
+use super::{Store, Stored, metapage};
 use crate::pg::error::OrRaise;
 use crate::pg::keyscan::contains;
 use crate::pg::snapshot::Snap;
@@ -30,7 +30,10 @@ impl<'a, const RANGES: usize> Probe<'a, RANGES> {
                     return Some(stored);
                 }
             }
-            let range = self.ranges.next()?;
+            let may_have = |range: &KeyRange| {
+                !range.is_of_bulk_tombstones() || metapage::lasting(self.store.table()).has_bulk_tombstones
+            };
+            let range = self.ranges.find(may_have)?;
             self.open = Some((range, self.store.places(range).or_raise().into_iter()));
         }
     }

@@ -4,8 +4,9 @@ use super::key::{Item, Key, KeyRange, RowNumber};
 use super::probe::Probe;
 use super::tid;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::infallible;
 use crate::pg::keyscan::{KeyScan, contains};
-use crate::pg::leaves::Leaves;
+use crate::pg::leaves::{self, Leaves};
 use crate::pg::page::{self, Page};
 use crate::pg::snapshot::Snap;
 use crate::pg::tuple::{Pinned, TupleBuffer, View, storage_indexes};
@@ -56,7 +57,7 @@ impl Store {
     pub fn open(table: Rel) -> Option<Self> {
         // A statement that changes the table is going to need the stronger lock, and so takes one instead of two.
         // SAFETY: the table is open.
-        let changes = unsafe { pg_sys::CheckRelationLockedByMe(table.raw(), pg_sys::RowExclusiveLock as _, false) };
+        let changes = unsafe { infallible::CheckRelationLockedByMe(table.raw(), pg_sys::RowExclusiveLock as _, false) };
         Self::open_with(table, if changes { pg_sys::RowExclusiveLock } else { pg_sys::AccessShareLock })
     }
 
@@ -100,7 +101,7 @@ impl Store {
 
     /// The first is the one that is read.
     #[inline]
-    fn indexes(&self) -> &[OpenRel] {
+    pub(super) fn indexes(&self) -> &[OpenRel] {
         self.indexes.get_or_init(|| {
             let indexes = storage_indexes(self.storage.rel(), self.lock);
             if indexes.is_empty() {
@@ -128,6 +129,11 @@ impl Store {
     #[inline]
     pub fn relation(&self) -> Rel {
         self.storage.rel()
+    }
+
+    /// Whether it is locked for writing.
+    pub fn is_for_write(&self) -> bool {
+        self.lock == pg_sys::RowExclusiveLock
     }
 
     /// Whether the storage relation has a block.
@@ -216,7 +222,7 @@ impl Store {
         let mut values = [pg_sys::Datum::from(key.id), pg_sys::Datum::from(key.seq)];
         let mut nulls = [false; 2];
         for index in self.indexes() {
-            if !index.rel().is_ready_index() {
+            if !index.rel().is_ready_index() || leaves::insert(index.rel(), key, tid).or_raise() {
                 continue;
             }
             // SAFETY: the indexes are open for writing; keys are unique by construction, so nothing is checked.
@@ -311,6 +317,11 @@ impl Store {
     /// Fetches one tuple by its TID in the storage relation.
     pub fn fetch(&self, tid: pg_sys::ItemPointerData, snapshot: Snap) -> Option<Stored> {
         Stored::new(Pinned::fetch(self.relation(), snapshot, tid)?)
+    }
+
+    /// The same where its page is at hand.
+    pub fn fetch_on(&self, page: Page, tid: pg_sys::ItemPointerData, snapshot: Snap) -> Option<Stored> {
+        Stored::new(Pinned::on_page(self.relation(), snapshot, page, tid)?)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Who gives a stripe row its first lock tuple or a tombstone looks at its state and changes it while nobody else can.
 
-use super::key::Span;
-use super::tid;
-use crate::pg::Rel;
-use crate::pg::relation::TupleLock;
+use super::Store;
+use super::key::{RowNumber, Span};
+use crate::pg::heap;
+use crate::pg::server::lwlock::{LwLock, LwLockGuard};
 use crate::pg::server::shmem::Area;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,6 +12,10 @@ const COUNTS: usize = 1 << 14;
 
 /// How often spans have been locked.
 pub static AREA: Area<SpanCounts> = Area::new(c"orochi span locks");
+/// Shared by those who are at single rows, so that neighbours do not wait for each other.
+pub static SPANS: LwLock<128> = LwLock::new(c"orochi_span");
+/// Taken after that of the span.
+pub static ROWS: LwLock<128> = LwLock::new(c"orochi_row");
 
 /// The counts, in shared memory.
 pub struct SpanCounts([AtomicU64; COUNTS]);
@@ -22,9 +26,10 @@ impl Default for SpanCounts {
     }
 }
 
-/// Held for a few page accesses, and never while a transaction is waited for.
+/// Held for a few page accesses. Nobody finds a deadlock on it, so meanwhile no relation may be opened and no transaction waited for.
 pub struct SpanLock {
-    _lock: TupleLock,
+    _row: Option<LwLockGuard>,
+    _span: LwLockGuard,
     pub turn: Turn,
 }
 
@@ -33,14 +38,37 @@ pub struct SpanLock {
 pub struct Turn(Option<(&'static AtomicU64, u64)>);
 
 impl SpanLock {
-    pub fn take(table: Rel, span: Span) -> Self {
-        let lock = TupleLock::take(table, tid::to_tid(span.first()));
-        let count = AREA.get().map(|counts| &counts.0[(table.file().scattered() + span.0 as usize) % COUNTS]);
-        Self { _lock: lock, turn: Turn(count.map(|count| (count, count.fetch_add(1, Ordering::AcqRel) + 1))) }
+    /// Locks all rows of a span.
+    pub fn whole(store: &Store, span: Span) -> Self {
+        let place = prepare(store) + span.0 as usize;
+        Self { _span: SPANS.exclusive_of(place), _row: None, turn: Turn::next(place) }
+    }
+
+    /// Locks one of them.
+    pub fn row(store: &Store, row: RowNumber) -> Self {
+        let table = prepare(store);
+        let place = table + Span::of(row).0 as usize;
+        Self {
+            _span: SPANS.shared_of(place),
+            _row: Some(ROWS.exclusive_of(table + row.0 as usize)),
+            turn: Turn::next(place),
+        }
     }
 }
 
+/// Takes the locks that writing needs. Returns where the table's spans and rows begin among those of all tables.
+fn prepare(store: &Store) -> usize {
+    heap::assign_xid();
+    store.indexes();
+    store.table().file().scattered()
+}
+
 impl Turn {
+    fn next(place: usize) -> Self {
+        let count = AREA.get().map(|counts| &counts.0[place % COUNTS]);
+        Self(count.map(|count| (count, count.fetch_add(1, Ordering::AcqRel) + 1)))
+    }
+
     /// Whether nobody has taken the lock since. Who asks while he has the page of his bulk tombstone locked may add to that without the span's lock: whoever
     /// takes it later counts first, and locks the page before he looks.
     #[inline]

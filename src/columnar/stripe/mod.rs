@@ -222,7 +222,7 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
             }
             let stripe = open_described(store, described)?;
             if let Some(at) = stripe.find(store, row)? {
-                recent::note(store.relation().file(), described);
+                recent::note(described, &stripe);
                 return Ok(Some((stripe, at)));
             }
         }
@@ -233,7 +233,7 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
 /// Whether a snapshot sees the same description in the same place. That may hold another tuple by now, or be gone: VACUUM cuts off empty pages.
 pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Result<bool, OrochiError> {
     let page = recent_pages::read_if_there(store.relation(), tid::block(&described.tid));
-    let seen = page.and_then(|_pinned| store.fetch(described.tid, snapshot)).filter(Stored::visible);
+    let seen = page.and_then(|page| store.fetch_on(page, described.tid, snapshot)).filter(Stored::visible);
     match seen.filter(|stored| matches!(stored.item, Item::Stripe { .. })) {
         Some(stored) => Ok(parse_meta(store, &stored)? == described.meta),
         None => Ok(false),
@@ -247,13 +247,13 @@ pub fn search_recent(
     snapshot: Snap,
 ) -> Result<Option<(Rc<OpenStripe>, Position)>, OrochiError> {
     let (file, mut tried) = (store.relation().file(), 0);
-    while let Some(described) = recent::candidate(file, row.0, tried) {
-        if !is_unchanged(store, &described, snapshot)? {
-            recent::forget(file, described.tid);
+    while let Some(recent) = recent::candidate(file, row.0, tried) {
+        let is_seen = is_unchanged(store, &recent.described, snapshot)?;
+        let Some(stripe) = is_seen.then(|| recent.open(file)).flatten() else {
+            recent::forget(file, recent.described.tid);
             continue;
-        }
-        let stripe = open_described(store, described)?;
-        if let Some(at) = stripe.find(store, row)? {
+        };
+        if let Some(at) = stripe.find_single(store, row)? {
             return Ok(Some((stripe, at)));
         }
         tried += 1;
@@ -285,6 +285,23 @@ impl OpenStripe {
     /// Position of a row that the stripe holds and that is not in its delete bitmap.
     pub fn find(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
         let Some(at) = self.place_of(store, row)? else { return Ok(None) };
+        Ok((!self.is_deleted(store, at)?).then_some(at))
+    }
+
+    /// The same for who may want no other row of its vector, whose numbers sessions then share.
+    fn find_single(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
+        let is_listed = |vector: &usize| self.footer().row_block_range(*vector).is_some();
+        let vector = self.footer().is_increasing().then(|| self.footer().vector_with(row.0)).flatten();
+        let Some(vector) = vector.filter(is_listed) else { return self.find(store, row) };
+        let index = match shared_cache::find_row(self, vector, row.0) {
+            Some(index) => index,
+            None => {
+                let rows = self.rows(store, vector)?;
+                shared_cache::put_rows(self, vector, &rows);
+                rows.find(row.0)
+            }
+        };
+        let Some(at) = index.map(|index| Position { vector: vector as u32, index }) else { return Ok(None) };
         Ok((!self.is_deleted(store, at)?).then_some(at))
     }
 

@@ -1,40 +1,67 @@
 //! Stripes in which this backend has found rows lately, so that the next row of one is found without looking for it among the
 //! descriptions. What is remembered is only a hint: a snapshot has to see the description before it counts.
 
-use super::Described;
+use super::cache::Located;
+use super::{Described, OpenStripe};
+use crate::encoding::DeleteBitmap;
 use crate::pg::relation::FileId;
 use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::rc::{Rc, Weak};
 
 /// Stripes that are remembered.
 const LIMIT: usize = 128;
 
-thread_local! {
-    static RECENT: RefCell<VecDeque<(FileId, Described)>> = const { RefCell::new(VecDeque::new()) };
+/// A stripe, with what the session's cache had of it.
+#[derive(Clone)]
+pub struct Recent {
+    pub described: Described,
+    footer: Weak<Located>,
+    deleted: Option<Weak<DeleteBitmap>>,
 }
 
-/// A remembered stripe whose interval has the row, other than those already tried.
-pub fn candidate(file: FileId, row: u64, tried: usize) -> Option<Described> {
+/// What is searched stands apart from the rest, so that it takes few lines of the processor's cache.
+type Entry = (FileId, RangeInclusive<u64>, Box<Recent>);
+
+thread_local! {
+    static RECENT: RefCell<VecDeque<Entry>> = const { RefCell::new(VecDeque::new()) };
+}
+
+impl Recent {
+    /// Opens it without a look into the cache, unless that has let go of it.
+    pub fn open(&self, file: FileId) -> Option<Rc<OpenStripe>> {
+        let Described { meta, xmin, .. } = self.described;
+        let (footer, deleted) = (self.footer.upgrade()?, self.deleted.as_ref().map(Weak::upgrade));
+        let deleted = deleted.map_or(Some(None), |deleted| deleted.map(Some))?;
+        Some(Rc::new(OpenStripe { meta, xmin, file, footer, deleted, directories: RefCell::default() }))
+    }
+}
+
+/// A remembered stripe whose interval has the row, other than those already tried. The newer ones come first.
+pub fn candidate(file: FileId, row: u64, tried: usize) -> Option<Recent> {
     RECENT.with_borrow(|recent| {
-        let with_row = |entry: &&(FileId, Described)| entry.0 == file && entry.1.meta.contains(row);
-        recent.iter().filter(with_row).nth(tried).map(|entry| entry.1)
+        let with_row = |entry: &&Entry| entry.1.contains(&row) && entry.0 == file;
+        recent.iter().rev().filter(with_row).nth(tried).map(|entry| Recent::clone(&entry.2))
     })
 }
 
 /// Remembers a stripe in place of the oldest.
-pub fn note(file: FileId, described: Described) {
+pub fn note(described: Described, stripe: &OpenStripe) {
+    let (footer, deleted) = (Rc::downgrade(&stripe.footer), stripe.deleted.as_ref().map(Rc::downgrade));
+    let rows = described.meta.first_row..=described.meta.last_row;
     RECENT.with_borrow_mut(|recent| {
         if recent.len() >= LIMIT {
             recent.pop_front();
         }
-        recent.push_back((file, described));
+        recent.push_back((stripe.file, rows, Box::new(Recent { described, footer, deleted })));
     });
 }
 
-/// Forgets a stripe that a snapshot did not see any more.
+/// Forgets a stripe that a snapshot did not see any more, or the cache does not have.
 pub fn forget(file: FileId, tid: pg_sys::ItemPointerData) {
     RECENT.with_borrow_mut(|recent| {
-        recent.retain(|(f, d)| *f != file || !crate::columnar::store::tid::same(&d.tid, &tid))
+        recent.retain(|(of, _, it)| *of != file || !crate::columnar::store::tid::same(&it.described.tid, &tid))
     });
 }

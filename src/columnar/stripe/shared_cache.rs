@@ -5,22 +5,43 @@
 
 use super::OpenStripe;
 use super::ring::{self, Key};
-use crate::encoding::{Position, Vector, flat};
+use crate::encoding::{Position, RowBlock, Vector, flat};
 use crate::pg::server::shared_words::{PARTS, SharedWords};
 use crate::settings;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);
 
-/// A vector's key, its part, and its hash there. What is frozen is not to be read by accident, from here either.
+/// In a key, the column that row numbers stand for.
+const ROW_NUMBERS: u32 = u32::MAX;
+
+/// A key, its part, and its hash there.
+type Place = (Key, usize, usize);
+
+/// What is frozen is not to be read by accident, from here either.
 #[inline]
-fn place(stripe: &OpenStripe, column: usize, vector: u32) -> Option<(Key, usize, usize)> {
-    let entry = stripe.footer().columns().get(column).filter(|_| stripe.meta.far.is_none_or(|far| !far.frozen))?;
+fn place(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Option<Place> {
     let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
     let file = pair(stripe.file.database, stripe.file.number);
-    let key = [entry.directory_checksum, file, stripe.meta.blob.id.into(), pair(column as u32, vector)];
+    let key = [checksum, file, stripe.meta.blob.id.into(), pair(column, vector)];
     let hash = xxh3_64(bytemuck::bytes_of(&key)) as usize;
-    Some((key, hash % PARTS, hash / PARTS))
+    stripe.meta.far.is_none_or(|far| !far.frozen).then_some((key, hash % PARTS, hash / PARTS))
+}
+
+#[inline]
+fn place_of_values(stripe: &OpenStripe, column: usize, vector: u32) -> Option<Place> {
+    place(stripe, stripe.footer().columns().get(column)?.directory_checksum, column as u32, vector)
+}
+
+fn place_of_rows(stripe: &OpenStripe, vector: usize) -> Option<Place> {
+    place(stripe, stripe.footer().row_block_checksum(vector)?, ROW_NUMBERS, vector as u32)
+}
+
+/// Keeps so many bytes unless they are too many.
+fn keep(place: Option<Place>, len: usize, fill: impl FnOnce(&mut [u8])) {
+    if let Some((key, part, hash)) = place.filter(|_| len <= ring::max_len(AREA.part_len())) {
+        AREA.write(part, |words| ring::put(words, hash, &key, len, fill));
+    }
 }
 
 /// Hands a value to `take`, nothing for NULL, if its vector is here.
@@ -31,15 +52,32 @@ pub fn value<T>(
     at: Position,
     take: impl FnOnce(Option<&[u8]>) -> Option<T>,
 ) -> Option<T> {
-    let (key, part, hash) = place(stripe, column, at.vector)?;
+    let (key, part, hash) = place_of_values(stripe, column, at.vector)?;
     let physical = stripe.footer().columns().get(column)?.column_type.physical;
     AREA.read(part, |words| take(flat::get(ring::get(words, hash, &key)?, physical, at.index.into())?))
 }
 
-/// Keeps a vector all of whose values are ready, unless it is large.
+/// Keeps a vector all of whose values are ready.
 pub(super) fn put(stripe: &OpenStripe, column: usize, number: u32, vector: &Vector) {
-    let len = flat::len(vector);
-    if let Some((key, part, hash)) = place(stripe, column, number).filter(|_| len <= ring::max_len(AREA.part_len())) {
-        AREA.write(part, |words| ring::put(words, hash, &key, len, |bytes| flat::write(vector, bytes)));
-    }
+    keep(place_of_values(stripe, column, number), flat::len(vector), |bytes| flat::write(vector, bytes));
+}
+
+/// Which row of a vector has a number, `Some(None)` if none has, if its increasing numbers are here.
+pub(super) fn find_row(stripe: &OpenStripe, vector: usize, number: u64) -> Option<Option<u16>> {
+    let (key, part, hash) = place_of_rows(stripe, vector)?;
+    let offset = u32::try_from(number.checked_sub(*stripe.footer().bounds(vector).ok()?.start())?).ok()?;
+    AREA.read(part, |words| {
+        let offsets: &[u32] = bytemuck::try_cast_slice(ring::get(words, hash, &key)?).ok()?;
+        Some(offsets.binary_search(&offset).ok().map(|index| index as u16))
+    })
+}
+
+/// Keeps them, each as what it adds to the least.
+pub(super) fn put_rows(stripe: &OpenStripe, vector: usize, rows: &RowBlock) {
+    let Ok(bounds) = stripe.footer().bounds(vector) else { return };
+    keep(place_of_rows(stripe, vector), rows.len() * size_of::<u32>(), |bytes| {
+        for (place, number) in bytes.as_chunks_mut().0.iter_mut().zip(rows.iter()) {
+            *place = ((number - bounds.start()) as u32).to_ne_bytes();
+        }
+    });
 }

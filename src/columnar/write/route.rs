@@ -2,6 +2,7 @@
 
 use super::write_buffer::FIRST_STRIPES;
 use crate::columnar::store::activity;
+use crate::pg::infallible;
 use crate::pg::relation::FileId;
 use crate::pg::{OpenRel, Rel};
 use crate::settings;
@@ -75,7 +76,7 @@ pub fn deletes_many(table: Rel, cid: pg_sys::CommandId) -> bool {
 fn with_progress<T>(table: Rel, cid: pg_sys::CommandId, work: impl FnOnce(&mut Progress) -> T) -> T {
     activity::note_change();
     // SAFETY: rows are written inside a transaction.
-    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
     PROGRESS.with_borrow_mut(|map| {
         // Of a table that is rewritten every row comes at once, and nobody reads them meanwhile.
         let (rows, stripes) = if table.is_successor() { (settings::row_store_rows(), FIRST_STRIPES) } else { (0, 0) };
@@ -103,7 +104,7 @@ pub fn note_interruption(table: Rel) {
 /// How many stripes a command of the current subtransaction has filled in a table, if it did nothing else since.
 pub fn stripes_filled(table: Rel, cid: pg_sys::CommandId) -> usize {
     // SAFETY: an INSERT runs inside a transaction.
-    let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
+    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
     PROGRESS.with_borrow(|map| {
         let progress = map.get(&table.file()).filter(|p| p.cid == cid && p.subtransaction == subtransaction);
         progress.map_or(0, |progress| progress.stripes)

@@ -15,6 +15,7 @@ use crate::columnar::stripe;
 use crate::encoding::{EncodingError, Finished, Limits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use crate::pg::infallible;
 use crate::pg::relation::FileId;
 use crate::pg::snapshot::Snap;
 use crate::pg::{OpenRel, Rel, heap};
@@ -58,7 +59,7 @@ thread_local! {
 
 fn current_subtransaction() -> pg_sys::SubTransactionId {
     // SAFETY: callers run inside a transaction.
-    unsafe { pg_sys::GetCurrentSubTransactionId() }
+    unsafe { infallible::GetCurrentSubTransactionId() }
 }
 
 /// Turns an error of the writer into one for the user.
@@ -101,13 +102,17 @@ pub unsafe fn push(
     pushed
 }
 
-/// The number that the next row gets which is pushed so. It has to be pushed before anything else is done.
-pub fn next_number(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) -> RowNumber {
-    let position = filling(table, cid, stripes_before);
-    BUFFERS.with_borrow(|buffers| RowNumber(buffers[position].next))
+/// Reserves numbers for rows that are pushed so. One has to be pushed before anything else is done, or they have to be [given up](give_up).
+pub fn reserve(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) {
+    filling(table, cid, stripes_before);
 }
 
-/// The same if numbers are reserved for it already; then it need not be pushed.
+/// Drops a buffer that has got no row. The mover removes its reservation.
+pub fn give_up(table: Rel, cid: pg_sys::CommandId) {
+    BUFFERS.with_borrow_mut(|buffers| buffers.retain(|b| b.file != table.file() || b.cid != cid || b.next > b.first));
+}
+
+/// The number that a command's next row gets, if numbers are reserved for it.
 pub fn reserved_number(table: Rel, cid: pg_sys::CommandId) -> Option<RowNumber> {
     position(table, cid).map(|position| BUFFERS.with_borrow(|buffers| RowNumber(buffers[position].next)))
 }

@@ -33,7 +33,8 @@ fn a_frame_of_codes_may_begin_below_zero() {
             _ if (early..late).contains(&row) => "frequent".into(),
             _ => format!("rare {row}"),
         };
-        let (_, encodings) = stored_with(Compression::None, TEXT, 1024, |row| Some(varlena(text(row).as_bytes(), false)));
+        let (_, encodings) =
+            stored_with(Compression::None, TEXT, 1024, |row| Some(varlena(text(row).as_bytes(), false)));
         assert_eq!(encodings, [Encoding::Dictionary]);
     }
 }

@@ -1,14 +1,15 @@
-//! Lightweight locks in named tranches of one lock each.
+//! Lightweight locks in named tranches.
 
 use super::shmem::SharedPart;
-use pgrx::pg_sys;
+use crate::pg::infallible;
+use pgrx::pg_sys::{self, LWLockMode};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-/// A lightweight lock of ours. Its name is what wait events show.
-pub struct LwLock {
+/// A lightweight lock of ours, or several for things of one kind. The name is what wait events show.
+pub struct LwLock<const COUNT: usize = 1> {
     name: &'static CStr,
-    lock: AtomicPtr<pg_sys::LWLock>,
+    locks: AtomicPtr<pg_sys::LWLockPadded>,
 }
 
 /// Holds a lock until dropped. When an ERROR unwinds, transaction abort releases it instead.
@@ -18,50 +19,59 @@ pub struct LwLockGuard {
 }
 
 impl LwLock {
-    /// A lock that is not there yet.
-    pub const fn new(name: &'static CStr) -> Self {
-        Self { name, lock: AtomicPtr::new(std::ptr::null_mut()) }
-    }
-
     /// Waits for the lock in exclusive mode.
     pub fn exclusive(&self) -> LwLockGuard {
-        self.acquire(pg_sys::LWLockMode::LW_EXCLUSIVE)
+        self.exclusive_of(0)
     }
 
     /// Waits for the lock in shared mode.
     pub fn shared(&self) -> LwLockGuard {
-        self.acquire(pg_sys::LWLockMode::LW_SHARED)
-    }
-
-    fn acquire(&self, mode: pg_sys::LWLockMode::Type) -> LwLockGuard {
-        // SAFETY: null, or set by `attach`.
-        unsafe { LwLockGuard::acquire(self.lock.load(Ordering::Acquire), mode) }
+        self.shared_of(0)
     }
 }
 
-impl LwLockGuard {
-    /// # Safety
-    /// `lock` must be null, or a lock that lives as long as the process.
+impl<const COUNT: usize> LwLock<COUNT> {
+    /// Locks that are not there yet.
+    pub const fn new(name: &'static CStr) -> Self {
+        Self { name, locks: AtomicPtr::new(std::ptr::null_mut()) }
+    }
+
+    /// Waits for the lock of the thing with a number, in exclusive mode.
     #[inline]
-    pub(super) unsafe fn acquire(lock: *mut pg_sys::LWLock, mode: pg_sys::LWLockMode::Type) -> Self {
-        if !lock.is_null() {
-            // SAFETY: the caller's promise.
-            unsafe { pg_sys::LWLockAcquire(lock, mode) };
+    pub fn exclusive_of(&self, number: usize) -> LwLockGuard {
+        self.acquire(number, LWLockMode::LW_EXCLUSIVE)
+    }
+
+    /// The same in shared mode.
+    #[inline]
+    pub fn shared_of(&self, number: usize) -> LwLockGuard {
+        self.acquire(number, LWLockMode::LW_SHARED)
+    }
+
+    #[inline]
+    fn acquire(&self, number: usize, mode: LWLockMode::Type) -> LwLockGuard {
+        let locks = self.locks.load(Ordering::Acquire);
+        if locks.is_null() {
+            return LwLockGuard { lock: std::ptr::null_mut() };
         }
-        Self { lock }
+        // SAFETY: `attach` has set it to so many locks, which live as long as the process.
+        unsafe {
+            let lock = &raw mut (*locks.add(number % COUNT)).lock;
+            infallible::LWLockAcquire(lock, mode);
+            LwLockGuard { lock }
+        }
     }
 }
 
-impl SharedPart for LwLock {
+impl<const COUNT: usize> SharedPart for LwLock<COUNT> {
     fn request(&self) {
         // SAFETY: called from the request hook; the name is copied.
-        unsafe { pg_sys::RequestNamedLWLockTranche(self.name.as_ptr(), 1) }
+        unsafe { pg_sys::RequestNamedLWLockTranche(self.name.as_ptr(), COUNT as i32) }
     }
 
     fn attach(&self) {
         // SAFETY: the tranche was requested under this name.
-        let lock = unsafe { &raw mut (*pg_sys::GetNamedLWLockTranche(self.name.as_ptr())).lock };
-        self.lock.store(lock, Ordering::Release);
+        self.locks.store(unsafe { pg_sys::GetNamedLWLockTranche(self.name.as_ptr()) }, Ordering::Release);
     }
 }
 
@@ -69,7 +79,7 @@ impl Drop for LwLockGuard {
     fn drop(&mut self) {
         if !self.lock.is_null() && !std::thread::panicking() {
             // SAFETY: this process holds the lock since `acquire`.
-            unsafe { pg_sys::LWLockRelease(self.lock) };
+            unsafe { infallible::LWLockRelease(self.lock) };
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod utility;
 pub mod worker;
 
 use super::error::OrochiError;
+use crate::pg::infallible;
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucRegistry, GucSetting};
 use pgrx::pg_sys;
 use std::ffi::CStr;
@@ -112,7 +113,7 @@ pub fn forbid_in_recovery(command: &'static CStr) {
 /// True on a standby, and during crash recovery.
 pub fn in_recovery() -> bool {
     // SAFETY: reads shared memory.
-    unsafe { pg_sys::RecoveryInProgress() }
+    unsafe { infallible::RecoveryInProgress() }
 }
 
 /// Gives the transaction its id, with which pgrx has each further query see what was committed before it.
@@ -164,7 +165,7 @@ pub fn transaction<T>(work: impl FnOnce() -> T) -> T {
         pg_sys::SetCurrentStatementStartTimestamp();
         pg_sys::StartTransactionCommand();
         // A database or a role may have read-only transactions by default, which is meant for users, and not for what is noted of their jobs.
-        pg_sys::XactReadOnly = pg_sys::RecoveryInProgress();
+        pg_sys::XactReadOnly = infallible::RecoveryInProgress();
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
     }
     let result = work();

@@ -1,6 +1,6 @@
 //! Shared memory whose size a setting decides, in parts that have a lock each.
 
-use super::lwlock::LwLockGuard;
+use super::lwlock::LwLock;
 use super::shmem::SharedPart;
 use pgrx::pg_sys;
 use std::ffi::CStr;
@@ -17,19 +17,13 @@ pub struct SharedWords {
     /// Prepares a part, in which there may be anything.
     clear: fn(&mut [u64]),
     words: AtomicPtr<u64>,
-    locks: AtomicPtr<pg_sys::LWLockPadded>,
+    locks: LwLock<PARTS>,
 }
 
 impl SharedWords {
     /// Memory that is not there yet. `size` must say the same for as long as the server runs.
     pub const fn new(name: &'static CStr, size: fn() -> usize, clear: fn(&mut [u64])) -> Self {
-        Self {
-            name,
-            size,
-            clear,
-            words: AtomicPtr::new(std::ptr::null_mut()),
-            locks: AtomicPtr::new(std::ptr::null_mut()),
-        }
+        Self { name, size, clear, words: AtomicPtr::new(std::ptr::null_mut()), locks: LwLock::new(name) }
     }
 
     /// Words of a part.
@@ -38,28 +32,26 @@ impl SharedWords {
         (self.size)() / size_of::<u64>() / PARTS
     }
 
+    /// Where a part begins, if there is memory.
     #[inline]
-    fn lock(&self, part: usize, mode: pg_sys::LWLockMode::Type) -> Option<(LwLockGuard, *mut u64)> {
-        let (words, part) = (self.words.load(Ordering::Acquire), part % PARTS);
-        // SAFETY: once `attach` has set the words there are as many locks as parts, and these have that length.
-        (!words.is_null()).then(|| unsafe {
-            let lock = &raw mut (*self.locks.load(Ordering::Relaxed).add(part)).lock;
-            (LwLockGuard::acquire(lock, mode), words.add(part * self.part_len()))
-        })
+    fn start(&self, part: usize) -> Option<*mut u64> {
+        let words = self.words.load(Ordering::Acquire);
+        (!words.is_null()).then(|| words.wrapping_add(part % PARTS * self.part_len()))
     }
 
     /// Looks at a part, which must take no more than a moment; `None` if there is no memory.
     #[inline]
     pub fn read<T>(&self, part: usize, look: impl FnOnce(&[u64]) -> Option<T>) -> Option<T> {
-        let (_lock, words) = self.lock(part, pg_sys::LWLockMode::LW_SHARED)?;
-        // SAFETY: nobody changes the part while the lock is held.
+        let (words, _lock) = (self.start(part)?, self.locks.shared_of(part));
+        // SAFETY: `attach` has made parts of that length; nobody changes this one while its lock is held.
         look(unsafe { std::slice::from_raw_parts(words, self.part_len()) })
     }
 
     /// Changes one likewise.
     pub fn write(&self, part: usize, change: impl FnOnce(&mut [u64])) {
-        if let Some((_lock, words)) = self.lock(part, pg_sys::LWLockMode::LW_EXCLUSIVE) {
-            // SAFETY: nobody else looks at the part while the lock is held.
+        if let Some(words) = self.start(part) {
+            let _lock = self.locks.exclusive_of(part);
+            // SAFETY: `attach` has made parts of that length; nobody else looks at this one while its lock is held.
             change(unsafe { std::slice::from_raw_parts_mut(words, self.part_len()) });
         }
     }
@@ -71,11 +63,9 @@ impl SharedWords {
 
 impl SharedPart for SharedWords {
     fn request(&self) {
-        // SAFETY: called from the request hook; the name is copied.
-        unsafe {
-            pg_sys::RequestAddinShmemSpace(self.bytes());
-            pg_sys::RequestNamedLWLockTranche(self.name.as_ptr(), PARTS as i32);
-        }
+        // SAFETY: called from the request hook.
+        unsafe { pg_sys::RequestAddinShmemSpace(self.bytes()) };
+        self.locks.request();
     }
 
     fn attach(&self) {
@@ -91,7 +81,7 @@ impl SharedPart for SharedWords {
                 let all = std::slice::from_raw_parts_mut(words, self.part_len() * PARTS);
                 all.chunks_exact_mut(self.part_len()).for_each(self.clear);
             }
-            self.locks.store(pg_sys::GetNamedLWLockTranche(self.name.as_ptr()), Ordering::Relaxed);
+            self.locks.attach();
             self.words.store(words, Ordering::Release);
         }
     }

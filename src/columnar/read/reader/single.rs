@@ -26,7 +26,7 @@ impl RowReader {
                 counters::add(Counter::SharedCacheHits, 1);
                 return Ok(());
             }
-            counters::add(Counter::SharedCacheMisses, 1);
+            counters::add(Counter::SharedCacheMisses, (shared_cache::AREA.part_len() > 0).into());
         }
         let keep = std::mem::replace(&mut self.keep, Keep::Shared);
         // SAFETY: the caller's promise.
