@@ -50,11 +50,11 @@ guarded! {
 
 /// The table or index that is partitioned, and whose partition, or a partition's partition, a relation is.
 pub fn topmost(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    // SAFETY: within a transaction; a partition has a parent. What is no relation is no partition.
+    // SAFETY: within a transaction; a partition has a parent, also while it is being detached. What is no relation is no partition.
     unsafe {
         let mut top = None;
         while pg_sys::get_rel_relispartition(top.unwrap_or(relation)) {
-            top = Some(get_partition_parent(top.unwrap_or(relation), false));
+            top = Some(get_partition_parent(top.unwrap_or(relation), true));
         }
         top
     }
@@ -93,7 +93,7 @@ pub fn own(table: Rel) -> Vec<pg_sys::Oid> {
 /// The table whose partition a partition is.
 pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
     // SAFETY: within a transaction; what is no partition is an error.
-    unsafe { get_partition_parent(partition, false) }
+    unsafe { get_partition_parent(partition, true) }
 }
 
 /// Has PostgreSQL not see a partition among those of its table, which this transaction has made. [`put_back`] has to follow in the same transaction.
