@@ -78,6 +78,25 @@ def test_who_waits(server, connect, first):
         assert ours == expected
 
 
+@pytest.mark.parametrize("last", ["DELETE FROM t WHERE id = 7", "UPDATE t SET id = 107 WHERE id = 7", "UPDATE t SET v = 9 WHERE id = 7"])
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_key_share_goes_to_the_last_version(connect, last, is_moved):
+    """Of several, which a snapshot does not see."""
+    found = []
+    for side in SIDES:
+        old, other = connect(side, **BULK), connect(side)
+        fill(old, 20)
+        ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM t")
+        for _ in range(3):
+            ok(other, "UPDATE t SET v = v + 1 WHERE id = 7")
+        if is_moved and side == "columnar":
+            ok(other, "CALL orochi.columnar_compact('t')")
+        ok(other, last)
+        found.append((told(perform(old, "SELECT * FROM t WHERE id = 7 FOR KEY SHARE")), ok(other, "SELECT id FROM t FOR UPDATE SKIP LOCKED").count(("7",))))
+        ok(old, "ROLLBACK")
+    assert found[1] == found[0]
+
+
 def step(rng):
     """A statement of a session that is in a transaction."""
     low = rng.randrange(40)

@@ -131,9 +131,12 @@ impl Walk<'_> {
         match result {
             TM_Result::TM_Ok => return Break((result, failure)),
             TM_Result::TM_Deleted if moved(self.store, self.row, handle) => return Continue(()),
-            // The heap has gone on to later versions, and takes one that was moved into a stripe for deleted.
+            // The heap has gone on to later versions, and takes one that was moved into a stripe for deleted. It has locked those in between, and asked
+            // for one of them again it would look no further.
             TM_Result::TM_Deleted if self.shares_key() => {
-                if let Some(next) = successor(self.store, handle).filter(|next| next.keeps_key) {
+                let after = |handle| successor(self.store, handle).filter(|next| next.keeps_key);
+                let later = |next: &Successor| after(row_state::in_row_store(self.store, next.row)?.0);
+                if let Some(next) = std::iter::successors(after(handle), later).last() {
                     self.row = next.row;
                     return Continue(());
                 }
