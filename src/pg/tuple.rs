@@ -262,10 +262,7 @@ impl Drop for Pinned {
 
 /// The indexes of a storage relation: the valid one first.
 pub fn storage_indexes(storage: Rel, lock: u32) -> Vec<OpenRel> {
-    // Whoever rebuilds or drops one first waits for those who write to the storage relation, so these need no lock of their own.
-    let unlocked = |oid| (lock == pg_sys::RowExclusiveLock).then(|| OpenRel::again(oid)).flatten();
-    let open = |oid| unlocked(oid).unwrap_or_else(|| OpenRel::index(oid, lock));
-    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(open).collect();
+    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(|oid| OpenRel::index(oid, lock)).collect();
     open.sort_by_key(|index| {
         // SAFETY: an open index has its pg_index row.
         !unsafe { (*(*index.rel().raw()).rd_index).indisvalid }
