@@ -11,6 +11,7 @@ mod inspect;
 pub mod mover;
 mod options;
 pub mod read;
+pub mod reindex;
 pub mod rewrites;
 mod row_lock;
 mod row_state;

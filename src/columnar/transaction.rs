@@ -3,7 +3,7 @@
 use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
-use super::{bulk, rewrites};
+use super::{bulk, reindex, rewrites};
 use crate::pg::compat;
 use crate::workers;
 use pgrx::pg_sys;
@@ -22,6 +22,9 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     if event == pg_sys::XactEvent::XACT_EVENT_ABORT {
         compat::restore_prefetch();
         last_found::forget();
+        reindex::end();
+    } else if reindex::is_under_way() && event == pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT {
+        reindex::before_commit();
     }
     if activity::is_touched() {
         // SAFETY: core's arguments.

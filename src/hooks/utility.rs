@@ -85,6 +85,14 @@ pub unsafe extern "C-unwind" fn process_utility(
                 }
             }
             NodeTag::T_AlterTableStmt if storage::may_concern(node.cast()) && storage::pass_on(statement, text) => {}
+            // Only such a one can be concurrent, and an error in it is one of the whole transaction.
+            NodeTag::T_ReindexStmt
+                if context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() =>
+            {
+                columnar::reindex::begin();
+                execute();
+                columnar::reindex::end();
+            }
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
             _ => execute(),

@@ -12,6 +12,9 @@ pub enum OrochiError {
     /// The table was rewritten by a transaction that this snapshot does not see.
     #[error("could not read table \"{relation}\" with a snapshot older than its last rewrite")]
     RewrittenSince { relation: String },
+    /// The index of the table's storage relation was built anew by a transaction that this standby's snapshot does not see.
+    #[error("could not read table \"{relation}\" with a snapshot older than its last REINDEX")]
+    ReindexedSince { relation: String },
     /// The table's metapage has a format version that this library does not know.
     #[error(
         "columnar table \"{relation}\" has format version {found}, but this version of Orochi reads version {known}"
@@ -88,7 +91,7 @@ impl OrochiError {
         use PgSqlErrorCode::*;
         match self {
             Self::Corrupted { .. } => ERRCODE_DATA_CORRUPTED,
-            Self::RewrittenSince { .. } => ERRCODE_T_R_SERIALIZATION_FAILURE,
+            Self::RewrittenSince { .. } | Self::ReindexedSince { .. } => ERRCODE_T_R_SERIALIZATION_FAILURE,
             Self::UnknownFormat { .. } | Self::Unsupported { .. } => ERRCODE_FEATURE_NOT_SUPPORTED,
             Self::Exhausted { .. } => ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             Self::NotPreloaded | Self::Frozen { .. } => ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -119,6 +122,9 @@ impl OrochiError {
             Self::RewrittenSince { .. } => {
                 Some("VACUUM FULL, CLUSTER, ALTER TABLE or compression has stored its rows anew after the snapshot was taken.".into())
             }
+            Self::ReindexedSince { .. } => {
+                Some("The primary has built the index of its storage relation without rows that this snapshot may see.".into())
+            }
             _ => None,
         }
     }
@@ -126,7 +132,7 @@ impl OrochiError {
     fn hint(&self) -> Option<String> {
         match self {
             Self::Corrupted { .. } => Some("Restore the table from a backup.".into()),
-            Self::RewrittenSince { .. } => Some("Retry the transaction.".into()),
+            Self::RewrittenSince { .. } | Self::ReindexedSince { .. } => Some("Retry the transaction.".into()),
             Self::UnknownFormat { .. } => Some("Use the version of Orochi that wrote the table.".into()),
             Self::Frozen { .. } => {
                 Some("Set orochi.read_frozen to on to read it, or leave out its time by a condition.".into())

@@ -219,7 +219,7 @@ impl Leaves {
     /// A snapshot must be in use, as it keeps pages from being used for something else while this is under way.
     pub fn new(index: Rel, range: KeyRange) -> Self {
         // SAFETY: a flag of the transaction.
-        let with_dead = unsafe { pg_sys::TransactionStartedDuringRecovery() };
+        let with_dead = unsafe { infallible::TransactionStartedDuringRecovery() };
         // While TRUNCATE rebuilds indexes there is none to look into, and the range ends before it starts.
         let next = if range.from <= range.to { Next::First } else { Next::None };
         Self { index, range, next, with_dead }

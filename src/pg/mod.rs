@@ -82,6 +82,7 @@ pub mod speculative;
 pub mod stand_in;
 pub mod statement;
 pub mod statistic;
+pub mod storage_index;
 pub mod subtransaction;
 pub mod temp_file;
 pub mod transfer;

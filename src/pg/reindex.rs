@@ -1,7 +1,7 @@
 //! Building an index anew at a moment when nobody is at it.
 
 use super::relation::OpenRel;
-use super::{Rel, compat};
+use super::{Rel, compat, horizon};
 use pgrx::pg_sys::{self, Oid};
 
 /// Builds an index anew, which keeps others from writing to its table and from reading it by the index until the transaction ends. False, and nothing
@@ -20,9 +20,11 @@ pub fn rebuild_unless_used(table: Oid, index: Oid) -> bool {
     if index.rel().is_open_elsewhere() || table.rel().is_open_elsewhere() || !index.rel().is_ready_index() {
         return false;
     }
-    drop((index, table));
-    // SAFETY: both are locked as the function wants it, and nobody in this session has them open.
+    drop(index);
+    // SAFETY: both are locked as the function wants it, and nobody in this session has the index open.
     unsafe { compat::reindex(oid, persistence) };
+    // What is dead on this server has got no entries.
+    horizon::tell_standbys_of_all(table.rel());
     true
 }
 

@@ -3,7 +3,7 @@
 use super::horizon::Horizon;
 use super::page::Page;
 use super::snapshot::Snap;
-use super::{OpenRel, Rel, compat, heap};
+use super::{Rel, compat, heap};
 use crate::pg::infallible;
 use pgrx::pg_sys;
 use std::marker::PhantomData;
@@ -258,14 +258,4 @@ impl Drop for Pinned {
             unsafe { infallible::ReleaseBuffer(self.buffer) }
         }
     }
-}
-
-/// The indexes of a storage relation: the valid one first.
-pub fn storage_indexes(storage: Rel, lock: u32) -> Vec<OpenRel> {
-    let mut open: Vec<OpenRel> = storage.index_oids().into_iter().map(|oid| OpenRel::index(oid, lock)).collect();
-    open.sort_by_key(|index| {
-        // SAFETY: an open index has its pg_index row.
-        !unsafe { (*(*index.rel().raw()).rd_index).indisvalid }
-    });
-    open
 }

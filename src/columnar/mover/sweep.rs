@@ -34,7 +34,8 @@ pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
     drop(items);
     let stale = stripe::stale_reservations(store, snapshot.snap())?;
     let wanted = if effort == Effort::Thorough { 1 } else { WORTH_IT };
-    if unused.len() < wanted {
+    // The snapshot of such a build would see both the lock tuple that goes and the row's next one, which is frozen.
+    if unused.len() < wanted || !store.exclude_concurrent_build() {
         unused.clear();
     }
     if unused.is_empty() && stale.is_empty() {

@@ -9,8 +9,8 @@ use crate::pg::keyscan::{KeyScan, contains};
 use crate::pg::leaves::{self, Leaves};
 use crate::pg::page::{self, Page};
 use crate::pg::snapshot::Snap;
-use crate::pg::tuple::{Pinned, TupleBuffer, View, storage_indexes};
-use crate::pg::{OpenRel, Rel, externs, heap, values};
+use crate::pg::tuple::{Pinned, TupleBuffer, View};
+use crate::pg::{OpenRel, Rel, externs, heap, storage_index, values};
 use pgrx::pg_sys;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
@@ -103,11 +103,12 @@ impl Store {
     #[inline]
     pub(super) fn indexes(&self) -> &[OpenRel] {
         self.indexes.get_or_init(|| {
-            let indexes = storage_indexes(self.storage.rel(), self.lock);
-            if indexes.is_empty() {
+            let indexes = storage_index::open(self.storage.rel(), self.lock);
+            let Some(valid) = indexes.first() else {
                 let name = self.table.name();
                 OrochiError::Internal(format!("storage relation of columnar table \"{name}\" has no index")).raise();
-            }
+            };
+            storage_index::check_age(self.table, valid.rel());
             indexes
         })
     }
@@ -134,6 +135,13 @@ impl Store {
     /// Whether it is locked for writing.
     pub fn is_for_write(&self) -> bool {
         self.lock == pg_sys::RowExclusiveLock
+    }
+
+    /// Keeps others from building its index concurrently until the transaction ends; false if somebody may be doing so now.
+    pub fn exclude_concurrent_build(&self) -> bool {
+        // A build that begins now waits for our lock.
+        self.relation().index_oids().len() == 1
+            || OpenRel::try_table(self.relation().oid(), pg_sys::ShareUpdateExclusiveLock).is_some()
     }
 
     /// Whether the storage relation has a block.
@@ -222,7 +230,7 @@ impl Store {
         let mut values = [pg_sys::Datum::from(key.id), pg_sys::Datum::from(key.seq)];
         let mut nulls = [false; 2];
         for index in self.indexes() {
-            if !index.rel().is_ready_index() || leaves::insert(index.rel(), key, tid).or_raise() {
+            if leaves::insert(index.rel(), key, tid).or_raise() {
                 continue;
             }
             // SAFETY: the indexes are open for writing; keys are unique by construction, so nothing is checked.

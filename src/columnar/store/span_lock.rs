@@ -2,9 +2,9 @@
 
 use super::Store;
 use super::key::{RowNumber, Span};
-use crate::pg::heap;
 use crate::pg::server::lwlock::{LwLock, LwLockGuard};
 use crate::pg::server::shmem::Area;
+use crate::pg::{Rel, heap};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Spans that follow each other have counts of their own, so many of them.
@@ -56,11 +56,16 @@ impl SpanLock {
     }
 }
 
+/// Waits for who has locked a single row of the table with this storage relation.
+pub fn wait_for_row(storage: Rel, row: RowNumber) {
+    drop(ROWS.exclusive_of(storage.file().scattered() + row.0 as usize));
+}
+
 /// Takes the locks that writing needs. Returns where the table's spans and rows begin among those of all tables.
 fn prepare(store: &Store) -> usize {
     heap::assign_xid();
     store.indexes();
-    store.table().file().scattered()
+    store.relation().file().scattered()
 }
 
 impl Turn {

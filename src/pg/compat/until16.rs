@@ -22,7 +22,7 @@ pub unsafe fn reindex_table(table: pg_sys::Oid) {
 /// Builds an index anew.
 ///
 /// # Safety
-/// The index must be one that is ready, its table locked in share mode and it exclusively, and neither open in this session.
+/// The index must be one that is ready, its table locked in share mode and it exclusively, and it must not be open in this session.
 pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
     // SAFETY: the caller's promise.
     unsafe { pg_sys::reindex_index(index, true, persistence, &mut pg_sys::ReindexParams::default()) }
