@@ -25,7 +25,7 @@ def _run(server, steps, access_method, mode=None):
         server.query(f'DROP DATABASE "{name}" WITH (FORCE)')
 
 
-@pytest.mark.parametrize("mode", [pytest.param(mode, marks=[pytest.mark.once] * (mode == "compacted")) for mode in MODES])
+@pytest.mark.parametrize("mode", [pytest.param(mode, marks=[pytest.mark.once] * (mode != "stripes" and settings.COLUMNAR)) for mode in MODES])
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_script(server, path, mode):
     """All outcomes are equal: rows, status, SQLSTATE, constraint, message, notices."""

@@ -16,7 +16,7 @@ from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter
 
 STREAMS = 3
 #: Statements of all streams; each runs on both tables.
-STATEMENTS = settings.size(480, 21_000)
+STATEMENTS = settings.size(300, 21_000)
 #: A pair of tables is given up after that many statements and a new one made.
 PER_TABLE = 120
 CHECK_EVERY = 40

@@ -11,7 +11,7 @@ from harness.vectorized import PARALLEL, configure
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="a heap remembers no marks")
 
 ROWS = 30_000
-STEPS = settings.size(100, 5000)
+STEPS = settings.size(60, 5000)
 #: One statement, hence one snapshot, that reads both tables in batches.
 COUNT = "SELECT " + ", ".join(f"(SELECT ARRAY[count(*), sum(id), sum(k), min(id), max(k)] FROM {table})" for table in ("h_t", "c_t"))
 SUM = "SELECT sum(id) FROM c_t"

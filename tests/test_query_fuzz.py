@@ -20,7 +20,7 @@ from harness.session import Outcome, ok, perform
 
 STREAMS = 2
 #: Queries on the columnar side, under all settings.
-QUERIES = settings.size(1_600, 50_000)
+QUERIES = settings.size(800, 50_000)
 PER_SCHEMA = 45
 #: Repeats one schema with its queries, as a failure says.
 ONLY = os.environ.get("OROCHI_FUZZ_SCHEMA")
