@@ -97,6 +97,28 @@ def test_key_share_goes_to_the_last_version(connect, last, is_moved):
     assert found[1] == found[0]
 
 
+def test_row_whose_lock_tuple_was_swept(connect):
+    """The old one lies behind the one that leads to the new version."""
+    found = []
+    for side in SIDES:
+        writer, locker, reader, old = connect(side), connect(side), connect(side), connect(side)
+        fill(connect(side, **BULK), 20)
+        ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM t")
+        ok(writer, "INSERT INTO t VALUES (21)")
+        # A row and four lock tuples fill the second page.
+        ok(locker, "INSERT INTO t SELECT 22, 0, string_agg(md5(i::text), '') FROM generate_series(1, 247) i")
+        ok(locker, "SELECT FROM t WHERE id BETWEEN 4 AND 7 FOR SHARE")
+        if side == "columnar":
+            ok(locker, "VACUUM t")
+            ok(locker, "CALL orochi.columnar_compact('t')")
+        ok(reader, "BEGIN; DECLARE c CURSOR FOR SELECT * FROM t WHERE id = 7 FOR UPDATE")
+        ok(writer, "UPDATE t SET v = 1 WHERE id = 7")
+        found.append(ok(reader, "FETCH ALL FROM c"))
+        ok(reader, "COMMIT")
+        ok(old, "COMMIT")
+    assert found[1] == found[0]
+
+
 def step(rng):
     """A statement of a session that is in a transaction."""
     low = rng.randrange(40)

@@ -19,7 +19,7 @@ pub fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
     pgrx::check_for_interrupts!();
     match handle {
         Handle::Row { .. } => lookup::in_stripe_now(store, row),
-        Handle::LockTuple(_) => !Holders::of(store, row).is_ended_singly(),
+        Handle::LockTuple(at) => !Holders::of(store, row).is_ended_with(at),
     }
 }
 

@@ -4,9 +4,10 @@ use super::read::{last_found, lookup, snapshot_stripes};
 use super::store::bulk_tombstone::{self, Successor};
 use super::store::key::{Item, KeyRange, RowNumber};
 use super::store::span_lock::SpanLock;
-use super::store::{Probe, Store, Stored, row, tombstones};
+use super::store::{Probe, Store, Stored, row, tid, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::heap;
 use crate::pg::snapshot::{DirtySnapshot, Snap};
 use pgrx::pg_sys;
 
@@ -67,13 +68,16 @@ impl Holders {
         let mut items = store.scan_holders(row, row, Snap::latest());
         while let Some(stored) = items.next_any() {
             match stored.item {
-                // Of several lock tuples the living one counts; else the last, which leads to the row's successor.
+                // Of several lock tuples the living one counts.
                 Item::LockTuple(_) if stored.visible() || now.living_lock_tuple().is_none() => {
                     now.lock_tuple = Some((Handle::LockTuple(stored.pinned.tid()), stored.visible()));
                 }
                 _ if tombstones::is_on(store, &stored, row) => now.ending = ending(store, &stored, row).or(now.ending),
                 _ => {}
             }
+        }
+        if let Some(ending) = now.ending.filter(|_| now.is_ended_singly()) {
+            now.lock_tuple = ended_with(store, row, ending.xid).map(|at| (Handle::LockTuple(at), false));
         }
         now
     }
@@ -82,10 +86,27 @@ impl Holders {
         self.lock_tuple.filter(|(_, is_alive)| *is_alive).map(|(handle, _)| handle)
     }
 
+    /// Whether the row has gone with the lock tuple at a place.
+    pub fn is_ended_with(&self, at: pg_sys::ItemPointerData) -> bool {
+        self.is_ended_singly() && self.lock_tuple.is_some_and(|(handle, _)| tid::same(&handle.at(), &at))
+    }
+
     /// Whether the row has gone with its lock tuple, if it has one.
-    pub fn is_ended_singly(&self) -> bool {
+    fn is_ended_singly(&self) -> bool {
         self.ending.is_some_and(|ending| !ending.is_bulk && ending.by != By::Other)
     }
+}
+
+/// The lock tuple that a transaction has deleted or updated when it gave a row its tombstone, if there was one. It may have been made since lock tuples were looked
+/// at, and lie before or behind those that were swept.
+fn ended_with(store: &Store, row: RowNumber, xid: pg_sys::TransactionId) -> Option<pg_sys::ItemPointerData> {
+    let mut items = Probe::new(store, [KeyRange::lock_tuples(row, row)], Snap::any());
+    std::iter::from_fn(|| items.next_any())
+        .filter(|stored| heap::update_xid(stored.pinned.header()) == xid)
+        .map(|stored| (stored.pinned.tid(), stored.pinned.header().t_ctid))
+        // The same transaction may have swept one.
+        .max_by_key(|(at, next)| !tid::same(at, next))
+        .map(|(at, _)| at)
 }
 
 /// What a tombstone that was read with [`Snap::latest`] says of one of its rows.
