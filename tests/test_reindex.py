@@ -1,5 +1,10 @@
 """Every read of a columnar table goes through the index of its storage relation, so REINDEX beside others must lose nothing."""
 
+import contextlib
+import threading
+import time
+
+import psycopg2
 import pytest
 
 from harness import process, settings, twins
@@ -98,6 +103,28 @@ def test_rebuilds_under_load(make_server):
     assert builder.turns > 0
     twins.assert_equal(server, "p", "rebuilt")
     assert len(ok(session, CHECK, ("c_p",))) == 3
+
+
+@pytest.mark.once
+def test_crash_while_rows_get_locked(make_server):
+    """A lock tuple that is left without its entry gets a second one, and the index cannot be built."""
+    server = make_server(config={"wal_level": "replica"})
+    server.create_database("locked")
+    # The commits of the second write out what the first has logged.
+    work = ("DO 'BEGIN LOOP PERFORM FROM t FOR SHARE; END LOOP; END'", "DO 'BEGIN LOOP PERFORM pg_logical_emit_message(true, , ); COMMIT; END LOOP; END'")
+
+    def until_crash(session, sql):
+        with contextlib.suppress(psycopg2.Error):
+            perform(session, sql)
+
+    for _ in range(settings.size(2, 100)):
+        server.query("DROP TABLE IF EXISTS t; CREATE TABLE t USING columnar AS SELECT generate_series(1, 30000) AS id", database="locked")
+        for sql in work:
+            threading.Thread(target=until_crash, args=(server.connect("locked"), sql), daemon=True).start()
+        time.sleep(0.05)
+        server.crash()
+        server.start()
+        server.query("SELECT FROM t FOR SHARE; REINDEX TABLE t", database="locked")
 
 
 def test_old_snapshot_on_a_standby(make_server, copies):

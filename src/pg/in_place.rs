@@ -20,10 +20,27 @@ pub fn set_bits(
     pieces: &[(usize, &[u8])],
     may: impl FnOnce() -> bool,
 ) -> Result<bool, OrochiError> {
+    set_from(storage, place, OVERHEAD, pieces, may)
+}
+
+/// Freezes a tuple, so that it outlives a rollback.
+pub fn freeze(storage: Rel, place: pg_sys::ItemPointerData) -> Result<(), OrochiError> {
+    let flags = std::mem::offset_of!(pg_sys::HeapTupleHeaderData, t_infomask);
+    set_from(storage, place, flags, &[(0, &(pg_sys::HEAP_XMIN_FROZEN as u16).to_ne_bytes())], || true).map(drop)
+}
+
+/// As [`set_bits`], with places that count from the byte `first` of the tuple.
+fn set_from(
+    storage: Rel,
+    place: pg_sys::ItemPointerData,
+    first: usize,
+    pieces: &[(usize, &[u8])],
+    may: impl FnOnce() -> bool,
+) -> Result<bool, OrochiError> {
     let (block, offset) = pgrx::itemptr::item_pointer_get_both(place);
     let page = Page::read(storage, block);
     let fits = |len: usize| {
-        pieces.iter().all(|(at, bits)| OVERHEAD + at + bits.len() <= len)
+        pieces.iter().all(|(at, bits)| first + at + bits.len() <= len)
             && pieces.iter().map(|(_, bits)| 4 + bits.len()).sum::<usize>() <= MOST
     };
     // SAFETY: the page is pinned, and locked exclusively until the change is logged; all pieces lie within the tuple.
@@ -32,7 +49,7 @@ pub fn set_bits(
         let tuple = page.item(offset).filter(|(_, len, flags)| *flags == pg_sys::LP_NORMAL && fits(*len));
         let may = may();
         if let Some((start, ..)) = tuple.filter(|_| may) {
-            write(storage, &page, start + OVERHEAD, pieces);
+            write(storage, &page, start + first, pieces);
         }
         infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
         tuple

@@ -10,7 +10,7 @@ use crate::pg::leaves::{self, Leaves};
 use crate::pg::page::{self, Page};
 use crate::pg::snapshot::Snap;
 use crate::pg::tuple::{Pinned, TupleBuffer, View};
-use crate::pg::{OpenRel, Rel, externs, heap, storage_index, values};
+use crate::pg::{OpenRel, Rel, externs, heap, in_place, storage_index, values};
 use pgrx::pg_sys;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
@@ -174,8 +174,12 @@ impl Store {
     pub fn insert_lock_tuple(&self, row: RowNumber, had_one: bool) -> pg_sys::ItemPointerData {
         let passing = self.indexes().iter().any(|index| index.rel().is_new_in_transaction());
         let key = Item::LockTuple(row).key();
-        let tid = self.insert_tuple(key, &[], 0, if passing { 0 } else { pg_sys::HEAP_INSERT_FROZEN });
+        let tid = self.insert_tuple(key, &[], 0, 0);
         self.insert_index_entry(key, tid, had_one);
+        // Not before, or a crash could leave it without its entry.
+        if !passing {
+            in_place::freeze(self.relation(), tid).or_raise();
+        }
         tid
     }
 
