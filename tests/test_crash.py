@@ -3,7 +3,7 @@
 import os
 import signal
 
-import psycopg2
+import psycopg2.errors
 import pytest
 
 from harness import settings, twins
@@ -50,7 +50,12 @@ def _cast(primary, replica, number):
 
 
 def _check(server, where):
-    twins.assert_equal(server, PAIR, PAIR, where)
+    try:
+        twins.assert_equal(server, PAIR, PAIR, where)
+    except psycopg2.errors.SerializationFailure as error:
+        # A replica without feedback refuses a snapshot that is older than the mover's rebuild of the storage index.
+        assert "feedback off" in where and "last REINDEX" in str(error), error
+        twins.assert_equal(server, PAIR, PAIR, where)
     twins.assert_index_agrees(server, PAIR, "k", PAIR)
     if server.scalar("SELECT count(*) FROM pg_extension WHERE extname = 'amcheck'", database=PAIR) == "1":
         server.query(f"SELECT bt_index_check(indexrelid) FROM {STORAGE_INDEX}", database=PAIR)
