@@ -111,11 +111,13 @@ def test_crash_while_rows_get_locked(make_server):
     server = make_server(config={"wal_level": "replica"})
     server.create_database("locked")
     # The commits of the second write out what the first has logged.
-    work = ("DO 'BEGIN LOOP PERFORM FROM t FOR SHARE; END LOOP; END'", "DO 'BEGIN LOOP PERFORM pg_logical_emit_message(true, , ); COMMIT; END LOOP; END'")
+    work = ("DO 'BEGIN LOOP PERFORM FROM t FOR SHARE; END LOOP; END'",
+            "DO $$BEGIN LOOP PERFORM pg_logical_emit_message(true, '', ''); COMMIT; END LOOP; END$$")
+    ended = []
 
     def until_crash(session, sql):
         with contextlib.suppress(psycopg2.Error):
-            perform(session, sql)
+            ended.append(perform(session, sql))
 
     for _ in range(settings.size(2, 100)):
         server.query("DROP TABLE IF EXISTS t; CREATE TABLE t USING columnar AS SELECT generate_series(1, 30000) AS id", database="locked")
@@ -125,6 +127,7 @@ def test_crash_while_rows_get_locked(make_server):
         server.crash()
         server.start()
         server.query("SELECT FROM t FOR SHARE; REINDEX TABLE t", database="locked")
+    assert not [outcome for outcome in ended if not outcome.error or not outcome.error[0].startswith("57P")], "both work until the crash"
 
 
 def test_old_snapshot_on_a_standby(make_server, copies):
