@@ -50,15 +50,20 @@ def _cast(primary, replica, number):
 
 
 def _check(server, where):
-    try:
-        twins.assert_equal(server, PAIR, PAIR, where)
-    except psycopg2.errors.SerializationFailure as error:
-        # A replica without feedback refuses a snapshot that is older than the mover's rebuild of the storage index.
-        assert "feedback off" in where and "last REINDEX" in str(error), error
-        twins.assert_equal(server, PAIR, PAIR, where)
+    twins.assert_equal(server, PAIR, PAIR, where)
     twins.assert_index_agrees(server, PAIR, "k", PAIR)
     if server.scalar("SELECT count(*) FROM pg_extension WHERE extname = 'amcheck'", database=PAIR) == "1":
         server.query(f"SELECT bt_index_check(indexrelid) FROM {STORAGE_INDEX}", database=PAIR)
+
+
+def _check_replica(replica, where, has_feedback):
+    """The mover and autovacuum go on, so a replica may cancel a query; without feedback also one that is older than a rebuild of the storage index."""
+    for _ in range(4):
+        try:
+            return _check(replica, where)
+        except psycopg2.OperationalError as error:
+            assert "conflict with recovery" in str(error) or (not has_feedback and "last REINDEX" in str(error)), error
+    return _check(replica, where)
 
 
 def _trim(primary):
@@ -94,7 +99,7 @@ def test_crash_rounds(primary, copies):
         print(f"round {number}: {cast.summary()}")
         _check(primary, f"round {number}, primary")
         primary.wait_for_replay(replica)
-        _check(replica, f"round {number}, replica, feedback {feedback}")
+        _check_replica(replica, f"round {number}, replica, feedback {feedback}", feedback == "on")
         if number % 10 == 9:
             _trim(primary)
     assert primary.scalar("SELECT coalesce(sum(checksum_failures), 0) FROM pg_stat_database") == "0"
