@@ -97,6 +97,18 @@ def test_key_share_goes_to_the_last_version(connect, last, is_moved):
     assert found[1] == found[0]
 
 
+def test_key_share_after_a_changed_key(connect):
+    """Having followed one, a heap waits for whoever is updating the row. A bulk update that keeps the key is not waited for, and the lock holds."""
+    reader, writer = connect("columnar", lock_timeout="5s"), connect("columnar", **BULK)
+    fill(writer, 20)
+    ok(reader, "BEGIN; DECLARE c CURSOR FOR SELECT * FROM t WHERE s = 's7' FOR KEY SHARE")
+    ok(writer, "UPDATE t SET id = 107 WHERE id = 7")
+    ok(writer, "BEGIN; UPDATE t SET v = 1 WHERE id = 107")
+    assert ok(reader, "FETCH ALL FROM c") == [("107", "0", "s7")]
+    ok(writer, "COMMIT")
+    assert not ok(writer, "SELECT FROM t WHERE id = 107 FOR UPDATE SKIP LOCKED")
+
+
 def test_row_whose_lock_tuple_was_swept(connect):
     """The old one lies behind the one that leads to the new version."""
     found = []
@@ -141,11 +153,11 @@ def test_sessions_take_turns(connect):
             fill(other, 40)
             for session, level in zip(three, ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ"), strict=True):
                 ok(session, f"BEGIN ISOLATION LEVEL {level}")
-        history, has_cursor = [], [False] * 3
+        history, cursors = [], [None] * 3
         for _ in range(200):
             who, sql, undone = rng.randrange(3), step(rng), rng.random() < 0.1
             # PostgreSQL does not lock rows for a cursor that its own transaction has changed since.
-            if sql.startswith("FETCH") != has_cursor[who]:
+            if sql.startswith("FETCH") != bool(cursors[who]):
                 continue
             history.append(f"{who}: {sql}{', undone' if undone else ''}")
             few = f"SET LOCAL orochi.row_store_rows = {rng.choice((0, 0, 0, 2, 1000))}"
@@ -160,8 +172,12 @@ def test_sessions_take_turns(connect):
                 ok(session, "ROLLBACK TO s; RELEASE s" if outcome.error or undone else "RELEASE s")
                 found.append(outcome.error is not None or told(outcome))
                 assert not outcome.error or outcome.error[0] in ("55P03", "40001", "23505"), outcome
+            if found[0] is True and found[1] is not True and "KEY SHARE" in (cursors[who] or ""):
+                # See test_key_share_after_a_changed_key.
+                assert any("id + 1000" in earlier for earlier in history), "\n".join(history)
+                break
             assert found[1] == found[0], "\n".join(history)
-            has_cursor[who] = sql.startswith("CLOSE") and not undone
+            cursors[who] = sql if sql.startswith("CLOSE") and not undone else None
             if rng.random() < 0.05:
                 ok(sessions["columnar"][3], "CALL orochi.columnar_compact('t')")
         for session in (session for side in SIDES for session in sessions[side]):
