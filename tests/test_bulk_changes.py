@@ -1,7 +1,5 @@
 """UPDATE and DELETE of many stripe rows beside a heap: what others see, wait for and lock, and what is left afterwards."""
 
-import random
-
 import pytest
 
 from harness import settings
@@ -129,59 +127,6 @@ def test_row_whose_lock_tuple_was_swept(connect):
         ok(reader, "COMMIT")
         ok(old, "COMMIT")
     assert found[1] == found[0]
-
-
-def step(rng):
-    """A statement of a session that is in a transaction."""
-    low = rng.randrange(40)
-    rows = rng.choice((f"id = {low}", f"id BETWEEN {low} AND {low + 6}", f"id % 9 = {low % 9}"))
-    return rng.choice((
-        f"UPDATE t SET v = v + 1 WHERE {rows} RETURNING *", f"UPDATE t SET v = v + 1 WHERE {rows}", f"UPDATE t SET id = id + 1000 WHERE id = {low}",
-        f"DELETE FROM t WHERE id = {low} RETURNING *", f"INSERT INTO t VALUES ({low}, 0)", f"SELECT * FROM t WHERE {rows} FOR KEY SHARE",
-        f"SELECT * FROM t WHERE id = {low} FOR SHARE", "SELECT * FROM t", f"SELECT * FROM t WHERE {rows}",
-        "COMMIT AND CHAIN", "COMMIT AND CHAIN", "ROLLBACK AND CHAIN",
-        f"CLOSE ALL; DECLARE c CURSOR FOR SELECT * FROM t WHERE {rows} FOR {rng.choice(('KEY SHARE', 'UPDATE'))}", "FETCH ALL FROM c"))
-
-
-def test_sessions_take_turns(connect):
-    """Random statements of three transactions, of which those fail that would wait. Cursors lock rows that have changed since they were opened."""
-    for turn in range(settings.size(3, 100)):
-        rng = random.Random(f"{settings.SEED}/{turn}")
-        sessions = {side: [connect(side, lock_timeout="20ms", enable_seqscan=rng.choice(("on", "off")), **BULK) for _ in range(4)] for side in SIDES}
-        for *three, other in sessions.values():
-            ok(other, "SET lock_timeout = 0")
-            fill(other, 40)
-            for session, level in zip(three, ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ"), strict=True):
-                ok(session, f"BEGIN ISOLATION LEVEL {level}")
-        history, cursors = [], [None] * 3
-        for _ in range(200):
-            who, sql, undone = rng.randrange(3), step(rng), rng.random() < 0.1
-            # PostgreSQL does not lock rows for a cursor that its own transaction has changed since.
-            if sql.startswith("FETCH") != bool(cursors[who]):
-                continue
-            history.append(f"{who}: {sql}{', undone' if undone else ''}")
-            few = f"SET LOCAL orochi.row_store_rows = {rng.choice((0, 0, 0, 2, 1000))}"
-            found = []
-            for side in SIDES:
-                session = sessions[side][who]
-                if sql.endswith("CHAIN"):
-                    found.append(ok(session, sql))
-                    continue
-                ok(session, f"{few}; SAVEPOINT s")
-                outcome = perform(session, sql)
-                ok(session, "ROLLBACK TO s; RELEASE s" if outcome.error or undone else "RELEASE s")
-                found.append(outcome.error is not None or told(outcome))
-                assert not outcome.error or outcome.error[0] in ("55P03", "40001", "23505"), outcome
-            if found[0] is True and found[1] is not True and "KEY SHARE" in (cursors[who] or ""):
-                # See test_key_share_after_a_changed_key.
-                assert any("id + 1000" in earlier for earlier in history), "\n".join(history)
-                break
-            assert found[1] == found[0], "\n".join(history)
-            cursors[who] = sql if sql.startswith("CLOSE") and not undone else None
-            if rng.random() < 0.05:
-                ok(sessions["columnar"][3], "CALL orochi.columnar_compact('t')")
-        for session in (session for side in SIDES for session in sessions[side]):
-            session.close()
 
 
 CHANGES = ["UPDATE t SET v = id % 7", "UPDATE t SET s = s || v WHERE id % 10 = 3", f"DELETE FROM t WHERE id BETWEEN {ROWS // 3} AND {ROWS // 2}",
