@@ -12,6 +12,8 @@ pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar ta
 LEVELS = ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ")
 CHILD = """CREATE TABLE child (id int REFERENCES t ON UPDATE CASCADE ON DELETE CASCADE, v int);
            INSERT INTO child SELECT i, 0 FROM generate_series(1, 40, 3) i"""
+#: An old snapshot sees a deleted row beside its own new one. A foreign key locks whichever lies first, and fails at the deleted one.
+KEY_SEEN_TWICE = "SELECT id FROM t GROUP BY id HAVING count(*) > 1"
 CHORES = ("CALL orochi.columnar_compact('t')",) * 2 + ("CALL orochi.columnar_compact('child')", "VACUUM (TRUNCATE off) t")
 
 
@@ -73,6 +75,8 @@ def play(rng, sessions, kinds):
         expected, ours = (attempt(sessions[side][who], sql, few, is_undone) for side in SIDES)
         if ours and not expected and "KEY SHARE" in cursors[who] and any("id + 1000" in earlier for earlier in history):
             # See test_key_share_after_a_changed_key.
+            return
+        if bool(ours) != bool(expected) and sql.startswith("INSERT INTO child") and ok(sessions["heap"][who], KEY_SEEN_TWICE):
             return
         assert ours == expected, "\n".join(history)
         cursors[who] = sql if sql.startswith("CLOSE") and not is_undone else ""
