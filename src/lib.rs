@@ -15,6 +15,7 @@ mod partitioning;
 mod pg;
 mod pipelines;
 mod planner;
+mod search;
 mod settings;
 mod simd;
 mod tiers;

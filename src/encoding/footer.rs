@@ -8,6 +8,7 @@ use super::row_numbers::{RowBlock, RowNumbers};
 use super::types::ColumnType;
 use super::zone::Zone;
 use super::{EncodingError, Result};
+use crate::search::among_even;
 
 /// A stripe's bytes stay far below what sums of offsets can overflow.
 const MAX_STRIPE_LEN: u64 = 1 << 48;
@@ -190,9 +191,10 @@ impl Footer {
         if !(self.first_row..=self.last_row).contains(&row_number) {
             return None;
         }
+        let (offset, last) = (row_number - self.first_row, self.last_row - self.first_row);
         let after = match &self.row_numbers {
-            RowNumbers::Dense => self.starts.partition_point(|start| u64::from(*start) <= row_number - self.first_row),
-            RowNumbers::Listed(blocks) => blocks.partition_point(|block| block.first <= row_number),
+            RowNumbers::Dense => among_even(&self.starts, offset, last, |start| u64::from(*start) <= offset),
+            RowNumbers::Listed(blocks) => among_even(blocks, offset, last, |block| block.first <= row_number),
             RowNumbers::Permuted(_) => return None,
         };
         after.checked_sub(1)

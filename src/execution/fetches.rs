@@ -2,9 +2,10 @@
 
 use crate::columnar::store::slot;
 use crate::columnar::{am, unique_keys};
-use crate::pg::named_columns::wanted_columns;
+use crate::pg::named_columns::mark_columns;
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys::*;
+use std::rc::Rc;
 
 /// Tells the slot of an index or bitmap scan which columns the node looks at, so that no others are decoded, and keeps it from reading ahead blocks that
 /// there are not. Leaves other nodes alone.
@@ -52,7 +53,7 @@ pub fn prepare(node: *mut PlanState) {
         }
         let wanted = wanted(scan, looks_at);
         if wanted.contains(&false) {
-            slot::want(slot, wanted.into());
+            slot::want(slot, wanted);
         }
     }
 }
@@ -61,13 +62,16 @@ pub fn prepare(node: *mut PlanState) {
 ///
 /// # Safety
 /// `scan` must be the state of a scan, and the lists be expressions over its rows.
-unsafe fn wanted(scan: &ScanState, looks_at: Option<[*mut List; 2]>) -> Vec<bool> {
+unsafe fn wanted(scan: &ScanState, looks_at: Option<[*mut List; 2]>) -> Rc<[bool]> {
     // SAFETY: the caller's promise; the descriptor is valid while the relation is open.
     unsafe {
         let columns = (*(*scan.ss_currentRelation).rd_att).natts;
-        let Some([first, second]) = looks_at else { return vec![false; columns as usize] };
-        let plan = &*scan.ps.plan;
-        let relation = (*scan.ps.plan.cast::<Scan>()).scanrelid;
-        wanted_columns([plan.targetlist, plan.qual, first, second], relation, columns)
+        let mut wanted: Rc<[bool]> = std::iter::repeat_n(false, columns as usize).collect();
+        if let Some([first, second]) = looks_at {
+            let plan = &*scan.ps.plan;
+            let relation = (*scan.ps.plan.cast::<Scan>()).scanrelid;
+            mark_columns([plan.targetlist, plan.qual, first, second], relation, Rc::make_mut(&mut wanted));
+        }
+        wanted
     }
 }

@@ -14,6 +14,7 @@ use super::page::Page;
 use super::relation::FileId;
 use super::{Rel, recent_pages};
 use crate::pg::infallible;
+use crate::search;
 use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
 use std::cell::RefCell;
 
@@ -75,9 +76,19 @@ impl Bounds {
     }
 }
 
+/// A leaf that has been read.
+#[derive(Clone, Copy)]
+struct Recent {
+    file: FileId,
+    bounds: Bounds,
+    block: BlockNumber,
+    /// The entry at which the last range began.
+    start: Option<u16>,
+}
+
 thread_local! {
     /// Leaves at which ranges have begun lately, the last one first. A change of a row asks for the same few several times.
-    static RECENT: RefCell<[Option<(FileId, Bounds, BlockNumber)>; 8]> = const { RefCell::new([None; 8]) };
+    static RECENT: RefCell<[Option<Recent>; 8]> = const { RefCell::new([None; 8]) };
 }
 
 /// A page that is locked until it is dropped. Nothing may raise an ERROR meanwhile.
@@ -157,13 +168,19 @@ impl Locked {
     }
 
     /// The first of the entries `from..end` of which something is not true; it must be true of all before.
-    fn first_not(&self, from: u16, end: u16, holds: impl Fn(u16) -> Option<bool>) -> Option<u16> {
-        let (mut low, mut high) = (from, end);
-        while low < high {
-            let middle = low.midpoint(high);
-            if holds(middle)? { low = middle + 1 } else { high = middle }
-        }
-        Some(low)
+    fn first_not(&self, from: u16, end: u16, guess: Option<u16>, holds: impl Fn(u16) -> Option<bool>) -> Option<u16> {
+        let found = search::first_not(from.into()..end.into(), guess.map(usize::from), |number| holds(number as u16));
+        found.map(|number| number as u16)
+    }
+
+    /// The first of the entries `from..end` that is not before a key, on the leaf that [`Leaves::first`] has just given. It is mostly next to the last one.
+    fn seek(&self, from: u16, end: u16, key: Key) -> Option<u16> {
+        RECENT.with_borrow_mut(|[last, ..]| {
+            let guess = last.and_then(|last| last.start);
+            let start = self.first_not(from, end, guess, |number| Some(self.key(number)? < key));
+            last.iter_mut().for_each(|last| last.start = start);
+            start
+        })
     }
 
     /// Adds the TIDs of an entry that is not in the way of later ones.
@@ -233,20 +250,23 @@ impl Leaves {
     fn first(&self, mode: u32) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
         let (file, from) = (self.index.file(), widened(self.range.from));
         let known = RECENT.with_borrow_mut(|recent| {
-            let found = recent.iter().position(|leaf| leaf.is_some_and(|leaf| leaf.0 == file && leaf.1.have(from)));
+            let found =
+                recent.iter().position(|leaf| leaf.is_some_and(|leaf| leaf.file == file && leaf.bounds.have(from)));
             let place = found.unwrap_or(recent.len() - 1);
             recent[..=place].rotate_right(1);
             recent[0].take().filter(|_| found.is_some())
         });
         let with_bounds = |(block, leaf): (BlockNumber, Locked)| (block, leaf.bounds(), leaf);
-        let again =
-            known.and_then(|(.., block)| Some((block, Locked::in_mode(recent_pages::again(self.index, block)?, mode))));
+        let again = known.and_then(|Recent { block, .. }| {
+            Some((block, Locked::in_mode(recent_pages::again(self.index, block)?, mode)))
+        });
         let found = match again.map(with_bounds).filter(|(_, bounds, _)| bounds.is_some_and(|it| it.have(from))) {
             None => self.search(from)?.map(|(block, leaf)| with_bounds((block, leaf.raise(mode)))),
             found => found,
         };
         Ok(found.map(|(block, bounds, leaf)| {
-            RECENT.with_borrow_mut(|recent| recent[0] = bounds.map(|bounds| (file, bounds, block)));
+            let start = known.filter(|known| known.block == block).and_then(|known| known.start);
+            RECENT.with_borrow_mut(|recent| recent[0] = bounds.map(|bounds| Recent { file, bounds, block, start }));
             (block, leaf)
         }))
     }
@@ -280,18 +300,20 @@ impl Leaves {
         places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
             detail: format!("{} places of rows could not be kept.", places.len() + MOST),
         })?;
+        let is_first = self.next == Next::First;
         let leaf = match std::mem::replace(&mut self.next, Next::None) {
             Next::First => self.first(pg_sys::BUFFER_LOCK_SHARE)?,
             Next::Block(block) => Some((block, Locked::new(Page::read(self.index, block)))),
             Next::None => None,
         };
         let Some((block, leaf)) = leaf else { return Ok(false) };
-        self.next = self.read(&leaf, places).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
+        self.next =
+            self.read(&leaf, is_first, places).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
         Ok(self.next != Next::None)
     }
 
     /// Reads a leaf, and says which one is next. `None` if it is damaged.
-    fn read(&self, page: &Locked, places: &mut Vec<ItemPointerData>) -> Option<Option<BlockNumber>> {
+    fn read(&self, page: &Locked, is_first: bool, places: &mut Vec<ItemPointerData>) -> Option<Option<BlockNumber>> {
         let KeyRange { from, to } = self.range;
         let opaque = page.opaque()?;
         let next = (opaque.next != 0).then_some(opaque.next);
@@ -300,10 +322,13 @@ impl Leaves {
         }
         // All but the last page of a level begin with what separates them from the next.
         let (first, end) = (if next.is_some() { 2 } else { 1 }, page.0.items() + 1);
-        let start = page.first_not(first, end, |number| Some(page.key(number)? < from))?;
+        let start = match is_first {
+            true => page.seek(first, end, from)?,
+            false => page.first_not(first, end, Some(first), |number| Some(page.key(number)? < from))?,
+        };
         let is_within = |number| Some(page.key(number)? <= to);
-        // Most looks at a single row find nothing.
-        let stop = if start < end && is_within(start)? { page.first_not(start + 1, end, is_within)? } else { start };
+        // Most looks at a single row find nothing, and most others the rest of the leaf.
+        let stop = page.first_not(start, end, Some(if is_first { start } else { end }), is_within)?;
         // Within one id all numbers count, else only those of rows, tombstones and stripes: byte streams have others.
         let any_seq = from.id == to.id;
         for number in start..stop {
@@ -331,6 +356,6 @@ fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
     }
     // The first child has no lower end.
     let (first, end) = (if is_last { 1 } else { 2 }, page.0.items() + 1);
-    let after = page.first_not(first + 1, end, |number| Some(page.separator(number)? < from))?;
+    let after = page.first_not(first + 1, end, None, |number| Some(page.separator(number)? < from))?;
     page.child(after - 1).map(Some)
 }

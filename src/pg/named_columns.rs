@@ -8,9 +8,20 @@ use pgrx::pg_sys::*;
 /// # Safety
 /// Each list must be a list of expressions; `relation` is the relation's range table index and `natts` its columns.
 pub unsafe fn wanted_columns<const N: usize>(lists: [*mut List; N], relation: Index, natts: i32) -> Vec<bool> {
+    let mut columns = vec![false; natts as usize];
+    // SAFETY: the caller's promise.
+    unsafe { mark_columns(lists, relation, &mut columns) };
+    columns
+}
+
+/// The same into a flag for each column.
+///
+/// # Safety
+/// As for [`wanted_columns`].
+pub unsafe fn mark_columns<const N: usize>(lists: [*mut List; N], relation: Index, columns: &mut [bool]) {
     // SAFETY: the caller's promise.
     unsafe {
-        let (mut used, mut columns) = (std::ptr::null_mut(), vec![false; natts as usize]);
+        let (mut used, natts) = (std::ptr::null_mut(), columns.len() as i32);
         for node in lists.into_iter().flat_map(|list| compat::pointers::<Node>(list)) {
             // Most are plain columns or the row's TID, which takes no walk.
             let is_entry = (*node).type_ == NodeTag::T_TargetEntry;
@@ -27,6 +38,5 @@ pub unsafe fn wanted_columns<const N: usize>(lists: [*mut List; N], relation: In
             columns.iter_mut().zip(1..).for_each(|(column, attribute)| *column |= whole || named(attribute));
             bms_free(used);
         }
-        columns
     }
 }

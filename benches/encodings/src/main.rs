@@ -7,6 +7,8 @@
 #[allow(dead_code, unused_imports)]
 #[path = "../../../src/encoding/mod.rs"]
 mod encoding;
+#[path = "../../../src/search.rs"]
+mod search;
 #[allow(dead_code)]
 #[path = "../../../src/simd.rs"]
 mod simd;

@@ -65,10 +65,13 @@ pub(super) fn put(stripe: &OpenStripe, column: usize, number: u32, vector: &Vect
 /// Which row of a vector has a number, `Some(None)` if none has, if its increasing numbers are here.
 pub(super) fn find_row(stripe: &OpenStripe, vector: usize, number: u64) -> Option<Option<u16>> {
     let (key, part, hash) = place_of_rows(stripe, vector)?;
-    let offset = u32::try_from(number.checked_sub(*stripe.footer().bounds(vector).ok()?.start())?).ok()?;
+    let (least, greatest) = stripe.footer().bounds(vector).ok()?.into_inner();
+    let offset = u32::try_from(number.checked_sub(least)?).ok()?;
     AREA.read(part, |words| {
         let offsets: &[u32] = bytemuck::try_cast_slice(ring::get(words, hash, &key)?).ok()?;
-        Some(offsets.binary_search(&offset).ok().map(|index| index as u16))
+        let index =
+            crate::search::among_even(offsets, offset.into(), greatest.saturating_sub(least), |it| *it < offset);
+        Some((offsets.get(index) == Some(&offset)).then_some(index as u16))
     })
 }
 

@@ -34,7 +34,7 @@ fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
     let room = usize::from(upper.checked_sub(lower)?);
     let belongs = opaque.next == 0 || widened(key) < leaf.separator(1)?;
     let (first, end) = (if opaque.next == 0 { 1 } else { 2 }, leaf.0.items() + 1);
-    let number = leaf.first_not(first, end, |number| Some(leaf.key(number)? < key))?;
+    let number = leaf.seek(first, end, key)?;
     let is_new = number == end || leaf.key(number)? > key;
     (belongs && is_new && room >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
 }
