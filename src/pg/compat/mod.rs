@@ -662,7 +662,17 @@ pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, visit: fn(*mut pg_
     unsafe extern "C-unwind" fn step(node: *mut pg_sys::PlanState, context: *mut std::ffi::c_void) -> bool {
         // SAFETY: the walker passes valid nodes, and the context is the function that it was started with.
         unsafe {
-            (*context.cast::<fn(*mut pg_sys::PlanState)>())(node);
+            let visit = *context.cast::<fn(*mut pg_sys::PlanState)>();
+            let mut node = node;
+            visit(node);
+            // The plan of a statement on one row is such a chain, and the guards around core's walker cost more than the visits.
+            while has_no_child_but_outer(&*node) {
+                node = (*node).lefttree;
+                if node.is_null() {
+                    return false;
+                }
+                visit(node);
+            }
             #[cfg(feature = "pg15")]
             return pg_sys::planstate_tree_walker(node, Some(step), context);
             #[cfg(not(feature = "pg15"))]
@@ -676,6 +686,14 @@ pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, visit: fn(*mut pg_
             step(root, (&raw mut visit).cast());
         }
     }
+}
+
+fn has_no_child_but_outer(node: &pg_sys::PlanState) -> bool {
+    use pg_sys::NodeTag::*;
+    matches!(node.type_, T_ModifyTableState | T_IndexScanState | T_IndexOnlyScanState | T_ResultState)
+        && node.initPlan.is_null()
+        && node.subPlan.is_null()
+        && node.righttree.is_null()
 }
 
 /// Whether EXPLAIN names tables with their columns: if there is more than one.
