@@ -44,6 +44,8 @@ pub fn run(argument: u64) {
     }
     worker::begin(Some(pg_sys::Oid::from(slot.database())));
     process::start_heartbeat();
+    // A writer that waits for the mover's processor may be the one that flushes the WAL for all.
+    server::process::let_others_go_first();
     Maintenance::new(registry, slot, index).serve();
 }
 

@@ -9,6 +9,7 @@ use crate::columnar::write::write_buffer;
 use crate::encoding::DeleteBitmap;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::LatestMvcc;
 
 /// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
@@ -33,7 +34,8 @@ pub fn fold_loaded(
         None => DeleteBitmap::new(described.meta.row_count).map_err(fail)?,
     };
     let mut folded = 0;
-    for row in rows.rows() {
+    for (step, row) in rows.rows().enumerate() {
+        breathe_at(step);
         let Some(at) = old.find(store, row)? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
         passed.leave_out(row);

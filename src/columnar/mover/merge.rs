@@ -12,6 +12,7 @@ use crate::columnar::write::options::Options;
 use crate::encoding::StripeMeta;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::LatestMvcc;
 use std::ops::Range;
 use std::time::Duration;
@@ -92,7 +93,8 @@ fn marked_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) 
     }
     let stripe = stripe::open_described(store, *described)?;
     let mut found = 0;
-    for row in tombstones.rows() {
+    for (step, row) in tombstones.rows().enumerate() {
+        breathe_at(step);
         found += u32::from(stripe.find(store, row)?.is_some());
     }
     Ok(found)

@@ -9,6 +9,7 @@ use crate::columnar::stripe::{self, Described};
 use crate::pg::error::OrochiError;
 use crate::pg::heap;
 use crate::pg::horizon::Horizon;
+use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::{LatestMvcc, Snap};
 use hashbrown::HashMap;
 use pgrx::pg_sys::{self, ItemPointerData};
@@ -68,6 +69,10 @@ impl Passed {
                 remove(store, at, cid)?;
             }
         }
-        self.spent.into_iter().try_for_each(|at| remove(store, at, cid))
+        for (step, at) in self.spent.into_iter().enumerate() {
+            breathe_at(step);
+            remove(store, at, cid)?;
+        }
+        Ok(())
     }
 }

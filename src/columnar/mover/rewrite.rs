@@ -11,6 +11,7 @@ use crate::columnar::write::write_buffer;
 use crate::encoding::{DeleteBitmap, Position, StripeMeta};
 use crate::pg::error::OrochiError;
 use crate::pg::heap::{self, TM_Result};
+use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::LatestMvcc;
 use pgrx::pg_sys;
 use std::rc::Rc;
@@ -73,8 +74,8 @@ pub fn for_each_row(
         if !any_order {
             rows.sort_unstable_by_key(|(row, _, _)| *row);
         }
-        for (row, reader, at) in rows {
-            pgrx::check_for_interrupts!();
+        for (step, (row, reader, at)) in rows.into_iter().enumerate() {
+            breathe_at(step);
             if tombstones[reader].contains(RowNumber(row)) {
                 dropped.leave_out(RowNumber(row));
                 continue;

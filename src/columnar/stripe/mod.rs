@@ -23,6 +23,7 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::recent_pages;
 use crate::pg::relation::FileId;
+use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
@@ -363,7 +364,7 @@ impl OpenStripe {
         for vector in 0..self.footer().vector_count() {
             let rows = self.rows(store, vector)?;
             for index in 0..rows.len() {
-                pgrx::check_for_interrupts!();
+                breathe_at(index);
                 if let Some(number) = rows.get(index) {
                     each(RowNumber(number), Position { vector: vector as u32, index: index as u16 })?;
                 }

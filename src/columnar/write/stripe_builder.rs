@@ -8,7 +8,7 @@ use crate::encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
 use crate::pg::Rel;
 use crate::pg::memory_sort::MemorySorter;
 use crate::pg::ranks::OutOfMemory;
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::{breathe, breathe_at};
 use pgrx::pg_sys;
 
 /// Collects rows of a table into a stripe.
@@ -82,9 +82,7 @@ impl StripeBuilder {
         let Some(sorter) = sorter else { return Ok(Built { finished: writer.finish()?, order: Vec::new() }) };
         let order = sorter.order().map_err(|OutOfMemory| out_of_memory(&sorter))?;
         for (written, place) in order.iter().enumerate() {
-            if written.is_multiple_of(32) {
-                breathe();
-            }
+            breathe_at(written);
             let (number, row) = sorter.row(*place);
             // SAFETY: the sorter keeps the values of whole rows of the table.
             unsafe { write(&mut writer, &mut values, number, row)? };

@@ -83,6 +83,14 @@ pub fn breathe() {
     }
 }
 
+/// The same for a loop over rows, whose steps take hardly longer than a look at the clock.
+#[inline]
+pub fn breathe_at(step: usize) {
+    if step.is_multiple_of(32) {
+        breathe();
+    }
+}
+
 /// True in a process that runs a part of another's statement.
 #[inline]
 pub fn is_parallel_worker() -> bool {
