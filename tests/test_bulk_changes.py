@@ -107,6 +107,14 @@ def test_key_share_after_a_changed_key(connect):
     assert not ok(writer, "SELECT FROM t WHERE id = 107 FOR UPDATE SKIP LOCKED")
 
 
+def test_skip_locked_behind_an_update(connect):
+    """A heap that follows an update to a deleted version waits in spite of SKIP LOCKED."""
+    reader, writer = connect("columnar", lock_timeout="5s"), connect("columnar", **BULK)
+    fill(writer, 3)
+    ok(writer, "BEGIN; UPDATE t SET v = 1; DELETE FROM t WHERE id = 2")
+    assert sorted(ok(reader, "SELECT id FROM t FOR KEY SHARE SKIP LOCKED")) == [("1",), ("3",)]
+
+
 def test_row_whose_lock_tuple_was_swept(connect):
     """The old one lies behind the one that leads to the new version."""
     found = []

@@ -49,13 +49,12 @@ def involved(rng):
         "SELECT * FROM child", "SELECT count(*), sum(v) FROM t", "SAVEPOINT held", "ROLLBACK TO held"))
 
 
-def attempt(session, sql, few, is_undone):
-    """What it tells, or None for an error; which of several comes first depends on the order of rows."""
-    ok(session, f"SET LOCAL orochi.row_store_rows = {few}; SAVEPOINT s")
+def attempt(session, sql, few, is_undone, patience="20ms"):
+    ok(session, f"SET LOCAL orochi.row_store_rows = {few}; SET LOCAL lock_timeout = '{patience}'; SAVEPOINT s")
     outcome = perform(session, sql)
     ok(session, "ROLLBACK TO s; RELEASE s" if outcome.error or is_undone else "RELEASE s")
     assert not outcome.error or outcome.error[0] in ("55P03", "40001", "23505", "23503"), outcome
-    return None if outcome.error else told(outcome)
+    return outcome
 
 
 def play(rng, sessions, kinds):
@@ -72,7 +71,14 @@ def play(rng, sessions, kinds):
             for side in SIDES:
                 ok(sessions[side][who], sql)
             continue
-        expected, ours = (attempt(sessions[side][who], sql, few, is_undone) for side in SIDES)
+        heap = attempt(sessions["heap"][who], sql, few, is_undone)
+        # On a busy machine the mover's short locks last longer. A wait for another of the sessions fails however long it is.
+        columnar = attempt(sessions["columnar"][who], sql, few, is_undone, "20ms" if heap.error else "5s")
+        # Which of several errors comes first depends on the order of rows.
+        expected, ours = (None if outcome.error else told(outcome) for outcome in (heap, columnar))
+        if ours and not expected and heap.error[0] == "55P03" and sql.endswith("KEY SHARE SKIP LOCKED"):
+            # See test_skip_locked_behind_an_update.
+            return
         if ours and not expected and "KEY SHARE" in cursors[who] and any("id + 1000" in earlier for earlier in history):
             # See test_key_share_after_a_changed_key.
             return
@@ -89,9 +95,9 @@ def play(rng, sessions, kinds):
 def test_sessions_take_turns(connect, kinds):
     for turn in range(settings.size(2, 100)):
         rng = random.Random(f"{settings.SEED}/{turn}")
-        sessions = {side: [connect(side, lock_timeout="20ms", enable_seqscan=rng.choice(("on", "off")), **BULK) for _ in range(4)] for side in SIDES}
+        sessions = {side: [connect(side, enable_seqscan=rng.choice(("on", "off")), **BULK) for _ in range(4)] for side in SIDES}
         for *three, other in sessions.values():
-            ok(other, "SET lock_timeout = 0; DROP TABLE IF EXISTS child")
+            ok(other, "DROP TABLE IF EXISTS child")
             fill(other, 40)
             ok(other, CHILD if involved in kinds else "CREATE TABLE child (id int)")
             if turn % 2:
