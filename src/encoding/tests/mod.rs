@@ -8,6 +8,7 @@ mod fuzz;
 mod kept;
 mod limits;
 mod parts;
+mod properties;
 mod round_trip;
 mod skewed;
 mod statistics;
