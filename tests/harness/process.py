@@ -5,12 +5,11 @@ import os
 import pwd
 import resource
 import signal
-import socket
 import subprocess
 import time
 from pathlib import Path
 
-from . import settings
+from . import ports, settings
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 _PR_SET_PDEATHSIG = 1
@@ -142,6 +141,4 @@ def wait_until(condition, seconds, what, interval=0.02):
 
 def free_port():
     """A TCP port on loopback that is free right now."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    return ports.next_free()

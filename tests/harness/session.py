@@ -43,7 +43,7 @@ def perform(connection, sql, parameters=None, messages=True):
     with connection.cursor() as cursor:
         try:
             cursor.execute(sql, parameters)
-            rows = cursor.fetchall() if cursor.description else None
+            rows = cursor.fetchall() if cursor.description is not None else None
             outcome = Outcome(cursor.statusmessage or "", rows)
         except psycopg2.Error as error:
             if error.pgcode is None:
