@@ -3,6 +3,7 @@
 use super::batch_node;
 use super::expression::kind_of;
 use crate::pg::compat::pointers;
+use crate::pg::stack;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 
@@ -91,6 +92,7 @@ pub unsafe fn any_source(paths: *mut List) -> Option<(*mut Path, Cost)> {
 /// # Safety
 /// `path` must be a path.
 pub unsafe fn gives_batches(path: *mut Path) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         let target = (*path).pathtarget;
@@ -110,6 +112,7 @@ pub unsafe fn gives_batches(path: *mut Path) -> bool {
 /// # Safety
 /// `path` must be a path.
 pub unsafe fn batch_cost(path: *mut Path) -> Cost {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         match batch_path(path) {

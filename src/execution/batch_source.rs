@@ -6,6 +6,7 @@ use super::batch_node::{Batch, batch_giver};
 use super::expression::Gatherer;
 use crate::encoding::Selection;
 use crate::pg::error::OrochiError;
+use crate::pg::stack;
 use crate::pg::{reserve, values};
 use pgrx::pg_sys::{self, PlanState};
 use std::rc::Rc;
@@ -57,6 +58,7 @@ impl Source {
     /// # Safety
     /// As for [`Self::next`].
     pub unsafe fn next_of(&mut self, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        stack::check_depth();
         if self.ended {
             return Ok(None);
         }

@@ -5,6 +5,7 @@
 
 use super::interval::{Interval, Unit};
 use crate::pg::compat::pointers;
+use crate::pg::stack;
 use pgrx::FromDatum;
 use pgrx::pg_sys::{
     self, Datum, GetCurrentStatementStartTimestamp, GetCurrentTransactionStartTimestamp, Node, NodeTag, Oid,
@@ -155,6 +156,7 @@ unsafe fn call(node: *mut Node) -> Option<(u32, Vec<*mut Node>)> {
 /// # Safety
 /// As for [`earliest`].
 unsafe fn moment(node: *mut Node) -> Option<Moment> {
+    stack::check_depth();
     // SAFETY: as for `call`; the clock is this process's.
     unsafe {
         let now = || Moment::now(GetCurrentTransactionStartTimestamp());
@@ -213,6 +215,7 @@ unsafe fn moment(node: *mut Node) -> Option<Moment> {
 /// # Safety
 /// As for [`earliest`].
 unsafe fn shift(node: *mut Node) -> Option<Shift> {
+    stack::check_depth();
     // SAFETY: as for `call`; a constant is of the type that it says.
     unsafe {
         if let Some(value) = constant(node, pg_sys::INTERVALOID) {
@@ -281,6 +284,7 @@ unsafe fn constant(node: *mut Node, r#type: Oid) -> Option<Datum> {
 /// # Safety
 /// As for [`earliest`].
 unsafe fn whole(node: *mut Node) -> Option<i64> {
+    stack::check_depth();
     // SAFETY: a constant is of the type that it says.
     unsafe {
         if let Some(value) = constant(node, pg_sys::INT4OID) {

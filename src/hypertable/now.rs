@@ -9,6 +9,7 @@ use super::earliest::{DAY, earliest};
 use super::key::Kind;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
+use crate::pg::stack;
 use pgrx::pg_sys::*;
 
 /// Whether a query reads a partitioned table. Asked for every query, and raises nothing.
@@ -23,7 +24,8 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
             let entry = (*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
             match (*entry).rtekind {
                 RTEKind::RTE_RELATION => (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE,
-                RTEKind::RTE_SUBQUERY => may_concern((*entry).subquery),
+                // `add_constants` then reports the depth.
+                RTEKind::RTE_SUBQUERY => stack::is_too_deep() || may_concern((*entry).subquery),
                 _ => false,
             }
         })
@@ -36,6 +38,7 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
 /// `query` must be a valid query that has not been planned, and its tables locked.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn add_constants(query: *mut Query) {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         for entry in pointers::<RangeTblEntry>((*query).rtable) {
@@ -52,6 +55,7 @@ pub unsafe extern "C-unwind" fn add_constants(query: *mut Query) {
 /// # Safety
 /// `node` must belong to the join tree of `query`.
 unsafe fn visit(query: *mut Query, node: *mut Node) {
+    stack::check_depth();
     // SAFETY: the caller's promise; each node has the type that its tag says.
     unsafe {
         let Some(known) = node.as_ref() else { return };
@@ -150,6 +154,7 @@ unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node
 /// # Safety
 /// `node` must be an expression of `query`.
 unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise; a column names an entry of the range table, of a subquery one of its results.
     unsafe {
         if (*node).type_ != NodeTag::T_Var || (*node.cast::<Var>()).varlevelsup != 0 {

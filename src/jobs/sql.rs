@@ -3,9 +3,10 @@
 use super::as_keeper;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::NotNull;
+use crate::pg::jsonb::JsonbArgument;
 use crate::pg::server::{self, top_level};
 use crate::workers;
-use pgrx::datum::{Interval, JsonB, TimestampWithTimeZone};
+use pgrx::datum::{Interval, TimestampWithTimeZone};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
@@ -54,7 +55,7 @@ fn require_owner(job: i32) -> pg_sys::Oid {
 fn add_job(
     proc: NotNull<&str>,
     schedule_interval: NotNull<Interval>,
-    config: default!(Option<JsonB>, "NULL"),
+    config: default!(Option<JsonbArgument>, "NULL"),
     initial_start: default!(Option<TimestampWithTimeZone>, "NULL"),
     scheduled: default!(NotNull<bool>, true),
     timezone: default!(Option<&str>, "NULL"),
@@ -116,7 +117,7 @@ fn alter_job(
     max_retries: default!(Option<i32>, "NULL"),
     retry_period: default!(Option<Interval>, "NULL"),
     scheduled: default!(Option<bool>, "NULL"),
-    config: default!(Option<JsonB>, "NULL"),
+    config: default!(Option<JsonbArgument>, "NULL"),
     next_start: default!(Option<TimestampWithTimeZone>, "NULL"),
     timezone: default!(Option<&str>, "NULL"),
     fixed_schedule: default!(Option<bool>, "NULL"),

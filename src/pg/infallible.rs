@@ -17,6 +17,7 @@ unsafe extern "C-unwind" {
     pub fn TransactionIdIsCurrentTransactionId(xid: pg_sys::TransactionId) -> bool;
     pub fn RecoveryInProgress() -> bool;
     pub fn TransactionStartedDuringRecovery() -> bool;
+    pub fn stack_is_too_deep() -> bool;
     pub fn bms_is_member(member: c_int, set: *const pg_sys::Bitmapset) -> bool;
     pub fn PageAddItemExtended(page: pg_sys::Page, item: *const c_void, len: usize, number: u16, flags: c_int) -> u16;
     pub fn XLogBeginInsert();

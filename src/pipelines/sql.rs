@@ -4,8 +4,9 @@ use super::format::Encoding;
 use super::options::{Format, Mistake, Options, SourceType};
 use super::{as_keeper, done, process};
 use crate::pg::OpenRel;
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::NotNull;
+use crate::pg::jsonb::JsonbArgument;
 use crate::pg::regclass::RegClass;
 use crate::pg::server;
 use crate::workers;
@@ -60,11 +61,11 @@ fn create_pipeline(
     source: NotNull<&str>,
     target: NotNull<RegClass>,
     format_name: NotNull<&str>,
-    given: NotNull<JsonB>,
+    given: NotNull<JsonbArgument>,
 ) -> i64 {
     server::forbid_if_read_only(c"orochi.create_pipeline()");
     let (source, format) = (source_type(source.0), format(format_name.0));
-    let options = options(source, format, &given.0.0);
+    let options = options(source, format, &given.0.parse("options").or_raise());
     let user = server::current_user();
     if !server::can_log_in(user) {
         OrochiError::Forbidden { what: "the owner of a pipeline must be permitted to log in".into() }.raise();
@@ -238,9 +239,9 @@ fn stop_pipeline(pipeline_id: i64) {
 
 /// Changes options of a pipeline. Those that are not named stay, those that are null go.
 #[pg_extern(volatile, parallel_unsafe)]
-fn alter_pipeline(pipeline_id: i64, options: JsonB) {
+fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
     server::forbid_if_read_only(c"orochi.alter_pipeline()");
-    let (pipeline, JsonB(given)) = (pipeline_id, options);
+    let (pipeline, given) = (pipeline_id, options.parse("options").or_raise());
     let known = find(pipeline);
     let changed = known.options.changed(known.source, known.format, &given).unwrap_or_else(invalid);
     let changed = self::options(known.source, known.format, &changed.to_value());

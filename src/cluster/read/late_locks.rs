@@ -11,7 +11,7 @@ use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::plan_tree::plans_below;
-use crate::pg::{OpenRel, error_fields, unguarded};
+use crate::pg::{OpenRel, error_fields, stack, unguarded};
 use pgrx::pg_sys::*;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys, spi};
 use std::cell::{Cell, RefCell};
@@ -112,6 +112,7 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt) {
 /// # Safety
 /// `plan` must be null or a plan with these tables.
 unsafe fn visit(plan: *mut Plan, tables: *mut List) {
+    stack::check_depth();
     // SAFETY: the caller's promise; the tag says which type a node has.
     unsafe {
         if plan.is_null() {

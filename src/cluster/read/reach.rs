@@ -10,6 +10,7 @@ use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::plan_tree::plans_below;
+use crate::pg::stack;
 use pgrx::pg_sys::*;
 use std::collections::BTreeSet;
 use std::ptr;
@@ -71,6 +72,7 @@ unsafe fn nodes(scan: *mut CustomScan, request: &Request, params: ParamListInfo,
 /// # Safety
 /// `plan` must be null or valid.
 unsafe fn visit(plan: *mut Plan, scans: &mut Vec<*mut CustomScan>, here: &mut bool) {
+    stack::check_depth();
     use NodeTag::*;
     if plan.is_null() {
         return;

@@ -8,6 +8,7 @@ use super::states::Form;
 use super::whole_groups::WholeGroups;
 use crate::pg::OpenRel;
 use crate::pg::compat::{self, pointers};
+use crate::pg::stack;
 use pgrx::pg_sys::*;
 use std::string::String;
 
@@ -115,6 +116,7 @@ impl Subject<'_> {
     /// # Safety
     /// As above.
     unsafe fn source(&mut self, source: &Source, parts: &mut Vec<Part>) -> Option<()> {
+        stack::check_depth();
         // SAFETY: the caller's promise; both sides live as long as the join.
         unsafe {
             match *source {

@@ -11,6 +11,7 @@ use super::{first_rows, functions};
 use crate::cluster::write::colocated::is_key;
 use crate::execution::vector_aggregate::all_depend;
 use crate::pg::compat::{list, pointers};
+use crate::pg::stack;
 use pgrx::pg_sys::*;
 use std::ptr::null_mut;
 use std::string::String;
@@ -82,6 +83,7 @@ unsafe fn spread_by(input: &Input) -> Option<*mut Var> {
 /// # Safety
 /// `key` must be such a key in the query that `root` is planning.
 pub unsafe fn stored_as(root: *mut PlannerInfo, key: *mut Var) -> (Oid, AttrNumber) {
+    stack::check_depth();
     // SAFETY: the caller's promise; a subquery has no other key than that of its groups.
     unsafe {
         match WholeGroups::of_subquery(find_base_rel(root, (*key).varno)) {
@@ -128,6 +130,7 @@ impl WholeGroups {
         columns: &[*mut Node],
         parameters: Vec<*mut Node>,
     ) -> Option<(Request, Vec<*mut Node>)> {
+        stack::check_depth();
         // SAFETY: the caller's promise.
         unsafe {
             let mut subject = Subject::new(self.root, self.input)?;

@@ -4,6 +4,7 @@ use super::{adapt, added};
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::jsonb::JsonbArgument;
 use crate::pg::server::{self, database};
 use crate::pg::session_settings;
 use crate::workers::EXTENSION;
@@ -155,13 +156,13 @@ fn run_here(statements: &str, search_path: &str) {
 CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text, added_values jsonb) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn run_statement(statement: &str, search_path: &str, added_values: pgrx::JsonB) {
+fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument) {
     server::forbid_in_recovery(c"orochi_internal.run_statement()");
     let invalid = |_| OrochiError::InvalidOption {
         what: "invalid values of added columns".into(),
         hint: "They are an object of texts.".into(),
     };
-    added::give(serde_json::from_value(added_values.0).map_err(invalid).or_raise());
+    added::give(serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise());
     server::with_setting(c"check_function_bodies", Some(c"off"), || {
         while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_here(statement, search_path)));
     });

@@ -3,6 +3,7 @@
 use crate::pg::OpenRel;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Refuses expressions that depend on more than the row.
@@ -45,6 +46,7 @@ pub unsafe fn check(statement: *const pg_sys::AlterTableStmt, table: Oid) -> Res
 /// # Safety
 /// `expression` must be null, or as the parser has made it.
 unsafe fn only_casts(expression: *mut pg_sys::Node) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise; the tag says which type the node has.
     unsafe {
         expression.as_ref().is_none_or(|node| match node.type_ {

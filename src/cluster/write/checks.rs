@@ -7,7 +7,7 @@ use crate::cluster::definition::Distribution;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::HashKey;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{OpenRel, Rel, stack};
 use pgrx::pg_sys::{self, CmdType, Node, NodeTag, Oid, Query, RangeTblEntry, TargetEntry, Var};
 use std::ffi::{CStr, c_void};
 
@@ -221,6 +221,7 @@ unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool
 /// # Safety
 /// `query` must be analysed, and its tables locked.
 unsafe fn visit_query(query: *mut Query, search: &mut Search) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         let entries = pointers::<RangeTblEntry>((*query).rtable);

@@ -5,6 +5,7 @@ use crate::cluster::definition::Distribution;
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::partition::HashKey;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, JoinExpr, JoinType, Node, NodeTag, Oid, OpExpr, Query, RangeTblEntry, Var};
 
 /// The tables of one query level whose rows lie together: their numbers, and which they are.
@@ -65,6 +66,7 @@ pub fn is_key(table: Oid, column: pg_sys::AttrNumber, operator: Oid, group: &str
 /// # Safety
 /// `node` must be null, a condition, or what joins are made of.
 pub unsafe fn collect(node: *mut Node, equal: &mut Vec<(Oid, *mut Var, *mut Var)>) {
+    stack::check_depth();
     // SAFETY: the caller's promise; the tag says which type a node has.
     unsafe {
         if node.is_null() {

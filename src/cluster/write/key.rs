@@ -5,6 +5,7 @@ use crate::cluster::map::NodeId;
 use crate::pg::compat::pointers;
 use crate::pg::externs::datum_image_eq;
 use crate::pg::partition::HashKey;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, Const, Datum, Node, NodeTag, Oid, OpExpr, Query, RelabelType, Var};
 
 /// The nodes to ask.
@@ -58,6 +59,7 @@ pub unsafe fn stays(query: *mut Query, key: &HashKey) -> bool {
 /// # Safety
 /// `node` must be null or a condition.
 pub unsafe fn conjuncts(node: *mut Node) -> Vec<*mut Node> {
+    stack::check_depth();
     // SAFETY: the caller's promise; the tag says which type a node has.
     unsafe {
         if node.is_null() {
@@ -109,6 +111,7 @@ pub unsafe fn constant_of(node: *mut Node) -> Option<*mut Const> {
 /// # Safety
 /// As for [`conjuncts`].
 pub unsafe fn is_key(node: *mut Node, table: i32, key: &HashKey) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         match (*node).type_ {

@@ -8,6 +8,7 @@ use super::target::Target;
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, JoinExpr, JoinType, Node, NodeTag, ParamListInfo, Query, RTEKind, RangeTblEntry, Var};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_void};
@@ -37,6 +38,7 @@ pub unsafe fn candidates(statement: *mut Query) -> Vec<i32> {
 
 /// Collects what is joined, and the conditions that hold for all rows.
 unsafe fn collect(node: *mut Node, entries: &mut Vec<i32>, conditions: &mut Vec<*mut Node>) {
+    stack::check_depth();
     // SAFETY: null, a condition, or what joins are made of; the tag says which type a node has.
     unsafe {
         if node.is_null() {

@@ -5,6 +5,7 @@
 //! the rows of the table that the other conditions leave.
 
 use crate::pg::compat::{list, pointers};
+use crate::pg::stack;
 use pgrx::pg_sys::*;
 
 /// Has the conditions of a relation hash their subqueries where that costs less.
@@ -52,6 +53,7 @@ pub unsafe fn choose_hashed(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
 /// # Safety
 /// `node` must be an expression.
 unsafe fn collect(node: *mut Node, found: &mut Vec<*mut AlternativeSubPlan>) {
+    stack::check_depth();
     // SAFETY: the caller's promise; each node has the type that its tag says.
     unsafe {
         match (*node).type_ {

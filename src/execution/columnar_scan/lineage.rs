@@ -7,6 +7,7 @@ use crate::encoding::{Order, Test};
 use crate::execution::appended;
 use crate::execution::batch_node::{Keys, kind_of_node};
 use crate::pg::compat::pointers;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
 
 /// Calls `found` with each scan that a column of a node's output comes from as it is, and what the column is there: through joins and Appends, as long as nothing else comes
@@ -20,6 +21,7 @@ pub unsafe fn for_each_source(
     keys: Option<Keys>,
     found: &mut dyn FnMut(*mut CustomScanState, *mut pg_sys::Node),
 ) {
+    stack::check_depth();
     // SAFETY: the caller's promise; a target list has target entries, and an Append's are the columns of each node below it.
     unsafe {
         if let Some(append) = appended::append(node) {

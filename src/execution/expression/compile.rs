@@ -9,6 +9,7 @@ use super::{Node, Op, Program, Root, kind_of};
 use crate::execution::batch::{Comparison, Kind};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::stack;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Adds expressions to a program.
@@ -73,6 +74,7 @@ impl Compiler {
     }
 
     unsafe fn node(&mut self, expression: *mut pg_sys::Node) -> Result<usize, OrochiError> {
+        stack::check_depth();
         // SAFETY: the caller's promise.
         unsafe {
             let known = self.expressions.iter().position(|known| pg_sys::equal(known.cast(), expression.cast()));

@@ -24,6 +24,7 @@ mod substring;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind};
 use crate::pg::error::OrochiError;
+use crate::pg::stack;
 pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};
@@ -137,6 +138,7 @@ impl Program {
         rows: &Selection,
         input: &mut dyn Input,
     ) -> Result<Rc<Column>, OrochiError> {
+        stack::check_depth();
         let kind = self.nodes[index].kind;
         Ok(match op {
             Op::Input(number) => input.column(*number)?,

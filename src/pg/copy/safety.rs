@@ -1,6 +1,6 @@
 //! Whether parallel workers may make rows of a table out of texts.
 
-use crate::pg::{OpenRel, Rel, values};
+use crate::pg::{OpenRel, Rel, stack, values};
 use pgrx::pg_sys;
 use std::ffi::CStr;
 
@@ -56,6 +56,7 @@ fn kind(type_oid: pg_sys::Oid) -> u8 {
 /// Whether workers may make values of a type out of texts. Functions that are found by another way than the type's input function
 /// (those of a range's elements, of a domain's constraints) are not looked for: such types count only if they are PostgreSQL's own.
 fn has_safe_input(type_oid: pg_sys::Oid) -> bool {
+    stack::check_depth();
     let builtin = type_oid.to_u32() < pg_sys::FirstNormalObjectId;
     let known = match kind(type_oid) {
         pg_sys::TYPTYPE_BASE => {

@@ -6,6 +6,9 @@ use crate::pipelines::options::Options;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
+/// PostgreSQL's limit for arrays (`MAXDIM`).
+const MAX_DIMENSIONS: usize = 6;
+
 /// How JSON is laid out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Json {
@@ -164,18 +167,23 @@ fn text_for(kind: Kind, written: &str) -> Result<Option<String>, Malformed> {
     Ok(match (kind, written.as_bytes().first()) {
         _ if written == "null" => None,
         (Kind::Json, _) => Some(written.into()),
-        (Kind::Array, Some(b'[')) => Some(array(written)?),
+        (Kind::Array, Some(b'[')) => Some(array(written, 1)?),
         (_, Some(b'"')) => Some(string(written)?.into_owned()),
         _ => Some(written.into()),
     })
 }
 
-/// An array as PostgreSQL writes it.
-fn array(written: &str) -> Result<String, Malformed> {
+/// An array as PostgreSQL writes it. `dimension` is its nesting level, counted from 1.
+fn array(written: &str, dimension: usize) -> Result<String, Malformed> {
+    if dimension > MAX_DIMENSIONS {
+        return Err(Malformed::Text(format!(
+            "number of array dimensions exceeds the maximum allowed ({MAX_DIMENSIONS})"
+        )));
+    }
     let mut elements = Vec::new();
     for item in items(written) {
         elements.push(match item.as_bytes().first() {
-            Some(b'[') => array(item)?,
+            Some(b'[') => array(item, dimension + 1)?,
             _ if item == "null" => "NULL".into(),
             Some(b'"') => quoted(&string(item)?),
             _ => quoted(item),

@@ -49,28 +49,49 @@ fn entries(folder: &Path, pattern: &str) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Whether a name fits a pattern.
-fn fits(pattern: &[char], name: &[char]) -> bool {
-    match pattern {
-        [] => name.is_empty(),
-        ['*', rest @ ..] => (0..=name.len()).any(|skipped| fits(rest, &name[skipped..])),
-        ['[', rest @ ..] if rest.iter().skip(1).any(|c| *c == ']') => {
-            let end = 1 + rest.iter().skip(1).position(|c| *c == ']').unwrap_or(0);
-            let (inverted, set) = match &rest[..end] {
-                ['!' | '^', set @ ..] => (true, set),
-                set => (false, set),
-            };
-            name.first().is_some_and(|c| contains(set, *c) != inverted) && fits(&rest[end + 1..], &name[1..])
+/// Whether a name matches a pattern. Backtracks to the last `*` only, so it needs no stack and never takes exponential time.
+fn fits(mut pattern: &[char], mut name: &[char]) -> bool {
+    let mut last_star = None;
+    while let [first, rest @ ..] = name {
+        if let ['*', after @ ..] = pattern {
+            (pattern, last_star) = (after, Some((after, name)));
+        } else if let Some(after) = match_one(pattern, *first) {
+            (pattern, name) = (after, rest);
+        } else if let Some((after, [_, retry @ ..])) = last_star {
+            (pattern, name, last_star) = (after, retry, Some((after, retry)));
+        } else {
+            return false;
         }
-        [wanted, rest @ ..] => name.first().is_some_and(|c| *wanted == '?' || wanted == c) && fits(rest, &name[1..]),
     }
+    pattern.iter().all(|c| *c == '*')
 }
 
-fn contains(set: &[char], c: char) -> bool {
-    match set {
-        [low, '-', high, rest @ ..] => (*low..=*high).contains(&c) || contains(rest, c),
-        [one, rest @ ..] => *one == c || contains(rest, c),
-        [] => false,
+/// The rest of the pattern, if its first element matches a character.
+fn match_one(pattern: &[char], c: char) -> Option<&[char]> {
+    let (wanted, rest) = pattern.split_first()?;
+    if *wanted == '['
+        && let Some(last) = rest.iter().skip(1).position(|c| *c == ']')
+    {
+        let (inverted, set) = match &rest[..=last] {
+            ['!' | '^', set @ ..] => (true, set),
+            set => (false, set),
+        };
+        return (contains(set, c) != inverted).then(|| &rest[last + 2..]);
+    }
+    (*wanted == '?' || *wanted == c).then_some(rest)
+}
+
+fn contains(mut set: &[char], c: char) -> bool {
+    loop {
+        let (range, rest) = match set {
+            [low, '-', high, rest @ ..] => (*low..=*high, rest),
+            [one, rest @ ..] => (*one..=*one, rest),
+            [] => return false,
+        };
+        if range.contains(&c) {
+            return true;
+        }
+        set = rest;
     }
 }
 
@@ -90,5 +111,8 @@ mod unit {
         for (pattern, name) in [("*.csv", "a.csv.gz"), ("?", ""), ("[a-c]", "d"), ("[!a]", "a"), ("a", "ab")] {
             assert!(!fits(pattern, name), "{pattern} {name}");
         }
+        assert!(fits(&"*".repeat(1_000_000), "a"));
+        assert!(fits(&format!("[{}a]", "b".repeat(1_000_000)), "a"));
+        assert!(!fits(&format!("{}b", "*a".repeat(100)), &"a".repeat(200)));
     }
 }

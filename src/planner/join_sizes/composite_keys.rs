@@ -8,6 +8,7 @@
 use crate::columnar::am;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
+use crate::pg::stack;
 use crate::planner::joined_subqueries;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
@@ -83,6 +84,7 @@ unsafe fn is_key(index: *mut IndexOptInfo) -> bool {
 /// # Safety
 /// `node` must be of a join tree whose conditions have been preprocessed.
 unsafe fn collect(node: *mut Node, found: &mut Vec<Equality>) {
+    stack::check_depth();
     // SAFETY: the caller's promise; each node has the type that its tag says.
     unsafe {
         if node.is_null() {

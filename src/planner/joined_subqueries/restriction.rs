@@ -9,6 +9,7 @@ use super::rewrite::column_like;
 use super::safety::is_count;
 use super::subquery::Correlated;
 use crate::pg::compat::{self, list, pointers};
+use crate::pg::stack;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, CmdType, FromExpr, JoinExpr, JoinType, Node, NodeTag, Param, Query, QuerySource, RTEKind, RangeTblEntry,
@@ -61,6 +62,7 @@ unsafe fn common_table(subquery: &Correlated) -> Option<i32> {
 /// # Safety
 /// `part` must be a part of a query's FROM, here and below.
 unsafe fn is_inner(part: *mut Node, table: i32) -> bool {
+    stack::check_depth();
     // SAFETY: the caller's promise; the node has the type that its tag says.
     unsafe {
         match (*part).type_ {

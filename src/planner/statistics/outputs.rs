@@ -4,6 +4,7 @@
 //! table expressions. It takes a condition such as `kind = 'store'` to leave one of 200 rows then, though a UNION ALL has put out two kinds.
 
 use crate::pg::compat::{int_list, pointers};
+use crate::pg::stack;
 use crate::pg::statistic::{Scalars, Subject, Summary, different_values, free};
 use crate::planner::join_sizes::left_by_join;
 use pgrx::pg_sys::*;
@@ -109,6 +110,7 @@ unsafe fn subroot(root: *mut PlannerInfo, number: usize) -> Option<*mut PlannerI
 /// # Safety
 /// `root` must be that of a planned query.
 unsafe fn output(root: *mut PlannerInfo, attribute: AttrNumber) -> Option<Values> {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         let query = &*(*root).parse;
@@ -126,6 +128,7 @@ unsafe fn output(root: *mut PlannerInfo, attribute: AttrNumber) -> Option<Values
 /// # Safety
 /// As for [`output`]; `node` must be an expression of it.
 unsafe fn values(root: *mut PlannerInfo, node: *mut Node) -> Option<Values> {
+    stack::check_depth();
     // SAFETY: the caller's promise; each node has the type that its tag says.
     unsafe {
         match (*node).type_ {
@@ -158,6 +161,7 @@ unsafe fn values(root: *mut PlannerInfo, node: *mut Node) -> Option<Values> {
 /// # Safety
 /// As for [`values`].
 unsafe fn members(root: *mut PlannerInfo, parent: usize, attribute: AttrNumber) -> Option<Values> {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         let mut all: Option<Values> = None;
