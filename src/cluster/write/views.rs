@@ -43,6 +43,8 @@ pub unsafe fn options(query: *const Query) -> *mut List {
     // SAFETY: the caller's promise.
     unsafe {
         let all = pointers::<WithCheckOption>((*query).withCheckOptions).into_iter();
+        // A view without WHERE shows every row, and its option has no condition.
+        let all = all.filter(|option| !(**option).qual.is_null());
         list(all.filter(|option| [pg_sys::WCOKind::WCO_VIEW_CHECK, CONFLICT].contains(&(**option).kind)))
     }
 }
