@@ -8,7 +8,7 @@
 //! - [`place`]: which nodes have rows that meet conditions. [`parameters`]: values for statements on other nodes.
 //! - [`read`]: what a distributed table is to a query.
 //! - [`tables`]: making tables distributed, and what is known of them.
-//! - [`write`]: statements that write.
+//! - [`write`]: statements that write. [`deparse`]: their SQL for other nodes.
 //! - [`connection`]: connections to other nodes, in the session's transaction. [`transaction`]: how that is committed on all of them.
 //! - [`snapshot`]: how queries see all of such a transaction, or nothing of it.
 //! - [`raft`]: how the nodes agree on the map, and who may ask for a change.
@@ -17,6 +17,7 @@
 pub mod connection;
 pub mod deadlock;
 pub mod definition;
+mod deparse;
 pub mod map;
 mod parameters;
 pub mod part;

@@ -44,6 +44,8 @@ pub mod memory;
 pub mod memory_sort;
 pub mod named_columns;
 pub mod nested_query;
+pub mod node;
+pub mod operator_schemas;
 pub mod owned_values;
 pub mod page;
 pub mod page_delete;

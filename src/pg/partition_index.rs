@@ -90,7 +90,11 @@ unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
         let text = pg_sys::pg_get_indexdef_string(index);
         let statement = (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text))[0]).stmt.cast::<IndexStmt>();
         ((*statement).idxname, (*statement).concurrent) = (std::ptr::null_mut(), true);
-        transformIndexStmt(part, statement, text)
+        let transform = || transformIndexStmt(part, statement, text);
+        match super::operator_schemas::search_path(index).and_then(|path| std::ffi::CString::new(path).ok()) {
+            Some(path) => server::with_setting(c"search_path", Some(&path), transform),
+            None => transform(),
+        }
     })
 }
 

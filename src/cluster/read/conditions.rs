@@ -6,8 +6,10 @@
 
 use super::functions::{self, has_same_text};
 use super::{estimate, groups, planning, whole_groups};
+use crate::cluster::deparse::operators;
 use crate::cluster::parameters::parameter;
 use crate::pg::compat::{self, list, pointers};
+use crate::pg::node::NodeRef;
 use crate::pg::{plan_tree, server};
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
@@ -155,9 +157,9 @@ impl Writer {
             if !means_the_same(self.root, expression, self.relations, self.outer) {
                 return None;
             }
-            let numbered = number(expression, (&raw mut *self).cast());
+            let numbered = operators::qualify(NodeRef::new(number(expression, (&raw mut *self).cast()))?).raw();
             let (names, is_joined) = (self.names, self.is_joined);
-            let text = server::with_portable_settings(|| deparse_expression(numbered, names, is_joined, false));
+            let text = server::with_portable_settings(|| deparse_expression(numbered, names, is_joined, true));
             Some(CStr::from_ptr(text).to_string_lossy().into_owned())
         }
     }
@@ -184,7 +186,10 @@ pub unsafe fn can_be_sent(root: *mut PlannerInfo, expression: *mut Node, relatio
 unsafe fn means_the_same(root: *mut PlannerInfo, expression: *mut Node, relations: Relids, outer: Relids) -> bool {
     let mut found = Found { root, relations, outer, collation: InvalidOid, derived: false };
     // SAFETY: the caller's promise.
-    let differs = unsafe { differs(expression, (&raw mut found).cast()) };
+    let differs = unsafe {
+        differs(expression, (&raw mut found).cast())
+            || NodeRef::new(expression).and_then(operators::unshippable).is_some()
+    };
     !differs && (found.derived || [InvalidOid, DEFAULT_COLLATION_OID].contains(&found.collation))
 }
 

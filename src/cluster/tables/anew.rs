@@ -2,7 +2,7 @@
 
 use super::everywhere::{Everywhere, ask};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, operator_schemas, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi;
@@ -32,7 +32,7 @@ impl Recipe {
         let all = statements(table, clauses)?;
         let (links, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|(step, _)| *step == LINKS);
         let (row_security, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(step, _)| *step == ROW_SECURITY);
-        let text = |some: Vec<(i32, String)>| some.into_iter().map(|(_, text)| text + ";\n").collect();
+        let text = |some| script(table, some);
         Ok(Self { table: text(rest), links: text(links), row_security: text(row_security) })
     }
 }
@@ -41,8 +41,13 @@ impl Recipe {
 pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::Error> {
     let (first, rest): (Vec<_>, Vec<_>) =
         statements(table, clauses)?.into_iter().partition(|(step, _)| *step < CONSTRAINTS);
-    let text = |some: Vec<(i32, String)>| some.into_iter().map(|(_, text)| text + ";\n").collect();
+    let text = |some| script(table, some);
     Ok((text(first), text(rest)))
+}
+
+/// Joins some of a table's statements into one script.
+fn script(table: Oid, statements: Vec<(i32, String)>) -> String {
+    operator_schemas::wrap(table, statements.into_iter().map(|(_, text)| text + ";\n").collect())
 }
 
 /// The statements, each with its step.

@@ -6,7 +6,7 @@ use super::views;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrRaise;
-use crate::pg::{server, subtransaction};
+use crate::pg::{operator_schemas, server, subtransaction};
 use crate::settings;
 use pgrx::prelude::*;
 use pgrx::{pg_sys, spi};
@@ -47,7 +47,11 @@ impl Definitions {
         })?;
         let is_shared = |number: i64| u32::try_from(number).is_ok_and(|oid| views::is_shared(pg_sys::Oid::from(oid)));
         let wanted = found.into_iter().filter(|(number, found)| found.step != VIEWS || is_shared(*number));
-        Ok(Self(wanted.map(|(_, found)| found).collect()))
+        let with_operators = |(number, found): (i64, Definition)| match u32::try_from(number) {
+            Ok(oid) => Definition { text: operator_schemas::wrap(oid.into(), found.text), ..found },
+            Err(_) => found,
+        };
+        Ok(Self(wanted.map(with_operators).collect()))
     }
 
     /// Makes on a node what can be made there, in whatever order they need each other.

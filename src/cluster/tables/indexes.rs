@@ -11,7 +11,7 @@ use crate::cluster::{connection, map};
 use crate::partitioning::convert::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::regclass::RegClass;
-use crate::pg::{OpenRel, error_fields, label, partition, partition_index, server};
+use crate::pg::{OpenRel, error_fields, label, operator_schemas, partition, partition_index, server};
 use pgrx::pg_sys::{self, IndexStmt, Oid, PlannedStmt, ProcessUtilityContext};
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
@@ -106,7 +106,8 @@ unsafe fn create_partitioned(
         let only = server::with_portable_settings(|| {
             Spi::get_one_with_args::<String>("SELECT pg_get_indexdef($1)", &[index.into()])
         });
-        let only = format!("{}; {}", done(only).unwrap_or_default(), validating(index, false));
+        let only = operator_schemas::wrap(index, done(only).unwrap_or_default());
+        let only = format!("{only}; {}", validating(index, false));
         for node in others {
             // SAFETY: the caller's promise; nothing is open.
             unsafe { partition_index::commit_and_go_on() };

@@ -3,7 +3,9 @@
 use super::checks::refused;
 use super::target::Target;
 use super::views;
+use crate::cluster::deparse::operators;
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use pgrx::pg_sys::{self, Node, NodeTag, Oid};
 use std::ffi::{CStr, c_void};
 
@@ -35,11 +37,16 @@ pub unsafe fn needs_session(part: *mut Node) -> bool {
     unsafe { visit_calls(part, (&raw mut search).cast()) }
 }
 
-/// Refuses functions that would not give on each node what they give here, in a statement whose constants are filled in.
+/// Refuses functions and operators that would not give on each node what they give here, in a statement whose constants are filled in.
 ///
 /// # Safety
 /// `query` must be what nodes get of a statement that writes to `table`, or a part of that.
 pub unsafe fn check(query: *mut Node, table: Oid, allowed: Allowed) -> Result<(), OrochiError> {
+    // SAFETY: an analysed statement is well-formed, and the handle does not outlive this call.
+    if let Some(construct) = unsafe { NodeRef::new(query) }.and_then(operators::unshippable) {
+        let hint = "Other nodes cannot resolve an implicit operator outside pg_catalog. Write each comparison with its operator, as in a = b.";
+        return Err(refused(table, &format!("cannot be modified by a statement with {construct}"), hint));
+    }
     let mut search = Calls { allowed, found: None };
     // SAFETY: the caller's promise.
     unsafe { visit_calls(query, (&raw mut search).cast()) };

@@ -8,11 +8,13 @@ use super::target::has_triggers;
 use super::text::{self, Pieces};
 use super::{key, returned::Returned, views};
 use crate::cluster::definition::Distribution;
+use crate::cluster::deparse::operators;
 use crate::cluster::parameters::{self, is_portable, parameter};
 use crate::cluster::place::{self, Wanted};
 use crate::cluster::{connection, map, unseen};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use crate::pg::partition::HashKey;
 use crate::pg::{OpenRel, plan_tree, server, statement};
 use pgrx::pg_sys::*;
@@ -40,6 +42,7 @@ impl Direct {
                 && !(*statement).hasSubLinks
                 && views::options(statement).is_null()
                 && (*entry).securityQuals.is_null()
+                && NodeRef::new(statement).and_then(operators::unshippable).is_none()
                 && !contain_volatile_functions(statement.cast());
             let Some(Distribution::Hash { group, .. }) = is_simple.then(|| Distribution::of((*entry).relid)).flatten()
             else {
@@ -137,13 +140,22 @@ unsafe extern "C-unwind" fn take_values(node: *mut Node, values: *mut c_void) ->
         if (*node).type_ == NodeTag::T_Query {
             return compat::mutate_query(node.cast(), take_values, values).cast();
         }
-        if !may_be_constant((*node).type_) || contain_var_clause(node) || !varies(node, std::ptr::null_mut()) {
+        if !may_be_constant((*node).type_)
+            || contain_var_clause(node)
+            || !varies(node, std::ptr::null_mut())
+            || NodeRef::new(node).is_some_and(has_placeholder)
+        {
             return compat::mutate_expression(node, take_values, values);
         }
         let found = &mut *values.cast::<Vec<*mut Node>>();
         found.push(node);
         parameter(found.len() as i32, node)
     }
+}
+
+/// Whether an expression may refer to the operand of a CASE, array cast or assignment around it, and so has no value of its own.
+fn has_placeholder(node: NodeRef) -> bool {
+    node.tag() == NodeTag::T_CaseTestExpr || node.any_child(&mut has_placeholder)
 }
 
 /// Whether an expression depends on the session or on parameters.

@@ -7,14 +7,29 @@ use super::node::Sender;
 use super::returned::Returned;
 use super::run::{self, Order};
 use super::target::Target;
-use super::{copy, text, transition};
+use super::{copy, key, text, transition};
+use crate::cluster::deparse::assignments;
 use crate::cluster::map::NodeId;
 use crate::pg::Rel;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use crate::pg::values::attributes;
 use pgrx::pg_sys::{self, CmdType, Node, NodeTag, Query, TargetEntry, Var};
 use std::ffi::c_void;
+
+/// Whether a statement moves rows whose new values the coordinator has to compute. [`update`] gets them from a RETURNING list, where
+/// SQL cannot express assignments to elements, fields or several columns.
+///
+/// # Safety
+/// `statement` must be an analysed UPDATE or DELETE of the target.
+pub unsafe fn needs_coordinator(statement: *mut Query, target: &Target) -> bool {
+    // SAFETY: only reads the statement, whose target list holds nodes.
+    unsafe {
+        target.key().is_some_and(|key| !key::stays(statement, key))
+            && !NodeRef::members((*statement).targetList).into_iter().all(assignments::is_plain_expression)
+    }
+}
 
 /// Does an UPDATE that changes the distribution column of rows on some nodes, and returns how many rows were written.
 ///
@@ -107,9 +122,6 @@ unsafe fn check(statement: *mut Query, table: Rel) -> Result<(), OrochiError> {
             if all.iter().any(|trigger| trigger.tgisinternal && pg_sys::RI_FKey_trigger_type(trigger.tgfoid) == 1) {
                 return refuse("while foreign keys refer to it");
             }
-        }
-        if pointers::<TargetEntry>((*statement).targetList).iter().any(|entry| (**entry).resjunk) {
-            return refuse("by an assignment to several columns from a subquery");
         }
         let mut relation = (*statement).resultRelation;
         if uses_others((*statement).returningList.cast(), (&raw mut relation).cast()) {

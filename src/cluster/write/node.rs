@@ -12,11 +12,13 @@ use super::text::Pieces;
 use super::triggers::Triggers;
 use super::{by_rows, checks, cursors, key, merge, moves, sent, text, views, with};
 use crate::cluster::definition::Distribution;
+use crate::cluster::deparse::operators;
 use crate::cluster::map::NodeId;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{Rel, error_fields, plan_tree};
+use crate::pg::node::NodeRef;
+use crate::pg::{Rel, error_fields, plan_tree, stack};
 use pgrx::pg_sys::*;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::ffi::CString;
@@ -105,6 +107,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 /// # Safety
 /// `node` must have begun.
 unsafe fn perform(node: *mut CustomScanState) {
+    stack::check_depth();
     // SAFETY: the caller's promise.
     unsafe {
         if std::mem::replace(&mut state(node).done, true) {
@@ -222,6 +225,7 @@ unsafe fn with_sent_rows(
     // SAFETY: the caller's promise.
     unsafe {
         if !(*statement).cteList.is_null()
+            || moves::needs_coordinator(statement, target)
             || checks::for_nodes(statement, table, Allowed::Random.at_most(target)).is_err()
         {
             return Ok(None);
@@ -456,6 +460,10 @@ unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, _ancestors: *mut
             let entry = list_nth((**statement).rtable, (**statement).resultRelation - 1).cast::<RangeTblEntry>();
             if checks::rows_are_there(*statement, (*entry).relid).is_err() {
                 let why = c"here, for the statement needs rows of other nodes";
+                return ExplainPropertyText(c"Rows Are Found".as_ptr(), why.as_ptr(), out);
+            }
+            if NodeRef::new(*statement).and_then(operators::unshippable).is_some() {
+                let why = c"on the coordinator, because an implicit operator cannot be shipped";
                 return ExplainPropertyText(c"Rows Are Found".as_ptr(), why.as_ptr(), out);
             }
             let text = text::for_part(copyObjectImpl((*statement).cast()).cast(), 0);

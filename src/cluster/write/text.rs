@@ -1,10 +1,10 @@
 //! What a node is asked to execute, as text.
 
 use crate::cluster::definition::Distribution;
-use crate::cluster::part;
+use crate::cluster::{deparse, part};
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::{Rel, plan_tree, server};
+use crate::pg::{Rel, plan_tree};
 use pgrx::pg_sys::{self, List, Node, NodeTag, Query, RangeTblEntry};
 use std::ffi::{CStr, CString, c_void};
 
@@ -32,9 +32,7 @@ pub unsafe fn of_parts(query: *mut Query, version: u64) -> String {
     // SAFETY: the caller's promise.
     unsafe {
         name_parts(query.cast(), (&raw mut names).cast());
-        server::with_portable_settings(|| {
-            CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned()
-        })
+        deparse::statement(query)
     }
 }
 
