@@ -1,10 +1,11 @@
 //! Statements that make partitions, as parts of the statement that needs them: no event trigger fires, and the user needs no rights for them.
 //!
 //! They are executed with all rights, for an owner may lack those that the schema, the tablespace or a type ask for. So no code of users may run: PostgreSQL evaluates functions
-//! in check constraints and indexes when a partition is attached. From there on the statement is the owner's.
+//! in check constraints and indexes when a partition is attached. [`OwnerGuard`] switches to the owner before that.
 
 use super::OpenRel;
 use super::error::OrochiError;
+use super::owner_guard::{self, OwnerGuard};
 use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_int, c_void};
@@ -75,6 +76,7 @@ struct Attaching {
     parent: pg_sys::Relation,
     partition: Oid,
     owner: Oid,
+    guard: Option<OwnerGuard>,
     /// How often the parent is open for others; `None` once PostgreSQL knows of them again.
     uses: Option<c_int>,
     previous: pg_sys::object_access_hook_type,
@@ -146,9 +148,7 @@ unsafe extern "C-unwind" fn on_access(
             && object == attaching.partition;
         if is_attached {
             attaching.end();
-            let (mut user, mut context) = (pg_sys::InvalidOid, 0);
-            pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
-            pg_sys::SetUserIdAndSecContext(attaching.owner, context | pg_sys::SECURITY_RESTRICTED_OPERATION as c_int);
+            attaching.guard = Some(OwnerGuard::install(attaching.owner));
         }
         if let Some(previous) = previous {
             previous(access, class, object, part, argument);
@@ -160,10 +160,12 @@ unsafe extern "C-unwind" fn on_access(
 pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
     let lock = pg_sys::ShareUpdateExclusiveLock;
     let open = OpenRel::table(parent, lock);
+    let indexes = owner_guard::fold_index_expressions(open.rel(), owner);
     let text = CString::new(statement).unwrap_or_default();
     let _untold = Untold::begin();
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);
-    let mut attaching = Attaching { parent: open.rel().raw(), partition, owner, uses: None, previous: None };
+    let mut attaching =
+        Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None, previous: None };
     // SAFETY: within a transaction; the parent is open and locked, and what the statement refers to outlives it.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
@@ -179,7 +181,9 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
         if attaching.uses.is_some() {
             OrochiError::Internal("a partition was attached unnoticed".into()).raise();
         }
+        drop(attaching);
         pg_sys::SetUserIdAndSecContext(user, context);
         pg_sys::CommandCounterIncrement();
     }
+    indexes.into_iter().for_each(|index| index.unlock(pg_sys::AccessShareLock));
 }

@@ -47,6 +47,7 @@ pub mod nested_query;
 pub mod node;
 pub mod operator_schemas;
 pub mod owned_values;
+mod owner_guard;
 pub mod page;
 pub mod page_delete;
 pub mod parallel;
