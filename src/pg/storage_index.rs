@@ -1,6 +1,5 @@
 //! The indexes of a storage relation: one, but for the time of a REINDEX CONCURRENTLY and after one that has failed (docs/storage.md, "The storage index").
 
-use super::error::OrochiError;
 use super::snapshot::Snap;
 use super::{OpenRel, Rel, heap, infallible};
 use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
@@ -62,40 +61,22 @@ fn open_as(state: State, lock: u32) -> OpenRel {
     index
 }
 
-/// Raises an error on a standby if the index has been built anew since the statement's snapshot, and so may lack tuples that this sees.
+/// On a standby, the statement's snapshot if the index may have been rebuilt after it was taken.
 #[inline]
-pub fn check_age(table: Rel, index: Rel) {
-    // SAFETY: a flag of the transaction.
-    if unsafe { infallible::TransactionStartedDuringRecovery() } && is_too_new(table, index) {
-        OrochiError::ReindexedSince { relation: table.name() }.raise();
-    }
-}
-
-#[cold]
-fn is_too_new(table: Rel, index: Rel) -> bool {
-    // SAFETY: an active snapshot is an MVCC one, and stays for the time of this call.
-    let Some(snapshot) = (unsafe { pg_sys::ActiveSnapshotSet().then(|| Snap::new(pg_sys::GetActiveSnapshot())) })
-    else {
-        return false;
+pub fn older_standby_snapshot(index: Rel) -> Option<Snap> {
+    // SAFETY: reads flags of this process. An active snapshot is an MVCC snapshot, and lives as long as the statement.
+    let snapshot = unsafe {
+        let on_standby = infallible::TransactionStartedDuringRecovery() && pg_sys::ActiveSnapshotSet();
+        on_standby.then(|| Snap::new(pg_sys::GetActiveSnapshot()))?
     };
-    let is_new = |cache, oid| written_by(cache, oid).is_some_and(|xid| snapshot.does_not_see(xid));
-    // Who makes, empties or rewrites a table gives the storage relation a new row as well.
-    if !is_new(SysCacheIdentifier::RELOID, index.oid()) || is_new(SysCacheIdentifier::RELOID, table.storage_relation())
-    {
-        return false;
-    }
-    // A plain build takes what the primary keeps for anybody, a concurrent one what it sees itself.
-    // SAFETY: plain variables of this process.
-    let is_unknown_to_primary =
-        unsafe { !pg_sys::hot_standby_feedback && pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 };
-    is_unknown_to_primary || is_new(SysCacheIdentifier::INDEXRELID, index.oid())
+    snapshot.does_not_see(written_by(index.oid())?).then_some(snapshot)
 }
 
-/// The transaction that has written a relation's row of a catalog.
-fn written_by(cache: SysCacheIdentifier::Type, oid: Oid) -> Option<pg_sys::TransactionId> {
+/// The transaction that has written a relation's row of pg_class.
+fn written_by(oid: Oid) -> Option<pg_sys::TransactionId> {
     // SAFETY: within a transaction; the row is read before it is released.
     unsafe {
-        let row = std::ptr::NonNull::new(pg_sys::SearchSysCache1(cache as i32, oid.into()))?;
+        let row = std::ptr::NonNull::new(pg_sys::SearchSysCache1(SysCacheIdentifier::RELOID as i32, oid.into()))?;
         let xid = heap::xmin(&*row.as_ref().t_data);
         pg_sys::ReleaseSysCache(row.as_ptr());
         Some(xid)

@@ -6,6 +6,7 @@ pub mod key;
 pub mod metapage;
 pub mod numbers;
 mod probe;
+mod rebuilt_index;
 mod relation;
 pub mod row;
 pub mod row_image;

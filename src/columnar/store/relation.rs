@@ -2,7 +2,7 @@
 
 use super::key::{Item, Key, KeyRange, RowNumber};
 use super::probe::Probe;
-use super::tid;
+use super::{rebuilt_index, tid};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::infallible;
 use crate::pg::keyscan::{KeyScan, contains};
@@ -102,15 +102,19 @@ impl Store {
     /// The first is the one that is read.
     #[inline]
     pub(super) fn indexes(&self) -> &[OpenRel] {
-        self.indexes.get_or_init(|| {
-            let indexes = storage_index::open(self.storage.rel(), self.lock);
-            let Some(valid) = indexes.first() else {
-                let name = self.table.name();
-                OrochiError::Internal(format!("storage relation of columnar table \"{name}\" has no index")).raise();
-            };
-            storage_index::check_age(self.table, valid.rel());
-            indexes
-        })
+        self.indexes.get().map_or_else(|| self.open_indexes(), Vec::as_slice)
+    }
+
+    fn open_indexes(&self) -> &[OpenRel] {
+        let indexes = self.indexes.get_or_init(|| storage_index::open(self.storage.rel(), self.lock));
+        let Some(valid) = indexes.first() else {
+            let name = self.table.name();
+            OrochiError::Internal(format!("storage relation of columnar table \"{name}\" has no index")).raise();
+        };
+        if let Some(snapshot) = storage_index::older_standby_snapshot(valid.rel()) {
+            rebuilt_index::verify(self, snapshot);
+        }
+        indexes
     }
 
     /// Lets go of the relations without closing them: after an ERROR the resource owner has done so.
