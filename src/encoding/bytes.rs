@@ -8,7 +8,7 @@ use super::{EncodingError, Result};
 pub(super) const CHECKSUM_LEN: usize = 8;
 
 /// XXH3-64 with seed 0, the checksum of every block.
-pub(super) fn checksum(bytes: &[u8]) -> u64 {
+pub fn checksum(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
 }
 

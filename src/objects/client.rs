@@ -14,7 +14,7 @@ use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
@@ -101,11 +101,34 @@ impl Bucket {
         }
     }
 
-    /// Objects whose keys begin with a prefix and follow `after`, in the order of their keys, at most `limit` and 1,000. Fewer come only at the end.
+    /// Checks that the bucket can be listed.
+    pub async fn probe(&self) -> Result<(), Fault> {
+        let sent = self.client.list_objects_v2().bucket(&self.name).max_keys(1).send().await;
+        sent.map(drop).map_err(|error| self.fault("", error))
+    }
+
+    /// The next objects whose keys begin with a prefix and follow `after`, in key order, at most `limit` and 1,000. Empty only at the end.
     pub async fn list(&self, prefix: &str, after: Option<&str>, limit: i32) -> Result<Vec<Object>, Fault> {
         let request = self.client.list_objects_v2().bucket(&self.name).prefix(prefix).max_keys(limit);
-        let answer = request.set_start_after(after.map(str::to_owned)).send().await;
-        let answer = answer.map_err(|error| self.fault(prefix, error))?;
+        let mut request = request.set_start_after(after.map(str::to_owned));
+        let started = Instant::now();
+        // S3 returns truncated pages without keys where it skips many delete markers.
+        let answer = loop {
+            let page = request.clone().send().await.map_err(|error| self.fault(prefix, error))?;
+            let token = page.next_continuation_token().filter(|token| !token.is_empty());
+            if !page.contents().is_empty() || !page.is_truncated().unwrap_or(token.is_some()) {
+                break page;
+            }
+            if token.is_none()
+                || token == request.get_continuation_token().as_deref()
+                || started.elapsed() > REQUEST_LIMIT
+            {
+                return Err(Fault::Other {
+                    why: format!("the listing of \"{prefix}\" is truncated and does not advance"),
+                });
+            }
+            request = request.set_continuation_token(token.map(str::to_owned));
+        };
         let object = |found: &aws_sdk_s3::types::Object| Object {
             key: found.key().unwrap_or_default().to_owned(),
             bytes: found.size().and_then(|bytes| bytes.try_into().ok()).unwrap_or(0),

@@ -25,6 +25,8 @@ pub enum Fault {
     Unreachable { why: String },
     #[error("object \"{key}\" does not exist")]
     Gone { key: String },
+    #[error("checksum mismatch in object \"{key}\"")]
+    ChecksumMismatch { key: String },
     /// Anything else that the object store says.
     #[error("the object store has reported an error")]
     Other { why: String },
@@ -40,6 +42,7 @@ impl Fault {
             Self::WrongKey { .. } => ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
             Self::Denied { .. } => ERRCODE_INSUFFICIENT_PRIVILEGE,
             Self::Gone { .. } => ERRCODE_UNDEFINED_FILE,
+            Self::ChecksumMismatch { .. } => ERRCODE_DATA_CORRUPTED,
             Self::Other { .. } => ERRCODE_IO_ERROR,
         }
     }
@@ -70,6 +73,9 @@ impl Fault {
                 "Look whether the object store runs, and at orochi.s3_endpoint and orochi.s3_region."
             }
             Self::Gone { .. } => "Somebody has deleted it. Restore it in the bucket, if the bucket keeps versions.",
+            Self::ChecksumMismatch { .. } => {
+                "Retry. If the error persists, restore the object from an earlier version or a backup."
+            }
             Self::Other { .. } => "Try again, and look at the log of the object store if it happens again.",
         }
     }

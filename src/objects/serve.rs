@@ -253,8 +253,7 @@ impl Shared {
             return result.clone();
         }
         let slow = || Fault::Unreachable { why: format!("no answer for {} s", PROBE_LIMIT.as_secs()) };
-        let result =
-            timeout(PROBE_LIMIT, self.bucket.list("", None, 1)).await.unwrap_or_else(|_| Err(slow())).map(drop);
+        let result = timeout(PROBE_LIMIT, self.bucket.probe()).await.unwrap_or_else(|_| Err(slow()));
         *probed = Some((Instant::now(), result.clone()));
         result
     }

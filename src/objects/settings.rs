@@ -40,6 +40,7 @@ static CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(128);
 
 /// A day: backups, snapshots and standbys of yesterday still find what they need.
 static KEEP_MINUTES: GucSetting<i32> = GucSetting::<i32>::new(1_440);
+static CLEANUP_INTERVAL_MS: GucSetting<i32> = GucSetting::<i32>::new(60_000);
 
 /// The secret key, in memory that PostgreSQL keeps as long as the setting has the value.
 static SECRET: AtomicPtr<c_char> = AtomicPtr::new(null_mut());
@@ -144,6 +145,16 @@ pub fn init() {
         GucContext::Sighup,
         GucFlags::UNIT_MIN,
     );
+    GucRegistry::define_int_guc(
+        c"orochi.object_cleanup_interval",
+        c"Time between two searches for unused objects.",
+        c"At most one second if orochi.object_keep_minutes is 0.",
+        &CLEANUP_INTERVAL_MS,
+        100,
+        3_600_000,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
+    );
 }
 
 fn text(setting: &GucSetting<Option<CString>>) -> String {
@@ -199,6 +210,12 @@ pub fn cache_bytes() -> usize {
 /// `orochi.object_keep_minutes`.
 pub fn keep() -> Duration {
     Duration::from_secs(60 * u64::try_from(KEEP_MINUTES.get()).unwrap_or(0))
+}
+
+/// Time between two searches for unused objects.
+pub fn cleanup_interval() -> Duration {
+    let interval = Duration::from_millis(CLEANUP_INTERVAL_MS.get().unsigned_abs().into());
+    if keep().is_zero() { interval.min(Duration::from_secs(1)) } else { interval }
 }
 
 /// Calls `fits` with the value of a setting; says why it does not.

@@ -5,7 +5,8 @@
 //! with the place in the WAL, and deleted once `orochi.object_keep_minutes` have passed, all standbys have come to that place, and no copy of the database
 //! needs them ([`holders`]).
 
-use super::{done, holders};
+use super::retention::{self, EXPIRED};
+use super::{done, holders, publisher};
 use crate::columnar::am;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, far};
@@ -21,24 +22,24 @@ use std::time::Duration;
 
 /// A request may take a minute, and one is made at a time.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
-/// Longest time between two looks.
-const INTERVAL: Duration = Duration::from_secs(60);
 /// Objects that are deleted in one transaction.
 const BATCH: i64 = 100;
+/// A key that no object has. A copy of a database queues it for a group that it may not delete, but has to retain.
+const RETENTION_MARKER: &str = "retained";
 
 /// Registers the job. Once, in `_PG_init`.
 pub fn register() {
-    jobs::register(JobSpec { name: "objects", interval, stall_limit: STALL_LIMIT, run });
-}
-
-fn interval() -> Duration {
-    objects::keep().clamp(Duration::from_secs(1), INTERVAL)
+    jobs::register(JobSpec { name: "objects", interval: objects::cleanup_interval, stall_limit: STALL_LIMIT, run });
 }
 
 fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let mut report = JobReport::default();
     // Without an object store there is nothing to do, and health() says why it cannot be reached.
-    if !objects::are_complete() || server::transaction(groups).is_empty() || crate::objects::ask::probe().is_err() {
+    if !objects::are_complete() || server::transaction(holders::table).is_none() {
+        return Ok(report);
+    }
+    publisher::publish_others(context, |other| !other.connectable);
+    if server::transaction(groups).is_empty() || crate::objects::ask::probe().is_err() {
         return Ok(report);
     }
     for group in server::transaction(groups) {
@@ -49,13 +50,12 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         context.progress();
     }
     // Others have to know what is needed here before anything is deleted.
-    let renewal = context.attempt("noting which objects are needed", holders::renewal);
-    let Some(true) = renewal.map(|renewal| {
-        renewal.is_none_or(|list| context.attempt("telling which objects are needed", || list.write()).is_some())
-    }) else {
+    if !publisher::publish_own(context) {
         return Ok(report);
-    };
+    }
     while !context.should_stop()
+        && server::transaction(has_expired_objects)
+        && publisher::publish_others(context, |_| true)
         && let Some(deleted @ 1..) = context.attempt("deleting unused objects", || delete_some(context))
     {
         report.work_done += deleted;
@@ -102,7 +102,13 @@ fn look(group: &Group) {
     if !live.is_empty() && group.live.as_ref() == Some(&live) {
         return;
     }
-    let unused = if group.is_own { unused(group.id as u64, &live) } else { Ok(Vec::new()) };
+    let prefix = far::prefix(group.id as u64);
+    let unused = if group.is_own {
+        unused(group.id as u64, &live)
+    } else {
+        let is_released_now = live.is_empty() && group.live.as_ref() != Some(&live);
+        Ok(is_released_now.then(|| format!("{prefix}{RETENTION_MARKER}")).into_iter().collect())
+    };
     let unused = unused.map_err(|fault| fault.at("could not list objects".into())).or_raise();
     if let Some(table) = &table {
         // Queries there that are older than all here end before the objects go.
@@ -113,7 +119,8 @@ fn look(group: &Group) {
         FROM pg_catalog.unnest($1) k ON CONFLICT DO NOTHING";
     // Nothing may come later but what was on its way when the move failed.
     let forget =
-        "DELETE FROM orochi_internal.object_group WHERE group_id = $1 AND unused_at < now() - interval '5 minutes'";
+        "DELETE FROM orochi_internal.object_group WHERE group_id = $1 AND unused_at < now() - interval '5 minutes'
+        AND NOT EXISTS (SELECT FROM orochi_internal.unused_object u WHERE pg_catalog.starts_with(u.key, $2))";
     let remember = "UPDATE orochi_internal.object_group SET live = $2, unused_at = CASE WHEN $2 = '{}' THEN COALESCE(unused_at, now()) END
         WHERE group_id = $1 AND (live IS DISTINCT FROM $2 OR (unused_at IS NULL) <> ($2 <> '{}'))";
     let is_over = live.is_empty() && unused.is_empty();
@@ -122,7 +129,7 @@ fn look(group: &Group) {
     }
     done(Spi::run_with_args(remember, &[group.id.into(), live.into()]));
     if is_over {
-        done(Spi::run_with_args(forget, &[group.id.into()]));
+        done(Spi::run_with_args(forget, &[group.id.into(), prefix.into()]));
     }
 }
 
@@ -151,22 +158,23 @@ fn unused(group: u64, live: &[i64]) -> Result<Vec<String>, Fault> {
     }
 }
 
-/// Deletes objects whose time is over; returns how many.
+fn has_expired_objects() -> bool {
+    let query = format!("SELECT EXISTS (SELECT FROM orochi_internal.unused_object u WHERE {EXPIRED})");
+    done(Spi::get_one_with_args(&query, &[retention::keep_minutes()])) == Some(true)
+}
+
+/// Deletes expired objects that no other database holds; returns how many.
 fn delete_some(context: &JobContext) -> u64 {
-    let minutes = objects::keep().as_secs() / 60;
-    let due = "SELECT EXISTS (SELECT FROM orochi_internal.unused_object WHERE unused_at <= now() - pg_catalog.make_interval(mins => $1))";
-    if done(Spi::get_one_with_args(due, &[(minutes as i32).into()])) != Some(true) {
-        return 0;
-    }
-    let query = "SELECT u.key FROM orochi_internal.unused_object u
-        WHERE u.unused_at <= now() - pg_catalog.make_interval(mins => $1) AND pg_catalog.split_part(u.key, '/', 3) <> ALL ($3)
-            AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_replication r WHERE r.replay_lsn < u.unused_lsn
-                AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))
-            AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots s WHERE s.slot_type = 'physical' AND s.restart_lsn < u.unused_lsn)
-        ORDER BY u.unused_at LIMIT $2";
+    let query = format!(
+        "SELECT u.key FROM orochi_internal.unused_object u WHERE {EXPIRED} AND pg_catalog.split_part(u.key, '/', 3) <> ALL ($3)
+        ORDER BY u.unused_at LIMIT $2"
+    );
     let keys: Vec<String> = done(Spi::connect(|client| {
-        let rows =
-            client.select(query, None, &[(minutes as i32).into(), BATCH.into(), holders::held_by_others().into()])?;
+        let rows = client.select(
+            &query,
+            None,
+            &[retention::keep_minutes(), BATCH.into(), holders::held_by_others().into()],
+        )?;
         rows.filter_map(|row| row.get::<String>(1).transpose()).collect()
     }));
     for key in &keys {

@@ -1,15 +1,18 @@
 //! Who needs which objects, when there are copies of a database.
 //!
 //! A database that was copied, by CREATE DATABASE or with its whole server, reads the objects of the original. So each database keeps a list in the bucket
-//! of the groups that its chunks need, and nothing is deleted that is on the list of another one. Two copies must not share a list. One that is at another
+//! of the groups that its chunks, backups and standbys need, and nothing is deleted that is on the list of another one. Two copies must not share a list. One that is at another
 //! place than who wrote the list begins its own. So does one that finds there what it has not written: a copy of the whole disk has written it.
 
 use super::done;
+use super::retention::{self, EXPIRED};
 use crate::columnar::stripe::far;
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;
+use crate::objects::settings;
 use crate::pg::error::OrRaise;
-use crate::pg::{random, server};
+use crate::pg::{random, select, server};
+use crate::workers::EXTENSION;
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -30,11 +33,18 @@ struct List {
     /// Seconds since 1970.
     written: u64,
     groups: Vec<i64>,
+    /// The writer's `orochi.object_keep_minutes`, in seconds: its backups outlive it by that long.
+    #[serde(default)]
+    keep: u64,
 }
 
 impl List {
     fn age(&self) -> Duration {
         Duration::from_secs(now().saturating_sub(self.written))
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.age() >= FORGOTTEN.saturating_add(Duration::from_secs(self.keep))
     }
 }
 
@@ -44,6 +54,12 @@ fn now() -> u64 {
 
 fn key(holder: i64) -> String {
     format!("{PREFIX}{holder:016x}")
+}
+
+/// The table that identifies this database's list; `None` without the extension, or with a version that has no tiers.
+pub fn table() -> Option<pg_sys::Oid> {
+    let query = "SELECT pg_catalog.to_regclass('orochi_internal.object_holder')::pg_catalog.oid";
+    server::database::has_extension(EXTENSION).then(|| done(select::one(query, &[]))).flatten()
 }
 
 /// A list that has to be written, and its key.
@@ -59,8 +75,12 @@ impl Renewal {
 
 /// What the database has to say anew about the groups that it needs; None if the bucket knows. What it is going to write is noted here first.
 pub fn renewal() -> Option<Renewal> {
-    let needed = "SELECT COALESCE(pg_catalog.array_agg(group_id ORDER BY group_id), '{}') FROM orochi_internal.object_group WHERE unused_at IS NULL";
-    let groups = done(Spi::get_one::<Vec<i64>>(needed)).unwrap_or_default();
+    let needed = format!(
+        "SELECT COALESCE(pg_catalog.array_agg(g.group_id ORDER BY g.group_id), '{{}}') FROM orochi_internal.object_group g
+        WHERE g.unused_at IS NULL OR pg_catalog.lpad(pg_catalog.to_hex(g.group_id), 16, '0') IN (
+            SELECT pg_catalog.split_part(u.key, '/', 3) FROM orochi_internal.unused_object u WHERE NOT {EXPIRED})"
+    );
+    let groups = done(Spi::get_one_with_args::<Vec<i64>>(&needed, &[retention::keep_minutes()])).unwrap_or_default();
     let noted = done(Spi::connect(|client| {
         let found = client.select("SELECT holder, place, tokens FROM orochi_internal.object_holder", Some(1), &[])?;
         if found.is_empty() {
@@ -72,22 +92,24 @@ pub fn renewal() -> Option<Renewal> {
     if noted.is_none() && groups.is_empty() {
         return None;
     }
-    let place = place();
+    let (place, keep) = (place(), settings::keep().as_secs());
     let known = noted.filter(|((_, known), _)| *known == place).and_then(|((holder, _), tokens)| {
         let list = read(&key(holder)).map_err(fail).or_raise();
         let is_own = list.as_ref().is_none_or(|list| tokens.contains(&(list.token as i64)));
         is_own.then_some((holder, list))
     });
     let (holder, list) = known.unwrap_or_else(|| (random::number() as i64, None));
-    if list.as_ref().is_some_and(|list| list.groups == groups && list.age() < RENEWED) {
+    if list.as_ref().is_some_and(|list| list.groups == groups && list.keep == keep && list.age() < RENEWED) {
         return None;
     }
     let token = random::number();
     // The server may end before or after the list is written.
     let tokens: Vec<i64> = list.map(|list| list.token as i64).into_iter().chain([token as i64]).collect();
     let note = "WITH old AS (DELETE FROM orochi_internal.object_holder) INSERT INTO orochi_internal.object_holder VALUES ($1, $2, $3)";
+    // Losing the token in a crash would orphan the list, which then holds its groups until it is abandoned.
+    server::set_for_transaction(c"synchronous_commit", c"local");
     done(Spi::run_with_args(note, &[holder.into(), place.into(), tokens.into()]));
-    Some(Renewal(key(holder), List { token, written: now(), groups }))
+    Some(Renewal(key(holder), List { token, written: now(), groups, keep }))
 }
 
 /// The groups that other databases need, as their objects' keys name them.
@@ -100,9 +122,10 @@ pub fn held_by_others() -> Vec<String> {
         after = Some(last.key.clone());
         for other in found.into_iter().map(|object| object.key).filter(|key| Some(key) != own.as_ref()) {
             match read(&other).map_err(fail).or_raise() {
-                Some(list) if list.age() < FORGOTTEN => held.extend(list.groups),
+                Some(list) if !list.is_abandoned() => held.extend(list.groups),
                 Some(_) => Objects::default().delete(&other).map_err(fail).or_raise(),
-                None => {}
+                // It was listed a moment ago, and the next run lists again.
+                None => fail(Fault::Gone { key: other }).raise(),
             }
         }
     }
@@ -111,7 +134,10 @@ pub fn held_by_others() -> Vec<String> {
 
 /// Reads a list. None if it is not there.
 fn read(key: &str) -> Result<Option<List>, Fault> {
-    match Objects::default().get(key, None) {
+    let get = || Objects::default().get(key, None);
+    match get() {
+        // A list has no checksum, and one wrong digit would release a group.
+        Ok(bytes) if bytes != get()? => Err(Fault::Other { why: format!("two reads of object \"{key}\" differ") }),
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
             .map_err(|error| Fault::Other { why: format!("object \"{key}\" is not a list of groups: {error}") }),

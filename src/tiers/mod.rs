@@ -3,10 +3,13 @@
 //! - [`moving`]: `move_chunk_to_tier`. `schema.sql` has the moves that there were, and which objects belong to which.
 //! - [`status`]: which chunk is where. `policy.sql`: moving them by age.
 //! - [`cleaner`]: deleting objects that nobody needs any more, and [`holders`]: what copies of the database need.
+//! - [`retention`]: what backups and standbys need. [`publisher`]: who writes the holder lists.
 
 mod cleaner;
 mod holders;
 mod moving;
+mod publisher;
+mod retention;
 mod status;
 
 use crate::pg::error::OrochiError;

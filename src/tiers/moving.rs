@@ -1,5 +1,6 @@
 //! Moving a chunk to another tier.
 
+use super::publisher::Publication;
 use super::status::Placement;
 use super::{Tier, as_keeper, done, tables_of};
 use crate::columnar::am;
@@ -14,7 +15,8 @@ use crate::pg::{OpenRel, random, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
-/// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails.
+/// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails. Then publishes the
+/// holder list, so that a copy of the server cannot delete them.
 const NOTER: BackgroundTask = BackgroundTask { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
 
 /// Entry function of that process.
@@ -22,14 +24,19 @@ const NOTER: BackgroundTask = BackgroundTask { kind: c"orochi tier noter", funct
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_note_objects_main(_argument: pg_sys::Datum) {
+    let mut publication: Option<Publication> = None;
     background_task::serve(|[chunk, group], _| {
+        if let Some(publication) = &mut publication {
+            return publication.step();
+        }
         // What is stored next is not in the database, so the note has to be on disk before.
         // SAFETY: a setting of this process.
         unsafe { pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as i32 };
         let statement = "INSERT INTO orochi_internal.object_group (group_id, database, chunk)
             SELECT $1, d.oid, $2 FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()";
         done(Spi::run_with_args(statement, &[group.into(), Oid::from(chunk as u32).into()]));
-        false
+        publication = Some(Publication::default());
+        true
     });
 }
 

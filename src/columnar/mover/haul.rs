@@ -8,7 +8,7 @@ use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::blob::{self, BlobWriter};
 use crate::columnar::stripe::{self, Described, OpenStripe, far};
 use crate::columnar::write::write_buffer;
-use crate::encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta};
+use crate::encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;
 use crate::pg::Rel;
@@ -70,11 +70,27 @@ pub fn back(table: Rel) -> Result<Hauled, OrochiError> {
             writer.append(&store, &bytes);
         }
         let whole = copy(&store, &open, source.len, writer)?;
+        verify(&store, StripeMeta { blob: whole, far: None, ..described.meta }, &source)?;
         replace(&store, described, whole, None)?;
         hauled.stripes += 1;
         hauled.bytes += source.len;
     }
     Ok(hauled)
+}
+
+/// Verifies the checksum of every vector in the local copy of a stripe, before that replaces the objects it was downloaded from.
+fn verify(store: &Store, copy: StripeMeta, source: &FarRef) -> Result<(), OrochiError> {
+    let (open, mut bytes) = (stripe::open(store, copy)?, AlignedBuf::new());
+    for column in 0..open.footer().columns().len() {
+        for entry in open.directory(store, column)?.entries() {
+            pgrx::check_for_interrupts!();
+            read(store, &open, entry.offset, entry.stored_len.into(), &mut bytes)?;
+            if checksum(bytes.as_slice()) != entry.checksum {
+                return Err(fail(store, &Fault::ChecksumMismatch { key: far::key(source, entry.offset / far::PART) }));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn fail(store: &Store, fault: &Fault) -> OrochiError {

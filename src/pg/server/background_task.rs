@@ -4,7 +4,7 @@
 //! it, and it need not wait for the session's locks, nor behind others who do.
 
 use super::worker::{self, Failure};
-use crate::pg::server;
+use crate::pg::server::{self, database};
 use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_sys};
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::AssertUnwindSafe;
@@ -127,7 +127,12 @@ impl BackgroundTask {
     /// Has the work done. It is committed when this returns, and stays if the session's transaction rolls back. An ERROR meanwhile, such as a
     /// request to cancel the statement, ends the process first.
     pub fn run(&self, arguments: Arguments) -> Result<(), Failure> {
-        self.send(1, PATIENCE, false, arguments).unwrap_or_else(|| {
+        self.run_in(database::current(), arguments)
+    }
+
+    /// The same in any database of the server, even one that is closed to connections.
+    pub fn run_in(&self, database: pg_sys::Oid, arguments: Arguments) -> Result<(), Failure> {
+        self.send(database, 1, PATIENCE, false, arguments).unwrap_or_else(|| {
             Err(Failure {
                 sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
                 message: "No background process could be started: all of max_worker_processes are in use.".into(),
@@ -138,17 +143,19 @@ impl BackgroundTask {
 
     /// The same for work that the session can do itself; false if it has to, because there is no room for a process, or because the process waits for the session.
     pub fn offer(&self, arguments: Arguments) -> Result<bool, Failure> {
-        self.send(1, LITTLE_PATIENCE, true, arguments).map_or(Ok(false), |result| result.map(|()| true))
+        self.send(database::current(), 1, LITTLE_PATIENCE, true, arguments)
+            .map_or(Ok(false), |result| result.map(|()| true))
     }
 
     /// The same for work that need not be done, by up to so many processes at a time, or as many as there is room for.
     pub fn offer_to(&self, most: usize, arguments: Arguments) -> Result<(), Failure> {
-        self.send(most, LITTLE_PATIENCE, false, arguments).unwrap_or(Ok(()))
+        self.send(database::current(), most, LITTLE_PATIENCE, false, arguments).unwrap_or(Ok(()))
     }
 
     /// Has the work done; `None` if there is no room for a process, or if it was ended for its silence, which is looked for if `watched`.
     fn send(
         &self,
+        database: pg_sys::Oid,
         most: usize,
         patience: Duration,
         watched: bool,
@@ -163,7 +170,7 @@ impl BackgroundTask {
             let order = |number: usize| Order {
                 leader: pg_sys::MyProc,
                 leader_pid: pg_sys::MyProcPid,
-                database: pg_sys::MyDatabaseId,
+                database,
                 memory: pg_sys::dsm_segment_handle(segment),
                 number: number as u32,
                 lock_timeout: pg_sys::LockTimeout,
@@ -281,7 +288,7 @@ pub fn serve(mut work: impl FnMut(Arguments, &Turns) -> bool) {
     if !unsafe { pg_sys::BecomeLockGroupMember(order.leader, order.leader_pid) } {
         return;
     }
-    worker::begin(Some(order.database));
+    worker::begin_even_if_closed(order.database);
     worker::set(&ALONE);
     // SAFETY: settings of this process. What it writes has reached the disk when what the session writes afterwards has.
     unsafe {

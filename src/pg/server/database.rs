@@ -10,6 +10,8 @@ pub struct Database {
     pub oid: pg_sys::Oid,
     /// Whether connections are possible: allowed, and not left half dropped.
     pub connectable: bool,
+    /// Neither template0 nor half dropped.
+    pub may_have_data: bool,
 }
 
 /// Every database of the server. Only in a transaction; a connection to no database suffices.
@@ -31,7 +33,10 @@ pub fn list() -> Vec<Database> {
             /// `datconnlimit` of a database whose DROP was interrupted.
             const INVALID: i32 = -2;
             let connectable = form.datallowconn && form.datconnlimit != INVALID;
-            databases.push(Database { oid: form.oid, connectable });
+            /// `Template0DbOid`
+            const TEMPLATE0: u32 = 4;
+            let may_have_data = form.datconnlimit != INVALID && form.oid.to_u32() != TEMPLATE0;
+            databases.push(Database { oid: form.oid, connectable, may_have_data });
         }
         pg_sys::table_endscan(scan);
         pg_sys::table_close(relation, pg_sys::AccessShareLock as pg_sys::LOCKMODE);

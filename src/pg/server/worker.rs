@@ -70,12 +70,21 @@ impl WorkerSpec {
 /// Lets the worker be terminated, interrupted and reconfigured like a backend, then connects it to a database, or
 /// to the shared catalogs only. Call first. Raises if the database is gone.
 pub fn begin(database: Option<pg_sys::Oid>) {
+    connect(database, 0);
+}
+
+/// The same for a database that may be closed to connections.
+pub fn begin_even_if_closed(database: pg_sys::Oid) {
+    connect(Some(database), pg_sys::BGWORKER_BYPASS_ALLOWCONN);
+}
+
+fn connect(database: Option<pg_sys::Oid>, flags: u32) {
     take_signals();
     // SAFETY: called once, in a background worker that was registered for a database connection.
     unsafe {
         match database {
-            Some(oid) => pg_sys::BackgroundWorkerInitializeConnectionByOid(oid, pg_sys::InvalidOid, 0),
-            None => pg_sys::BackgroundWorkerInitializeConnection(std::ptr::null(), std::ptr::null(), 0),
+            Some(oid) => pg_sys::BackgroundWorkerInitializeConnectionByOid(oid, pg_sys::InvalidOid, flags),
+            None => pg_sys::BackgroundWorkerInitializeConnection(std::ptr::null(), std::ptr::null(), flags),
         }
     }
     set(OWN_SETTINGS);

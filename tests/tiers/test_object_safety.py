@@ -1,0 +1,176 @@
+"""No object is deleted while a backup, a copy or a standby needs it, and none is replaced by damaged bytes."""
+
+import base64
+import itertools
+import re
+import time
+
+import pytest
+
+from harness import process, settings
+from harness.objects import ObjectServer
+from harness.s3_proxy import s3_proxy
+from harness.session import ok, perform
+
+pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar chunks")]
+INTACT = "SELECT count(*) FROM t WHERE word = md5(id::text)"
+KEEP = "orochi.object_keep_minutes"
+#: Seconds for several runs of the cleaner.
+SEVERAL_RUNS = 1.5
+
+
+@pytest.fixture
+def store():
+    server = ObjectServer()
+    try:
+        yield server.start()
+    finally:
+        server.destroy()
+
+
+@pytest.fixture
+def proxy(store):
+    with s3_proxy(store) as running:
+        yield running
+
+
+@pytest.fixture
+def origin(store, proxy, make_server):
+    """A server whose database "db" has the cold table t."""
+    server = make_server(config={**store.settings(), "orochi.s3_endpoint": f"http://127.0.0.1:{proxy.server_port}", KEEP: 0,
+                                 "orochi.object_cleanup_interval": "200ms", "orochi.object_cache_mb": 0, "autovacuum": "off", "max_worker_processes": 16})
+    server.create_database("db")
+    server.psql("""CREATE TABLE t (id int, word text) USING columnar; SET orochi.row_store_rows = 0;
+        INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 5000) i; SELECT orochi.move_chunk_to_tier('t', 'cold')""", "db")
+    return server
+
+
+def drop(server, database="db"):
+    """Drops the table, and gives the cleaner the chance to delete its objects."""
+    server.query("DROP TABLE t", database=database)
+    noticed = "SELECT bool_and(unused_at IS NOT NULL) FROM orochi_internal.object_group"
+    process.wait_until(lambda: server.scalar(noticed, database=database) == "t", 60, "the cleaner notices the DROP", 0.1)
+    time.sleep(SEVERAL_RUNS)
+
+
+def has_chunks(store):
+    return any(key.startswith("orochi/chunks/") for key in store.stored())
+
+
+def wait_for_deletion(store):
+    process.wait_until(lambda: not has_chunks(store), 60, "the objects are deleted", 0.2)
+
+
+def set_retention(server, minutes):
+    server.configure({KEEP: minutes})
+    server.restart()
+
+
+@pytest.mark.parametrize("database", ["db", "cloned"])
+def test_copy_respects_the_retention_of_the_original(origin, store, copies, database):
+    """Also that of a database which did not store the objects itself."""
+    staging = origin.backup("staging")
+    copies.append(staging)
+    drop(staging.start())
+    if database == "cloned":
+        origin.query("CREATE DATABASE cloned TEMPLATE db")
+        drop(origin)
+    set_retention(origin, 1440)
+    origin.query("UPDATE orochi_internal.unused_object SET unused_at = unused_at - interval '2 days'", database="db")
+    backup = origin.backup("backup")
+    copies.append(backup)
+    drop(origin, database)
+    assert backup.start().scalar(INTACT, database=database) == "5000"
+    set_retention(backup, 0)
+    drop(backup, database)
+    set_retention(origin, 0)
+    wait_for_deletion(store)
+
+
+def test_objects_are_protected_from_the_start(origin, copies):
+    """The original's cleaner has not run since the move."""
+    origin.configure({KEEP: 1440, "orochi.object_cleanup_interval": "1h"})
+    origin.restart()
+    time.sleep(SEVERAL_RUNS)
+    origin.psql("SELECT orochi.move_chunk_to_tier('t', 'warm'); SELECT orochi.move_chunk_to_tier('t', 'cold')", "db")
+    copies.append(origin.backup("staging", {KEEP: 0}))
+    drop(copies[0].start())
+    assert origin.scalar(INTACT, database="db") == "5000"
+
+
+@pytest.mark.parametrize("options", ["ALLOW_CONNECTIONS false IS_TEMPLATE true", "CONNECTION LIMIT 0"])
+def test_database_copy_without_a_worker(origin, store, options):
+    origin.query(f"CREATE DATABASE saved TEMPLATE db {options}")
+    origin.query("ALTER DATABASE saved SET default_transaction_read_only = on")
+    drop(origin)
+    origin.query("ALTER DATABASE saved ALLOW_CONNECTIONS true; ALTER DATABASE saved RESET ALL")
+    assert origin.restart().scalar(INTACT, database="saved") == "5000"
+    drop(origin, "saved")
+    wait_for_deletion(store)
+
+
+def test_disconnected_standby(origin, store, copies):
+    """It has received the DROP, but not replayed it."""
+    origin.query("SELECT pg_create_physical_replication_slot('delayed', true), pg_create_physical_replication_slot('never_used')")
+    standby = origin.replica(config={"primary_slot_name": "delayed", "recovery_min_apply_delay": "3d", "wal_receiver_status_interval": 1})
+    copies.append(standby)
+    origin.query("CREATE TABLE replay_stops_here ()")
+    drop(origin)
+    standby.stop()
+    time.sleep(SEVERAL_RUNS)
+    assert standby.start().scalar(INTACT, database="db") == "5000"
+    standby.configure({"recovery_min_apply_delay": 0})
+    standby.reload()
+    wait_for_deletion(store)
+
+
+def test_damaged_download(origin, proxy):
+    for tier, fraction in [("warm", 0), ("warm", 0.5), ("warm", 1), ("hot", 0.5)]:
+        def flip(request, body, fraction=fraction):
+            if not re.match("GET /[^/]+/orochi/chunks/", request):
+                return body
+            damaged = bytearray(body)
+            damaged[int((len(body) - 1) * fraction)] ^= 1
+            return damaged
+        proxy.rewrite = flip
+        statement = "ALTER TABLE t SET ACCESS METHOD heap" if tier == "hot" else "SELECT orochi.move_chunk_to_tier('t', 'warm')"
+        assert perform(origin.connect("db"), statement).error[0] == "XX001"
+    proxy.rewrite = lambda _request, body: body
+    session = origin.connect("db")
+    ok(session, "SELECT orochi.move_chunk_to_tier('t', 'warm')")
+    assert ok(session, INTACT) == [("5000",)]
+
+
+def empty_first_page(prefix, with_token=True):
+    """MinIO's continuation tokens are keys in base64."""
+    token = f"<NextContinuationToken>{base64.b64encode(prefix.encode()).decode()}</NextContinuationToken>" if with_token else ""
+    page = f"<ListBucketResult><IsTruncated>true</IsTruncated>{token}</ListBucketResult>".encode()
+    return lambda request, body: page if f"prefix={prefix}" in request and not re.search("continuation-token|start-after", request) else body
+
+
+def test_unreliable_holder_lists(origin, store, proxy, copies):
+    """A copy of the server that cannot read the original's list keeps the objects."""
+    (key,) = (key for key in store.stored() if "/holders/" in key)
+    staging = origin.backup("staging")
+    copies.append(staging)
+    origin.stop()
+    drop(staging.start())
+    reads = itertools.count()
+
+    def wrong_group(request, body):
+        return re.sub(rb"\[.*\]", b"[%d]" % next(reads), body) if key in request else body
+    for rewrite in (wrong_group, empty_first_page("orochi/holders/", with_token=False), empty_first_page("orochi/holders/", store.is_minio)):
+        proxy.rewrite = rewrite
+        time.sleep(SEVERAL_RUNS)
+        assert has_chunks(store)
+    assert "two reads of object" in staging.log_text() and "does not advance" in staging.log_text()
+
+
+def test_pipeline_reads_past_an_empty_page(origin, store, proxy):
+    if not store.is_minio:
+        pytest.skip("needs MinIO's continuation tokens")
+    store.put("in/a.json", '{"id": 1}\n')
+    proxy.rewrite = empty_first_page("in/")
+    origin.psql("""CREATE TABLE loaded (id int);
+        SELECT orochi.start_pipeline(pipeline_id) FROM orochi.create_pipeline('p', 's3', 'loaded', 'json', '{"prefix": "in/"}')""", "db")
+    assert process.wait_until(lambda: origin.query("TABLE loaded", database="db"), 30, "the object is loaded", 0.1) == [("1",)]
