@@ -13,7 +13,7 @@ from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 FILES = Path(__file__).parent / "files"
-RELEASED = ["0.1.0"]
+RELEASED = ["0.1.0", "0.2.0-dev"]
 TABLES = ["wide", "wide_rows", "wide_sorted", "t", "m", "s"]
 
 
@@ -77,7 +77,7 @@ def test_what_users_have_built(server, old_script):
         ok(connection, "ALTER EXTENSION orochi UPDATE")
         # Two that took numbers are one with those that took intervals.
         gone = sorted(name for _, name in set(before) - set(ok(connection, functions)))
-        assert gone == ["create_hypertable", "set_chunk_time_interval"]
+        assert gone == (["create_hypertable", "set_chunk_time_interval"] if old_script == "0.1.0" else [])
         assert [row for row in given if row[0] not in gone] == [row for row in ok(connection, rights) if row[0] not in gone]
         assert {row[0] for row in ok(connection, rights)} >= set(gone)
         for statement, query in BUILT.items():
