@@ -1,10 +1,15 @@
-# Every target installs what it needs, can be repeated, and writes only below .build and target (and
-# the extension into the server that PG_CONFIG names).
+# Every target installs what it needs, can be repeated, and writes only below .build and the cache (tests/README.md),
+# and the extension into the server that PG_CONFIG names.
 #
 #   PG_CONFIG       the server to use; default Debian's PostgreSQL 15
 #   SIZE            ci or full: how much the tests, the gauges (memory, overhead, write-speed, size, scans, hypertable-copy, many-chunks, compression, encodings) and the benches do; default ci
 #   ARGS            further arguments of a bench, such as --queries 1,6 (--help lists them)
-#   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and those of tests/every_major.txt on PG_CONFIG's server as well
+#   TESTS           files or folders to which make test-full is limited
+#   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and those of tests/every_major.txt on PG_CONFIG's server;
+#                   0: all on PG_CONFIG's server. Default 1, or 0 if PG_CONFIG is set
+ifndef PG_CONFIG
+OROCHI_TEST_18 ?= 1
+endif
 export PG_CONFIG ?= /usr/lib/postgresql/15/bin/pg_config
 SIZE ?= ci
 export OROCHI_SIZE := $(SIZE)
@@ -14,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -39,7 +44,7 @@ install: ## build the extension and install it into PG_CONFIG's server
 package: ## build a Debian package for PG_CONFIG's server (ARGS=--check also installs it into a new system and tries it)
 	@scripts/package $(ARGS)
 
-test: ## every test of ours, on PG_CONFIG's server
+test: ## the gate: all deterministic tests and one short round of each stress test
 ifeq ($(OROCHI_TEST_18),1)
 	@scripts/setup source-build
 	@scripts/build-postgres 18
@@ -47,6 +52,15 @@ ifeq ($(OROCHI_TEST_18),1)
 else
 	@scripts/test all
 endif
+
+test-full: ## full-size fuzz and crash runs, PostgreSQL's own suites and all majors; TESTS=... selects server tests
+	@scripts/test-full $(TESTS)
+
+codec-coverage: ## check that the property tests reach every branch of the codecs
+	@scripts/codec-coverage
+
+build-times: ## time an edit and, at full size, the demo and CI: fails above the budgets
+	@python3 benches/build_times.py $(ARGS)
 
 # How much a table is bloated depends on how fast the mover is beside the writers.
 reuse: export OROCHI_RELEASE := $(if $(filter full,$(SIZE)),1,0)
@@ -70,7 +84,7 @@ upgrade: ## pg_upgrade of columnar tables from 15 to 18
 upstream: ## PostgreSQL's own regression and isolation suites, of MAJOR (default 18)
 	@scripts/upstream $(MAJOR)
 
-lint: ## formatting and clippy, without warnings (for every PostgreSQL of 16 to 18 in .build as well)
+lint: ## formatting, clippy, ruff and mypy, without warnings (for every PostgreSQL of 16 to 18 in .build as well)
 	@scripts/lint $(filter-out $(PG_CONFIG),$(wildcard $(CURDIR)/.build/pg1[678]/bin/pg_config))
 
 postgres: ## put PostgreSQL MAJOR (15 to 18, default 18) into .build, for PG_CONFIG=.build/pgMAJOR/bin/pg_config

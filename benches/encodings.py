@@ -88,7 +88,7 @@ def main():
         for make in (flights, lineitem, metrics, reals):
             make(target)
     cargo = ["cargo", "run", "--release", "--quiet", "--manifest-path", str(ROOT / "benches" / "encodings" / "Cargo.toml"),
-             "--target-dir", str(ROOT / "target" / "encodings"), "--", str(target)]
+             "--target-dir", str(ROOT / ".build" / "encodings"), "--", str(target)]
     sys.exit(subprocess.run(cargo, check=False).returncode)
 
 

@@ -1,23 +1,40 @@
 # Shared by the scripts beside it: where things are, who may do what. Sourced, not run.
 #
 # Reads from the environment
-#   PG_CONFIG       pg_config of the server to build for and run (default: Debian's PostgreSQL 15)
-#   OROCHI_RUN_DIR  where servers keep their data while they run (default: .build/run, or a directory
-#                   in /tmp when the server's user cannot reach the checkout)
+#   PG_CONFIG         pg_config of the server to build for and run (default: Debian's PostgreSQL 15)
+#   OROCHI_RUN_DIR    where servers keep their data while they run (default: .build/run, or a directory
+#                     in /tmp when the server's user cannot reach the checkout)
+#   OROCHI_CACHE_DIR  tools, PostgreSQL builds and cargo's target directory, shared by all checkouts (default:
+#                     $XDG_CACHE_HOME/orochi, else ~/.cache/orochi, or /var/cache/orochi for root)
 set -euo pipefail
 
 debian_pg_config=/usr/lib/postgresql/15/bin/pg_config
 PG_CONFIG=${PG_CONFIG:-$debian_pg_config}
 case $PG_CONFIG in
-  */*) PG_CONFIG=$(realpath -sm "$PG_CONFIG") ;;
+  # .build has links into the cache, and pgrx regenerates its bindings for each new path.
+  */*) PG_CONFIG=$(realpath -m "$(dirname "$PG_CONFIG")")/$(basename "$PG_CONFIG") ;;
   *) PG_CONFIG=$(command -v "$PG_CONFIG" || echo "$PG_CONFIG") ;;
 esac
 export PG_CONFIG
 checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$checkout"
 build=$checkout/.build
-export PGRX_HOME=$build/pgrx
-export PATH=$build/tools/bin:$PATH
+
+is_root() { [ "$(id -u)" = 0 ]; }
+
+# Root's servers run as postgres, who cannot enter root's home directory.
+if is_root; then user_cache=/var/cache; else user_cache=$HOME/.cache; fi
+cache=$(realpath -sm "${OROCHI_CACHE_DIR:-${XDG_CACHE_HOME:-$user_cache}/orochi}")
+export OROCHI_CACHE_DIR=$cache
+pgrx_version=$(sed -nE 's/^pgrx = .*"=([0-9.]+)".*/\1/p' Cargo.toml)
+export PGRX_HOME=$cache/pgrx-$pgrx_version
+export PATH=$PGRX_HOME/bin:$PATH
+# Raise the number when scripts/build-postgres has to produce different servers.
+postgres_cache=$cache/postgresql-v1
+# Cargo keys the contents by compiler, crate version and features.
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}
+# Cargo compares only modification times, and would accept another checkout's build. build.rs watches this variable.
+export OROCHI_CHECKOUT=$checkout
 export USER=${USER:-$(id -un)}
 # cargo-pgrx would pass its own linker flags for the extension alone, and every dependency would be
 # compiled twice. build.rs passes the same flags to the one link that needs them.
@@ -29,7 +46,24 @@ export PGRX_BUILD_FLAGS=--examples
 say() { printf '\033[1m==> %s\033[0m\n' "$*"; }
 die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }
 
-is_root() { [ "$(id -u)" = 0 ]; }
+# Runs a command as a named step, and adds its time and result to the summary that .ci/run prints.
+step() {
+  local name=$1 start=$SECONDS result=ok
+  shift
+  say "$name"
+  "$@" || result=FAILED
+  printf '%-55s %6d %s\n' "$name" $((SECONDS - start)) "$result" >> "${OROCHI_STEP_LOG:-/dev/stdout}"
+  [ "$result" = ok ]
+}
+
+# Links a directory of the cache into .build, where tests find it without these scripts.
+link_into_build() {
+  local target=$1 link=$build/$2
+  [ "$(readlink "$link")" != "$target" ] || return 0
+  mkdir -p "$build"
+  rm -rf "$link"
+  ln -s "$target" "$link"
+}
 
 # Runs a command as root.
 as_root() {

@@ -30,11 +30,12 @@ def pytest_configure(config):
 
 
 def _shut_down_on_signal(reader, _writer):
-    while reader.recv(1)[0] not in (signal.SIGINT, signal.SIGTERM):
-        pass
-    for server in servers.all_servers():
-        if server.running():
-            process.send(server.postmaster.pid, signal.SIGQUIT)
+    while True:
+        # SIGALRM is the timeout of a test.
+        if reader.recv(1)[0] in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
+            for server in servers.all_servers():
+                if server.running():
+                    process.send(server.postmaster.pid, signal.SIGQUIT)
 
 
 def pytest_report_header(config):
@@ -42,6 +43,12 @@ def pytest_report_header(config):
     del config
     return (f"orochi: access method {settings.ACCESS_METHOD}, size {settings.SIZE}, OROCHI_SEED={settings.SEED}, "
             f"servers {' '.join(settings.pg_configs())}")
+
+
+def pytest_collection_modifyitems(items):
+    """Gives every test a timeout, unless it has its own."""
+    for item in items:
+        item.add_marker(pytest.mark.timeout(settings.TIMEOUT))
 
 
 def pytest_generate_tests(metafunc):
@@ -126,6 +133,9 @@ def shared_cluster(installation):
 @pytest.fixture
 def cluster(running_cluster):
     """The shared cluster; a test drops what it makes there."""
+    for node in running_cluster.servers:
+        if not node.running():
+            node.start()
     running_cluster.disasters()
     yield running_cluster
     assert not running_cluster.disasters()
@@ -142,11 +152,22 @@ def copies():
     assert not problems
 
 
+@pytest.fixture(scope="session")
+def extension_template(shared_server):
+    """Name of a database with only the extension. Copying it takes a sixth of the time of CREATE EXTENSION."""
+    _revive(shared_server)
+    shared_server.create_database("with_extension")
+    shared_server.query("ALTER DATABASE with_extension ALLOW_CONNECTIONS false")
+    return "with_extension"
+
+
 @pytest.fixture
-def database(server):
+def database(server, extension_template):
     """Name of a fresh database with the extension on the shared server."""
     name = f"test_{next(_numbers)}"
-    server.create_database(name)
+    server.query(f'CREATE DATABASE "{name}" TEMPLATE {extension_template} STRATEGY FILE_COPY')
+    if settings.COLUMNAR:
+        server.query("SELECT orochi.start_workers()", database=name)
     decoding.watch(server, name)
     yield name
     server.wait_ready()
@@ -170,7 +191,7 @@ def database_with_tables(shared_server):
 def session_with_tables(server, tables, request):
     """A session of its own with the tables v and h, and with the SETTINGS of the test's module."""
     name = f"test_{next(_numbers)}"
-    server.query(f'CREATE DATABASE "{name}" TEMPLATE "{tables}"')
+    server.query(f'CREATE DATABASE "{name}" TEMPLATE "{tables}" STRATEGY FILE_COPY')
     decoding.watch(server, name)
     session = server.connect(name)
     configure(session, {"max_parallel_workers_per_gather": 0, **getattr(request.module, "SETTINGS", {})})

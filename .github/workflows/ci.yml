@@ -10,7 +10,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
@@ -19,9 +19,10 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: |
-            ~/.cargo/registry
-            .build/tools
-          key: ${{ runner.os }}-cargo-${{ hashFiles('Cargo.lock') }}
+            /usr/local/cargo/registry
+            /var/cache/orochi
+          key: ${{ runner.os }}-cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/common.sh', 'scripts/setup') }}
+          restore-keys: ${{ runner.os }}-cargo-
       # Formatting, clippy, `cargo pgrx test` and the server tests, on PostgreSQL 15 and 18.
       - name: Lint and test
         run: .ci/run

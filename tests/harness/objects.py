@@ -1,13 +1,10 @@
 """An object server on loopback that speaks S3: MinIO, or moto where there is no MinIO to be had."""
 
 import datetime
-import fcntl
 import hashlib
 import hmac
 import re
 import shutil
-import subprocess
-import sys
 import tempfile
 import urllib.error
 import urllib.parse
@@ -24,24 +21,11 @@ _BUILD = Path(__file__).resolve().parents[2] / ".build"
 
 def _program():
     """The command of a server without its address, and whether it is MinIO."""
-    _BUILD.mkdir(exist_ok=True)
-    with open(_BUILD / "objects.lock", "w") as lock:
-        # Another run of tests may be installing it.
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        return _installed()
-
-
-def _installed():
-    found = shutil.which("minio") or _BUILD / "minio" / "bin" / "minio"
-    if not Path(found).exists() and shutil.which("micromamba"):
-        subprocess.run(["micromamba", "create", "-q", "-y", "-p", _BUILD / "minio", "-c", "conda-forge", "minio-server"], check=True)
-    if Path(found).exists():
-        return [found, "server", "--quiet", "--address"], True
-    print("There is neither minio nor micromamba to install it: the object server is moto.")
-    target = _BUILD / "moto"
-    if not target.exists():
-        subprocess.run([sys.executable, "-m", "pip", "install", "-q", "--target", target, "moto[server,s3]==5.2.7"], check=True)
-    return [target / "bin" / "moto_server", "-H", "127.0.0.1", "-p"], False
+    minio, moto = shutil.which("minio") or _BUILD / "minio" / "bin" / "minio", _BUILD / "moto" / "bin" / "moto_server"
+    if Path(minio).exists():
+        return [Path(minio).resolve(), "server", "--quiet", "--address"], True
+    assert moto.exists(), "no S3 server is installed: run scripts/setup tests"
+    return [moto.resolve(), "-H", "127.0.0.1", "-p"], False
 
 
 class ObjectServer:
@@ -58,7 +42,7 @@ class ObjectServer:
         """Starts it where it was, with what it has stored."""
         address = [f"127.0.0.1:{self.port}", self.root] if self.is_minio else [self.port]
         variables = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
-                     "MINIO_KMS_SECRET_KEY": "tests:" + "QUFB" * 10 + "QUE=", "PYTHONPATH": _BUILD / "moto", "HOME": self.root}
+                     "MINIO_KMS_SECRET_KEY": "tests:" + "QUFB" * 10 + "QUE=", "PYTHONPATH": (_BUILD / "moto").resolve(), "HOME": self.root}
         command = ["env", *(f"{name}={value}" for name, value in variables.items()), *self.command, *address]
         with open(self.root / "log", "ab") as log:
             self.process = process.spawn(command, self.root, log)

@@ -16,6 +16,9 @@ if SIZE not in ("ci", "full"):
 #: Seed of every random choice; printed by each test that uses it, so that a failure can be repeated.
 SEED = int(os.environ.get("OROCHI_SEED") or random.SystemRandom().randrange(1 << 31))
 
+#: Seconds after which a test counts as hung.
+TIMEOUT = int(os.environ.get("OROCHI_TEST_TIMEOUT") or (600 if SIZE == "ci" else 4 * 3600))
+
 #: Operating-system user of the servers when the tests run as root, which PostgreSQL refuses.
 RUN_USER = os.environ.get("OROCHI_RUN_USER", "postgres")
 

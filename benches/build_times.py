@@ -1,0 +1,90 @@
+"""Times the development loop, CI and the demo, and fails if one exceeds its budget for two cores."""
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+BUDGET_MINUTES = {"edit": 2, "demo": 15, "cold": 60, "warm": 35}
+ONE_TEST = ["scripts/test", "server", "tests/test_functions.py", "-k", "test_sizes"]
+#: A change to the body of a function that most modules call.
+EDITED, OLD, NEW = ROOT / "src/pg/error.rs", "an ERROR report returned", "an ERROR report has returned"
+
+
+def timed(command: list[str], directory: Path, cache: Path | None = None) -> float:
+    environment = {**os.environ, "OROCHI_CACHE_DIR": str(cache)} if cache else None
+    start = time.monotonic()
+    subprocess.run(command, cwd=directory, env=environment, check=True)
+    return time.monotonic() - start
+
+
+@contextmanager
+def scratch() -> Iterator[Path]:
+    """A temporary directory that the servers' user can enter."""
+    with tempfile.TemporaryDirectory(prefix="orochi-times-") as name:
+        os.chmod(name, 0o755)
+        yield Path(name)
+
+
+@contextmanager
+def fresh_clone() -> Iterator[Path]:
+    with scratch() as clone:
+        subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
+        yield clone
+
+
+def edit() -> float:
+    """From saving one Rust file to the result of one server test."""
+    timed(ONE_TEST, ROOT)
+    source = EDITED.read_text()
+    if OLD not in source:
+        sys.exit(f"{EDITED} does not contain {OLD!r}")
+    try:
+        EDITED.write_text(source.replace(OLD, NEW))
+        return timed(ONE_TEST, ROOT)
+    finally:
+        EDITED.write_text(source)
+
+
+def demo() -> float:
+    with fresh_clone() as clone, scratch() as cache:
+        try:
+            return timed(["make", "demo"], clone, cache)
+        finally:
+            timed(["make", "stop"], clone, cache)
+
+
+def ci(cache: Path | None) -> float:
+    with fresh_clone() as clone:
+        return timed(["bash", ".ci/run"], clone, cache)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    default = ",".join(BUDGET_MINUTES) if os.environ.get("OROCHI_SIZE") == "full" else "edit"
+    parser.add_argument("--only", default=default, help=f"some of {','.join(BUDGET_MINUTES)} (default: all at full size, else edit)")
+    parser.add_argument("--cache", type=Path, help="an empty directory for the cold run, which is kept (default: a temporary one)")
+    options = parser.parse_args()
+    names = options.only.split(",")
+    if unknown := set(names) - set(BUDGET_MINUTES):
+        parser.error(f"unknown measurement: {', '.join(unknown)}")
+    if options.cache and any(options.cache.glob("*")):
+        parser.error(f"{options.cache} is not empty")
+    with scratch() as empty:
+        # Without a cold run, the warm one uses the user's cache.
+        cache = (options.cache or empty).resolve() if "cold" in names else None
+        measure = {"edit": edit, "demo": demo, "cold": lambda: ci(cache), "warm": lambda: ci(cache)}
+        minutes = {name: run() / 60 for name, run in measure.items() if name in names}
+    for name, taken in minutes.items():
+        print(f"{name:5} {taken:5.1f} minutes, budget {BUDGET_MINUTES[name]}")
+    sys.exit(any(taken > BUDGET_MINUTES[name] for name, taken in minutes.items()))
+
+
+if __name__ == "__main__":
+    main()
