@@ -150,6 +150,10 @@ impl OrochiError {
 
     /// Raises the error. Rust frames above unwind; PostgreSQL sees an ordinary ERROR.
     pub fn raise(self) -> ! {
+        // The unit test binary is not linked with a server.
+        if cfg!(test) {
+            panic!("{self}");
+        }
         if let Self::Reported(report) = &self {
             report.raise();
         }
