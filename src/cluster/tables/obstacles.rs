@@ -5,7 +5,7 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
-const OBSTACLES: [Obstacle; 8] = [
+const OBSTACLES: [Obstacle; 7] = [
     Obstacle {
         query: "SELECT c.relname::text FROM pg_catalog.pg_attrdef f JOIN pg_catalog.pg_depend d ON d.objid = f.oid AND d.classid = 'pg_catalog.pg_attrdef'::regclass
                 JOIN pg_catalog.pg_class c ON c.oid = d.refobjid AND d.refclassid = 'pg_catalog.pg_class'::regclass AND c.relkind = 'S'
@@ -18,12 +18,6 @@ const OBSTACLES: [Obstacle; 8] = [
         query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND NOT tgisinternal AND tgparentid = 0 AND tgtype & 32 <> 0 ORDER BY 1",
         problem: "is a trigger for TRUNCATE, which tables of a cluster cannot have",
         hint: "Drop the trigger first.",
-    },
-    // Each node would run it for the same rows.
-    Obstacle {
-        query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 = 0 AND NOT tgisinternal AND tgtype & 1 = 1 ORDER BY 1",
-        problem: "is a trigger for each row, which tables that are whole on every node cannot have",
-        hint: "Drop the trigger first, or use generated columns.",
     },
     Obstacle {
         query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 ORDER BY 1",
