@@ -1,7 +1,7 @@
 //! Making a table a distributed one, in place.
 
+use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
-use super::everywhere::Everywhere;
 use super::key::Key;
 use super::{AIM, shard, waiting};
 use crate::cluster::definition::Distribution;
@@ -20,7 +20,7 @@ pub fn convert(
     table: Oid,
     key: &Key,
     (shards, group): (u32, String),
-    nodes: Option<&Everywhere>,
+    nodes: Option<&AllNodes>,
 ) -> Result<(), spi::Error> {
     waiting::release(table)?;
     drop_default_parameter(table)?;

@@ -1,7 +1,7 @@
 //! What a node that joins has to have besides tables: what those use, and who may use them.
 
 use super::SYSTEM;
-use super::everywhere::run_on;
+use super::ddl_propagation::run_on;
 use super::views;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;

@@ -1,7 +1,7 @@
 //! Making a table of this node on the others.
 
-use super::anew::{self, Recipe};
-use super::everywhere::{Everywhere, ask, run_on};
+use super::ddl_propagation::{AllNodes, ask, run_on};
+use super::table_ddl::{self, TableDdl};
 use super::{AIM, SYSTEM, obstacles, rows, sequences};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
@@ -16,8 +16,8 @@ use std::rc::Rc;
 
 /// What the other nodes have to do for a table that becomes a distributed one here.
 pub struct Elsewhere<'a> {
-    nodes: &'a Everywhere,
-    recipe: Recipe,
+    nodes: &'a AllNodes,
+    ddl: TableDdl,
     label: String,
     /// The name of the table with its schema, quoted.
     name: String,
@@ -28,7 +28,7 @@ pub struct Elsewhere<'a> {
 impl<'a> Elsewhere<'a> {
     /// Describes the table while it is still as it was.
     pub fn plan(
-        nodes: &'a Everywhere,
+        nodes: &'a AllNodes,
         table: Oid,
         column: pg_sys::AttrNumber,
         (shards, group): (u32, &str),
@@ -44,7 +44,7 @@ impl<'a> Elsewhere<'a> {
         let distribution = Distribution::Hash { shards, group: group.to_owned() };
         Ok(Self {
             nodes,
-            recipe: Recipe::of(table, &format!(" PARTITION BY HASH ({key})"))?,
+            ddl: TableDdl::of(table, &format!(" PARTITION BY HASH ({key})"))?,
             label: label(&name, &distribution),
             name,
             places: places.ok_or_else(missing).or_raise(),
@@ -59,7 +59,7 @@ impl<'a> Elsewhere<'a> {
     /// Makes the table and its shards, given the tables that have the rows of each.
     pub fn make(&self, table: Oid, method: &str, parts: &[Oid]) -> Result<(), spi::Error> {
         for link in self.nodes.others() {
-            let Recipe { table, links, row_security } = &self.recipe;
+            let TableDdl { table, links, row_security } = &self.ddl;
             run_on(link, &format!("{table}{links}{}", self.label), SYSTEM).or_raise();
             let shards = self.places.iter().zip(parts).enumerate().filter(|(_, (node, _))| **node == link.node().id);
             for (number, (_, part)) in shards {
@@ -69,7 +69,7 @@ impl<'a> Elsewhere<'a> {
             run_on(link, row_security, SYSTEM).or_raise();
         }
         sequences::spread(self.nodes, table)?;
-        anew::compare(self.nodes, table).or_raise();
+        table_ddl::compare(self.nodes, table).or_raise();
         Ok(())
     }
 

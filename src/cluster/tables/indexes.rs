@@ -3,9 +3,9 @@
 //! A partitioned table gets an index that is not valid, on one node after the other: who held the table on two would deadlock with writers, which lock their own
 //! node first. Each node builds it on its partitions, and a last transaction makes it valid everywhere: no node may rely on a unique index for which another has found duplicates.
 
-use super::everywhere::{self, Everywhere};
+use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
-use super::{AIM, SYSTEM, anew, named, obstacles};
+use super::{AIM, SYSTEM, named, obstacles, table_ddl};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{connection, map};
 use crate::partitioning::convert::done;
@@ -42,7 +42,7 @@ pub unsafe extern "C-unwind" fn create(
             Some(Distribution::Hash { .. }) => (*asked.relation).inh && !is_hypertable,
             None => (*asked.relation).inh && is_hypertable && partition::below(table) == partition::leaves(table),
         };
-        if !is_ours || everywhere::is_here() {
+        if !is_ours || ddl_propagation::is_here() {
             return false;
         }
         server::forbid_if_read_only(COMMAND);
@@ -71,7 +71,7 @@ unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: 
             return Err(OrochiError::Unsupported { what, hint: Some("Leave TABLESPACE out.") });
         }
         // Fails if a node is away, before anything is made.
-        Everywhere::go_on()?;
+        AllNodes::connect()?;
         let Some(index) = define(statement, text, table, pg_sys::ShareUpdateExclusiveLock) else { return Ok(()) };
         let elsewhere = building(index);
         pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
@@ -88,7 +88,7 @@ unsafe fn create_partitioned(
     table: Oid,
     is_distributed: bool,
 ) -> Result<(), OrochiError> {
-    let nodes = if is_distributed { Everywhere::begin()? } else { None };
+    let nodes = if is_distributed { AllNodes::begin()? } else { None };
     // SAFETY: the caller's promise; a copy of the statement is changed.
     let made = unsafe {
         let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
@@ -112,18 +112,18 @@ unsafe fn create_partitioned(
             // SAFETY: the caller's promise; nothing is open.
             unsafe { partition_index::commit_and_go_on() };
             let link = connection::to(node)?;
-            everywhere::run_on(&link, &only, SYSTEM)?;
+            ddl_propagation::run_on(&link, &only, SYSTEM)?;
         }
     }
     // SAFETY: as above.
     unsafe { partition_index::build(index) };
     elsewhere.iter().try_for_each(Maintenance::execute)?;
     server::with_snapshot(|| {
-        let nodes = if is_distributed { Everywhere::begin()? } else { None };
+        let nodes = if is_distributed { AllNodes::begin()? } else { None };
         partition_index::set_valid(index, true)?;
         let Some(nodes) = nodes else { return Ok(()) };
         nodes.run(&validating(index, true), SYSTEM)?;
-        anew::compare(&nodes, table)
+        table_ddl::compare(&nodes, table)
     })
 }
 
@@ -135,7 +135,7 @@ unsafe fn define(statement: *mut PlannedStmt, text: *const c_char, table: Oid, l
     let before = OpenRel::owned(table, lock).rel().index_oids();
     let context = ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
     // SAFETY: the caller's promise; CREATE INDEX has no parameters and gives no rows.
-    everywhere::here(|| unsafe {
+    ddl_propagation::here(|| unsafe {
         pg_sys::ProcessUtility(
             statement,
             text,

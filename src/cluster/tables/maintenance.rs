@@ -1,7 +1,7 @@
 //! VACUUM, ANALYZE, REINDEX and DROP INDEX CONCURRENTLY of tables of a cluster. They end transactions as they go, so each node executes them by itself, after this one.
 
 use super::named::{self, Kind};
-use super::teach;
+use super::schema_sync;
 use crate::cluster::connection;
 use crate::cluster::map::{self, NodeId};
 use crate::partitioning::convert::done;
@@ -125,7 +125,7 @@ unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<String> {
         };
         let options = options(statement.options);
         let tables: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
-            true => done(server::with_system_names(teach::tables))
+            true => done(server::with_system_names(schema_sync::tables))
                 .into_iter()
                 .filter_map(|(table, _)| name_of(table))
                 .collect(),

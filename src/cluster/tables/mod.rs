@@ -2,23 +2,22 @@
 //!
 //! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
-//! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`anew`] writes. [`reference`]: tables that are whole on each.
-//! - [`everywhere`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
+//! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
+//! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
 //! - [`others`]: what functions of other parts have all nodes do.
 //! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told. [`database`]: its name.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
-//! - [`teach`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
+//! - [`schema_sync`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
 
 mod adapt;
 mod added;
-mod anew;
 mod convert;
 mod database;
+mod ddl_propagation;
 mod definitions;
 mod dump;
 mod elsewhere;
-mod everywhere;
 mod group;
 mod health;
 pub mod indexes;
@@ -31,6 +30,7 @@ pub mod others;
 mod reference;
 mod retyped;
 mod rows;
+mod schema_sync;
 mod sequences;
 pub mod setval;
 mod shard;
@@ -38,7 +38,7 @@ mod sql;
 pub mod statements;
 mod status;
 pub mod storage;
-mod teach;
+mod table_ddl;
 mod undistribute;
 mod value;
 mod views;
@@ -46,13 +46,13 @@ mod waiting;
 
 use crate::cluster::raft;
 use crate::partitioning::obstacles::Aim;
-use everywhere::Everywhere;
+use ddl_propagation::AllNodes;
 
-pub use everywhere::here;
+pub use ddl_propagation::here;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {
-    raft::set_tables(raft::Tables { teach: teach::teach, hold: || Everywhere::begin().map(drop) });
+    raft::set_tables(raft::Tables { teach: schema_sync::sync_node, hold: || AllNodes::begin().map(drop) });
     crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
 }

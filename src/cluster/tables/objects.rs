@@ -1,9 +1,9 @@
 //! Statements about what tables use and who may use them: schemas, types, functions, views, roles, rights. All nodes execute them, for the cluster is one database.
 
-use super::everywhere::{Everywhere, ask};
+use super::ddl_propagation::{AllNodes, ask};
 use super::named::{self, Named};
 use super::views::Reads;
-use super::{anew, teach};
+use super::{schema_sync, table_ddl};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -116,10 +116,10 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
         let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);
         if view.is_none() {
             // Whoever waits for the turn must not hold what another one needs for his.
-            drop(Everywhere::begin().or_raise());
+            drop(AllNodes::begin().or_raise());
         }
         let tables = match super::statements::drops_more(node) {
-            true => done(server::with_system_names(teach::named_tables)),
+            true => done(server::with_system_names(schema_sync::named_tables)),
             false => Vec::new(),
         };
         Some(Definition { text: text(), search_path: server::search_path(), tables, view })
@@ -145,7 +145,7 @@ pub unsafe fn after(definition: &Definition) {
             }
             return;
         }
-        drop(Everywhere::begin().or_raise());
+        drop(AllNodes::begin().or_raise());
     }
     match run(definition) {
         Ok(()) => {}
@@ -154,7 +154,7 @@ pub unsafe fn after(definition: &Definition) {
         }
         Err(error) => error.raise(),
     }
-    if let Some(nodes) = Everywhere::go_on().or_raise() {
+    if let Some(nodes) = AllNodes::connect().or_raise() {
         definition.tables.iter().try_for_each(|table| compare(&nodes, table)).or_raise();
     }
 }
@@ -163,8 +163,8 @@ pub unsafe fn after(definition: &Definition) {
 fn run(definition: &Definition) -> Result<(), OrochiError> {
     let mut trouble = None;
     let tried = subtransaction::attempt(|| {
-        let run = |nodes: Everywhere| nodes.execute(&definition.text, &definition.search_path);
-        if let Err(error) = Everywhere::go_on().and_then(|nodes| nodes.map_or(Ok(()), run)) {
+        let run = |nodes: AllNodes| nodes.execute(&definition.text, &definition.search_path);
+        if let Err(error) = AllNodes::connect().and_then(|nodes| nodes.map_or(Ok(()), run)) {
             trouble = Some(error);
             OrochiError::Internal("another node has refused a statement".into()).raise();
         }
@@ -191,10 +191,10 @@ fn is_missing(error: &OrochiError) -> bool {
 }
 
 /// Raises an error unless all nodes have the same of a table, which may be gone.
-fn compare(nodes: &Everywhere, (table, name): &(Oid, String)) -> Result<(), OrochiError> {
+fn compare(nodes: &AllNodes, (table, name): &(Oid, String)) -> Result<(), OrochiError> {
     // SAFETY: a look into the catalog.
     if unsafe { pg_sys::get_rel_relkind(*table) } != 0 {
-        return anew::compare(nodes, *table);
+        return table_ddl::compare(nodes, *table);
     }
     nodes.others().try_for_each(|link| {
         let found = ask(link, "SELECT pg_catalog.to_regclass($1)", &[CString::new(name.as_str()).ok()])?;

@@ -1,7 +1,7 @@
 //! What functions that change a table have the other nodes do, if it is a table of a cluster. For all other tables nothing here does anything.
 
 use super::SYSTEM;
-use super::everywhere::{self, Everywhere};
+use super::ddl_propagation::{self, AllNodes};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::{done, one};
 use crate::pg::error::OrRaise;
@@ -22,9 +22,9 @@ const METHOD: &str = "SELECT a.amname::pg_catalog.text FROM pg_catalog.pg_inheri
     WHERE i.inhparent = pg_catalog.to_regclass($1) LIMIT 1";
 
 /// The nodes that have the table, too; `None` as well if another node has asked for what this session does.
-fn nodes(table: Oid) -> Option<Everywhere> {
-    let is_shared = !everywhere::is_here() && Distribution::of(table).is_some();
-    is_shared.then(|| Everywhere::begin().or_raise()).flatten()
+fn nodes(table: Oid) -> Option<AllNodes> {
+    let is_shared = !ddl_propagation::is_here() && Distribution::of(table).is_some();
+    is_shared.then(|| AllNodes::begin().or_raise()).flatten()
 }
 
 fn name(table: Oid) -> String {
@@ -53,7 +53,7 @@ pub fn ask(table: Oid, query: &str, parameters: &[Option<String>]) -> Vec<String
     let Some(nodes) = nodes(table) else { return Vec::new() };
     let texts = std::iter::once(Some(name(table))).chain(parameters.iter().cloned());
     let texts: Vec<_> = texts.map(|text| CString::new(text?).ok()).collect();
-    nodes.others().flat_map(|link| everywhere::ask(link, query, &texts).or_raise()).collect()
+    nodes.others().flat_map(|link| ddl_propagation::ask(link, query, &texts).or_raise()).collect()
 }
 
 /// Whether the shards of a distributed table are columnar. This node may have none.

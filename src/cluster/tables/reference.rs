@@ -1,8 +1,8 @@
 //! Tables that are whole on every node.
 
-use super::anew::{self, Recipe};
+use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
-use super::everywhere::Everywhere;
+use super::table_ddl::{self, TableDdl};
 use super::{SYSTEM, obstacles, rows, sequences, waiting};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 const AIM: Aim = Aim { table: "a reference table", column: "a column" };
 
 /// Makes a table one that is whole on every node. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn create(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::Error> {
+pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     obstacles::check_kind(table, &AIM)?;
     if let Some(nodes) = nodes {
         waiting::release(table)?;
@@ -25,15 +25,15 @@ pub fn create(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::Error> 
         obstacles::check_foreign_keys(table, 0, &AIM)?;
         sequences::check_before(table, &AIM)?;
         let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
-        let recipe = Recipe::of(table, clauses(table))?;
+        let ddl = TableDdl::of(table, clauses(table))?;
         let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
-        nodes.run(&recipe.table, SYSTEM).or_raise();
+        nodes.run(&ddl.table, SYSTEM).or_raise();
         rows::send(table, &name, &links)?;
         // With the label, rows would be for all nodes.
         let label = label(&name, &Distribution::Reference);
-        nodes.run(&format!("{}{}{label}", recipe.links, recipe.row_security), SYSTEM).or_raise();
+        nodes.run(&format!("{}{}{label}", ddl.links, ddl.row_security), SYSTEM).or_raise();
         sequences::spread(nodes, table)?;
-        anew::compare(nodes, table).or_raise();
+        table_ddl::compare(nodes, table).or_raise();
     }
     Distribution::Reference.set(table);
     Ok(())

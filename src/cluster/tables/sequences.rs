@@ -2,7 +2,7 @@
 //!
 //! They count in steps, each node from another start: 1, 1025, 2049 on the first, 2, 1026, 2050 on the second.
 
-use super::everywhere::{Everywhere, here, run_on};
+use super::ddl_propagation::{AllNodes, here, run_on};
 use crate::cluster::map::NodeId;
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
@@ -59,7 +59,7 @@ pub fn numbers(table: Oid, node: NodeId) -> Result<String, spi::Error> {
 }
 
 /// Gives the sequences of a table numbers of their own on each node.
-pub fn spread(nodes: &Everywhere, table: Oid) -> Result<(), spi::Error> {
+pub fn spread(nodes: &AllNodes, table: Oid) -> Result<(), spi::Error> {
     // From what this node has given until now, so before that changes.
     let own = numbers(table, nodes.map.me)?;
     if own.is_empty() {

@@ -1,6 +1,6 @@
 //! `setval()` and ALTER SEQUENCE ... RESTART WITH, after which a node would give the numbers of another: `setval.sql` takes their place.
 
-use super::everywhere;
+use super::ddl_propagation;
 use crate::partitioning::convert::done;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error_fields;
@@ -69,9 +69,9 @@ pub unsafe extern "C-unwind" fn after_alter(statement: *const pg_sys::AlterSeqSt
         let restart =
             options.find(|option| CStr::from_ptr((**option).defname) == c"restart" && !(**option).arg.is_null());
         let sequence = super::named::relation((*statement).sequence);
-        if let Some(restart) = restart
-            .filter(|_| !everywhere::is_here() && sequence != pg_sys::InvalidOid && replacement() != pg_sys::InvalidOid)
-        {
+        if let Some(restart) = restart.filter(|_| {
+            !ddl_propagation::is_here() && sequence != pg_sys::InvalidOid && replacement() != pg_sys::InvalidOid
+        }) {
             let arguments = [sequence.into(), pg_sys::defGetInt64(restart).into()];
             done(Spi::run_with_args(
                 "SELECT orochi_internal.set_sequence($1::pg_catalog.regclass, $2, false)",

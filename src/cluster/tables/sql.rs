@@ -1,6 +1,6 @@
 //! SQL functions about distributed tables.
 
-use super::everywhere::Everywhere;
+use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
 use super::{convert, key, reference, undistribute};
 use crate::cluster::definition::Distribution;
@@ -29,7 +29,7 @@ fn create_distributed_table(
     let request = done(GroupRequest::new(shard_count, with));
     // Whoever waits for the turn must hold no table.
     server::require_owner_of(table_name.0);
-    let nodes = Everywhere::begin().or_raise();
+    let nodes = AllNodes::begin().or_raise();
     let open = to_distribute(table_name.0, pg_sys::AccessExclusiveLock);
     done(server::with_system_names(|| {
         let key = key::find(open.rel(), column)?;
@@ -58,7 +58,7 @@ fn to_distribute(table: pg_sys::Oid, lock: u32) -> OpenRel {
 fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
     server::require_owner_of(table_name.0);
-    let nodes = Everywhere::begin().or_raise();
+    let nodes = AllNodes::begin().or_raise();
     drop(to_distribute(table_name.0, pg_sys::AccessExclusiveLock));
     done(server::with_system_names(|| reference::create(table_name.0, nodes.as_ref())));
 }
@@ -68,7 +68,7 @@ fn create_reference_table(table_name: RegClass) {
 fn undistribute_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.undistribute_table()");
     server::require_owner_of(table_name.0);
-    let nodes = Everywhere::begin().or_raise();
+    let nodes = AllNodes::begin().or_raise();
     let open = OpenRel::owned(table_name.0, pg_sys::AccessShareLock);
     if Distribution::of(table_name.0).is_none() {
         OrochiError::WrongObject { what: format!("table \"{}\" is not distributed", open.rel().name()) }.raise();

@@ -3,11 +3,11 @@
 //! What comes out must be the same everywhere. So a table is described afterwards on each node, and if one describes it in other words, the transaction fails. What
 //! is not known here to work is refused.
 
-use super::everywhere::{self, Everywhere};
+use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
 use super::objects::{self, Definition};
-use super::{adapt, added, anew, database, dump, obstacles, retyped, sequences, teach, waiting};
+use super::{adapt, added, database, dump, obstacles, retyped, schema_sync, sequences, table_ddl, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
@@ -85,11 +85,11 @@ pub unsafe extern "C-unwind" fn before(
     context: pg_sys::ProcessUtilityContext::Type,
 ) -> *mut Pending {
     let nothing = std::ptr::null_mut();
-    if everywhere::is_for_user() {
+    if ddl_propagation::is_for_user() {
         // SAFETY: the caller's promise; the statement is executed once, from a tree of its own.
         unsafe { adapt::adapt((*statement).utilityStmt) };
     }
-    if everywhere::is_here()
+    if ddl_propagation::is_here()
         || context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
         || server::in_recovery()
     {
@@ -118,12 +118,12 @@ pub unsafe extern "C-unwind" fn before(
             return own(Pending::Define(definition));
         }
         if named.is_local() && drops_more(node) {
-            let tables = done(server::with_system_names(teach::tables));
+            let tables = done(server::with_system_names(schema_sync::tables));
             if tables.is_empty() || map::current().or_raise().is_none() {
                 return nothing;
             }
             let described = tables.into_iter().map(|(table, _)| {
-                (table, OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name(), anew::description(table))
+                (table, OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name(), table_ddl::description(table))
             });
             return own(Pending::Compare(described.collect()));
         }
@@ -138,7 +138,7 @@ pub unsafe extern "C-unwind" fn before(
         let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node) };
         // Whoever waits for the turn must not hold a table that another one needs for his.
         if (*node).type_ != NodeTag::T_LockStmt {
-            drop(Everywhere::begin().or_raise());
+            drop(AllNodes::begin().or_raise());
         }
         if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..]) {
             retyped::check(node.cast(), *table).or_raise();
@@ -187,18 +187,18 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
             values.extend(added::values(*table, &pending.added).or_raise());
         }
     }
-    let Some(nodes) = Everywhere::go_on().or_raise() else { return };
+    let Some(nodes) = AllNodes::connect().or_raise() else { return };
     nodes.execute_with(&pending.text, &pending.search_path, &values).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
-            anew::compare(&nodes, *table).or_raise();
+            table_ddl::compare(&nodes, *table).or_raise();
         }
     }
 }
 
 /// Refuses to leave a table behind that is another one than on other nodes.
 fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
-    if anew::description(*table) != *before {
+    if table_ddl::description(*table) != *before {
         let what = format!("the statement would change table {name}, which is on all nodes, on this one alone");
         OrochiError::Unsupported { what, hint: Some("Change or drop that table first.") }.raise();
     }

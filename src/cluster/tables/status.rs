@@ -1,6 +1,6 @@
 //! Where shards are, and whether they are there.
 
-use super::everywhere::ask_rows;
+use super::ddl_propagation::ask_rows;
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};

@@ -1,6 +1,6 @@
 //! Storage parameters and the access method of a distributed table are those of its shards.
 
-use super::everywhere::here;
+use super::ddl_propagation::here;
 use super::named;
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::pointers;

@@ -1,7 +1,7 @@
 //! Making a distributed table, or one that is whole on every node, an ordinary table of this node.
 
-use super::everywhere::{Everywhere, ask_rows, here};
-use super::{anew, others};
+use super::ddl_propagation::{AllNodes, ask_rows, here};
+use super::{others, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
@@ -46,7 +46,7 @@ const NUMBERS: &str = "SELECT s.seqrelid::regclass::text, coalesce(pg_catalog.pg
     WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = pg_catalog.to_regclass($1) AND d.deptype IN ('a', 'i')";
 
 /// Makes a table of the cluster one of this node. The caller has checked permissions, and that it is one.
-pub fn undistribute(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::Error> {
+pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     // SAFETY: a variable of this process.
     if unsafe { pg_sys::XactIsoLevel } >= pg_sys::XACT_REPEATABLE_READ as i32 {
         let what = "orochi.undistribute_table() needs a snapshot that is newer than the transaction's".into();
@@ -70,9 +70,9 @@ pub fn undistribute(table: Oid, nodes: Option<&Everywhere>) -> Result<(), spi::E
 }
 
 /// The statements after which sequences go on as those of one node, behind all numbers that any node has given.
-fn sequences(table: Oid, name: &str, nodes: Option<&Everywhere>) -> Result<String, spi::Error> {
+fn sequences(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<String, spi::Error> {
     let arguments = [CString::new(name).ok()];
-    let others = nodes.into_iter().flat_map(Everywhere::others);
+    let others = nodes.into_iter().flat_map(AllNodes::others);
     let others = others.map(|link| ask_rows(link, NUMBERS, &arguments)).collect::<Result<Vec<_>, _>>().or_raise();
     let given = others.into_iter().flatten().map(|row| match &row[..] {
         [sequence, last] if !last.is_empty() => format!("({}, {last}::bigint)", spi::quote_literal(sequence)),
@@ -100,7 +100,7 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     let columns = one(columns, &[table.into()])?.unwrap_or_default();
     // After the rows come constraints and indexes, and last who may see the rows.
     let is_columnar = others::has_columnar_shards(table);
-    let (made, later) = anew::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
+    let (made, later) = table_ddl::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
     // Policies must not hide rows: then it is an error.
     server::with_setting(c"row_security", Some(c"off"), || {
         Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed AS SELECT {columns} FROM {name}"))

@@ -1,6 +1,6 @@
-//! What a table is, as the statements that make one like it on another node.
+//! Deparses a table into the DDL that recreates it, and compares that DDL between nodes.
 
-use super::everywhere::{Everywhere, ask};
+use super::ddl_propagation::{AllNodes, ask};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, operator_schemas, server};
 use pgrx::pg_sys::{self, Oid};
@@ -9,7 +9,7 @@ use pgrx::spi;
 use std::ffi::CString;
 
 /// Describes the table that `$1` is; `$2` follows the columns in CREATE TABLE.
-const STATEMENTS: &str = include_str!("anew.sql");
+const STATEMENTS: &str = include_str!("table_ddl.sql");
 
 /// The first step of STATEMENTS that looks at rows.
 const CONSTRAINTS: i32 = 5;
@@ -19,14 +19,14 @@ const LINKS: i32 = 7;
 const ROW_SECURITY: i32 = 12;
 
 /// The statements that make a table, in their order.
-pub struct Recipe {
+pub struct TableDdl {
     pub table: String,
     /// Foreign keys and triggers.
     pub links: String,
     pub row_security: String,
 }
 
-impl Recipe {
+impl TableDdl {
     /// That of a table on this node. `clauses` follow the columns in CREATE TABLE.
     pub fn of(table: Oid, clauses: &str) -> Result<Self, spi::Error> {
         let all = statements(table, clauses)?;
@@ -72,7 +72,7 @@ pub fn description(table: Oid) -> Vec<String> {
 }
 
 /// Raises an error if another node describes a table in other words.
-pub fn compare(nodes: &Everywhere, table: Oid) -> Result<(), OrochiError> {
+pub fn compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError> {
     let own = description(table);
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     nodes.others().try_for_each(|link| {

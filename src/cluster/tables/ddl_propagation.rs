@@ -1,4 +1,4 @@
-//! Statements that all nodes execute, in one transaction.
+//! DDL propagation: runs a statement on all nodes, in the session's transaction.
 
 use super::{adapt, added};
 use crate::cluster::connection::{self, Link};
@@ -49,7 +49,7 @@ fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -
 }
 
 /// All nodes, while the definitions of tables change. One transaction in the cluster at a time has it.
-pub struct Everywhere {
+pub struct AllNodes {
     pub map: Rc<ClusterMap>,
     links: Vec<Rc<Link>>,
 }
@@ -60,7 +60,7 @@ const LOCK: &str = "SELECT pg_catalog.pg_advisory_xact_lock(1869770344, 1)";
 /// Settings that say what the literals in a statement mean.
 const LITERALS: [&CStr; 4] = [c"datestyle", c"intervalstyle", c"standard_conforming_strings", c"array_nulls"];
 
-impl Everywhere {
+impl AllNodes {
     /// Waits for its turn, until the end of the transaction; `None` on a server that is alone. To be called before any table is locked.
     pub fn begin() -> Result<Option<Self>, OrochiError> {
         // Until the end of the transaction a server alone does not become one of several.
@@ -74,11 +74,11 @@ impl Everywhere {
         } else {
             connection::to(first)?.execute(LOCK, &[])?;
         }
-        Self::go_on()
+        Self::connect()
     }
 
     /// The nodes in a transaction that has its turn.
-    pub fn go_on() -> Result<Option<Self>, OrochiError> {
+    pub fn connect() -> Result<Option<Self>, OrochiError> {
         let Some(map) = map::current()? else { return Ok(None) };
         let links: Result<_, _> = map.others().map(|node| connection::to(node.id)).collect();
         Ok(Some(Self { links: links?, map }))

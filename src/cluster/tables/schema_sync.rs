@@ -1,9 +1,9 @@
-//! What a node has to learn when it joins.
+//! Copies the schema and the reference tables to a node that joins the cluster.
 
-use super::anew::Recipe;
+use super::ddl_propagation::{AllNodes, run_on};
 use super::definitions::Definitions;
 use super::elsewhere::label;
-use super::everywhere::{Everywhere, run_on};
+use super::table_ddl::TableDdl;
 use super::{SYSTEM, reference, rows, sequences};
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
@@ -15,8 +15,8 @@ use pgrx::{Spi, spi};
 
 /// Makes all tables of the cluster on a node that has none of them yet: distributed ones without shards, reference tables with their rows; and what they and their
 /// users need. It is in the map, and no other session changes tables until the end of the transaction.
-pub fn teach(node: NodeId) -> Result<(), OrochiError> {
-    drop(Everywhere::begin()?);
+pub fn sync_node(node: NodeId) -> Result<(), OrochiError> {
+    drop(AllNodes::begin()?);
     let link = connection::to(node)?;
     let internal = |error: spi::Error| OrochiError::Internal(error.to_string());
     let mut definitions = Definitions::here().map_err(internal)?;
@@ -28,13 +28,13 @@ pub fn teach(node: NodeId) -> Result<(), OrochiError> {
         let lock = if distribution == Distribution::Reference { pg_sys::ShareLock } else { pg_sys::AccessShareLock };
         let name = OpenRel::table(table, lock).rel().sql_name();
         let clauses = if distribution == Distribution::Reference { reference::clauses(table) } else { &clauses };
-        let recipe = Recipe::of(table, clauses).map_err(internal)?;
+        let ddl = TableDdl::of(table, clauses).map_err(internal)?;
         let numbers = sequences::numbers(table, node).map_err(internal)?;
-        run_on(&link, &format!("{}{numbers}", recipe.table), SYSTEM)?;
+        run_on(&link, &format!("{}{numbers}", ddl.table), SYSTEM)?;
         if distribution == Distribution::Reference {
             server::with_system_names(|| rows::send(table, &name, std::slice::from_ref(&link))).map_err(internal)?;
         }
-        later += &format!("{}{}{}", recipe.links, recipe.row_security, label(&name, &distribution));
+        later += &format!("{}{}{}", ddl.links, ddl.row_security, label(&name, &distribution));
     }
     run_on(&link, &later, SYSTEM)?;
     definitions.make_on(node, false);
