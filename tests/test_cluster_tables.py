@@ -303,7 +303,7 @@ ALONE = ["id int DEFAULT nextval('numbers'), k int", "id int REFERENCES here, k 
 
 def test_refused_on_a_cluster(cluster, node):
     """What other nodes could not have is refused by name, and what they have already is not touched."""
-    ok(node, "CREATE TABLE here (id int PRIMARY KEY); CREATE SEQUENCE numbers")
+    ok(node, "CREATE TABLE here (id int PRIMARY KEY); CREATE SEQUENCE numbers CYCLE")
     for columns in ALONE:
         ok(node, f"CREATE TABLE t ({columns})")
         assert perform(node, "SELECT orochi.create_distributed_table('t', 'k')").error[0] == "0A000"
@@ -326,10 +326,10 @@ CHANGES = [
     "ALTER TABLE t ALTER twice DROP EXPRESSION",
     "ALTER TABLE t DISABLE TRIGGER g", "DROP TRIGGER g ON t", "DROP INDEX t_w_idx", "COMMENT ON COLUMN t.w IS 'seen'",
     "ALTER TABLE t ALTER w TYPE bigint", "ALTER TABLE t ALTER w TYPE numeric USING abs(w) * 1.5",
-    "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t",
+    "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t", "ALTER TABLE t ADD COLUMN id serial",
 ]
 NOT_YET = [
-    "ALTER TABLE t ADD COLUMN id serial", "ALTER TABLE t ALTER w TYPE int USING random()",
+    "ALTER TABLE t ALTER w TYPE int USING random()",
     "CREATE TRIGGER g BEFORE TRUNCATE ON t FOR EACH STATEMENT EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 ]
 
@@ -409,7 +409,8 @@ def test_sequences(cluster, node):
     for number in (1, 2, 3):
         cluster.query("INSERT INTO t (k) SELECT generate_series(1, 50)", node=number)
     assert same(cluster, "SELECT count(*), count(DISTINCT id), count(DISTINCT big), min(id) FROM t") == [("250", "250", "250", "1")]
-    assert perform(node, "ALTER TABLE t ADD COLUMN other serial").error[0] == "0A000"
+    ok(node, "ALTER TABLE t ADD COLUMN other serial")
+    assert same(cluster, "SELECT count(DISTINCT other) FROM t") == [("250",)]
     ok(node, "TRUNCATE t RESTART IDENTITY; ALTER TABLE t ALTER big DROP IDENTITY")
     assert same(cluster, "SELECT count(*) FROM pg_attribute WHERE attrelid = 't'::regclass AND attidentity <> ''") == [("0",)]
     ok(node, "DROP TABLE t")

@@ -1,7 +1,7 @@
 //! The hook around statements that are not planned.
 
 use super::PREVIOUS;
-use crate::cluster::tables::{indexes, setval, statements, storage};
+use crate::cluster::tables::{alter_table, indexes, only, statements};
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self, am};
@@ -33,7 +33,12 @@ pub unsafe extern "C-unwind" fn process_utility(
     // SAFETY: core's arguments.
     unsafe {
         reserve::hold();
-        let statement = read_whole(statement);
+        let mut statement = read_whole(statement);
+        let is_subcommand = context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
+        if only::may_concern((*(*statement).utilityStmt).type_) && !is_subcommand {
+            reserve::require();
+            statement = only::include_shards(statement);
+        }
         let node = (*statement).utilityStmt;
         // Asked before: some statements free their own parse tree.
         let tag = (*node).type_;
@@ -67,7 +72,8 @@ pub unsafe extern "C-unwind" fn process_utility(
             named = renames::before();
         }
         let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
-        let execute = || next(statement, text, read_only, context, params, environment, destination, completion);
+        let run = |statement| next(statement, text, read_only, context, params, environment, destination, completion);
+        let execute = || run(statement);
         match tag {
             NodeTag::T_CopyStmt => guard::names::translated(|| {
                 if !copies(node.cast(), text, environment, completion) {
@@ -84,7 +90,11 @@ pub unsafe extern "C-unwind" fn process_utility(
                     cluster::connection::constraints::after(node.cast());
                 }
             }
-            NodeTag::T_AlterTableStmt if storage::may_concern(node.cast()) && storage::pass_on(statement, text) => {}
+            NodeTag::T_AlterTableStmt if !is_subcommand => guard::names::translated(|| {
+                if !alter_table::execute(statement, text, &alter_table::Next(&run)) {
+                    execute();
+                }
+            }),
             // Only such a one can be concurrent, and an error in it is one of the whole transaction.
             NodeTag::T_ReindexStmt
                 if context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() =>
@@ -93,6 +103,7 @@ pub unsafe extern "C-unwind" fn process_utility(
                 execute();
                 columnar::reindex::end();
             }
+            NodeTag::T_IndexStmt => guard::names::translated(execute),
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
             _ => execute(),
@@ -100,10 +111,8 @@ pub unsafe extern "C-unwind" fn process_utility(
         match tag {
             NodeTag::T_VacuumStmt => compat::restore_prefetch(),
             NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
-            NodeTag::T_AlterSeqStmt
-                if context != ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND && !write::is_alone() =>
-            {
-                setval::after_alter(node.cast())
+            NodeTag::T_CreateSeqStmt if is_subcommand && !write::is_alone() => {
+                alter_table::after_create_sequence(node.cast())
             }
             tag if owners::concerns(tag) => after_roles(node),
             _ => {}

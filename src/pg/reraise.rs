@@ -8,7 +8,12 @@ use std::mem::MaybeUninit;
 /// Changes the texts of a report, which are in memory of the current context.
 pub type Change = unsafe extern "C-unwind" fn(*mut pg_sys::ErrorData);
 
-/// Calls `body`. What it raises with the SQLSTATE `code` is given to `change`, and then raised again; every other ERROR passes as it was raised. Both keep all
+/// The class of an SQLSTATE, as the code that ends in 000.
+pub fn class(code: i32) -> i32 {
+    code & 0xFFF
+}
+
+/// Calls `body`. What it raises in the SQLSTATE class `code` is given to `change`, and then raised again; every other ERROR passes as it was raised. Both keep all
 /// their fields, which they would not if a guard took them apart.
 ///
 /// # Safety
@@ -29,7 +34,7 @@ pub unsafe fn changing<T>(code: i32, change: Change, body: impl FnOnce() -> T) -
         if jumped == 0 {
             return result.assume_init();
         }
-        if unguarded::geterrcode() != code {
+        if class(unguarded::geterrcode()) != code {
             unguarded::pg_re_throw();
         }
         pg_sys::CurrentMemoryContext = memory;

@@ -1,7 +1,7 @@
 //! A statement of a user on another node, as this one is to execute it: what only the other one has is not for this one.
 
 use super::added;
-use super::named::Kind;
+use super::named::{self, Kind};
 use crate::partitioning::convert::done;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
@@ -55,8 +55,10 @@ pub unsafe fn adapt(node: *mut Node) {
             NodeTag::T_DropStmt => {
                 let drop = &mut *node.cast::<pg_sys::DropStmt>();
                 drop.missing_ok = true;
-                if [OBJECT_TABLE, OBJECT_INDEX, OBJECT_VIEW].contains(&drop.removeType) {
+                if [OBJECT_TABLE, OBJECT_INDEX, OBJECT_VIEW, OBJECT_SEQUENCE].contains(&drop.removeType) {
                     drop.objects = shared(drop.objects, |name: *mut List| pg_sys::makeRangeVarFromNameList(name));
+                } else if drop.removeType == OBJECT_STATISTIC_EXT {
+                    drop.objects = shared(drop.objects, |name| named::table_of_statistics(name));
                 }
             }
             NodeTag::T_AlterTableStmt => added::adapt(&mut *node.cast()),
@@ -70,7 +72,9 @@ pub unsafe fn adapt(node: *mut Node) {
             }
             NodeTag::T_GrantStmt => {
                 let grant = &mut *node.cast::<pg_sys::GrantStmt>();
-                if grant.objtype == OBJECT_TABLE && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT {
+                if [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
+                    && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
+                {
                     grant.objects = shared(grant.objects, |name| name);
                 }
             }
@@ -95,7 +99,7 @@ unsafe fn shared<T>(names: *mut List, relation: impl Fn(*mut T) -> *mut RangeVar
     unsafe {
         let found = pointers::<T>(names).into_iter().map(|name| (name, Kind::named(relation(name))));
         let (shared, others): (Vec<_>, Vec<_>) =
-            found.partition(|(_, kind)| matches!(kind, Some(Kind::Table | Kind::View)));
+            found.partition(|(_, kind)| matches!(kind, Some(Kind::Table | Kind::View | Kind::Sequence)));
         let missing: Vec<_> = others.into_iter().filter(|(_, kind)| kind.is_none()).collect();
         let wanted = if shared.is_empty() { missing } else { shared };
         list(wanted.into_iter().map(|(name, _)| name))

@@ -4,6 +4,7 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::parameters;
+use crate::partitioning::moving;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::values::attributes;
@@ -42,7 +43,9 @@ fn value(table: Rel, column: &str) -> Result<Option<Option<String>>, OrochiError
         }
         let is_volatile = pg_sys::contain_volatile_functions(default);
         // Each row gets a value of its own, from the one node that has it.
-        if is_volatile && Distribution::of(table.oid()) != Some(Distribution::Reference) {
+        if is_volatile
+            && (Distribution::of(table.oid()) != Some(Distribution::Reference) || !moving::has_rows(table.oid()))
+        {
             return Ok(None);
         }
         // The default of a domain is not in the statement.

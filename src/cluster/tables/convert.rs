@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::key::Key;
-use super::{AIM, shard, waiting};
+use super::{AIM, shard, storage, waiting};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::{drop_default_parameter, partition_table};
 use crate::partitioning::moving::{self, Parts};
@@ -11,9 +11,9 @@ use crate::partitioning::obstacles;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
 use crate::pg::repartition::Strategy;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{OpenRel, Rel, operator_schemas, server};
 use pgrx::pg_sys::{self, Oid};
-use pgrx::spi;
+use pgrx::{Spi, spi};
 
 /// Makes a table one that is partitioned by hash, on all nodes if there are several. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert(
@@ -24,6 +24,8 @@ pub fn convert(
 ) -> Result<(), spi::Error> {
     waiting::release(table)?;
     drop_default_parameter(table)?;
+    obstacles::check_all(&obstacles::KINDS, table, key.column, &AIM)?;
+    let restore = set_aside(table)?;
     obstacles::check(table, key.column, &AIM)?;
     let elsewhere = nodes.map(|nodes| Elsewhere::plan(nodes, table, key.column, (shards, &group))).transpose()?;
     let before = partition_table(table, Strategy::Hash, key.column, c"orochi.create_distributed_table")?;
@@ -56,10 +58,27 @@ pub fn convert(
         drop(open);
         rows.discard();
     }
-    match elsewhere {
-        Some(elsewhere) => elsewhere.make(table, method, &parts),
-        None => Ok(()),
-    }
+    elsewhere.iter().try_for_each(|elsewhere| elsewhere.make(table, method, &parts))?;
+    restore.iter().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))
+}
+
+/// Removes what cannot be converted in place, storage parameters and NOT VALID constraints, and returns the statements that restore it.
+fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
+    let query = format!(
+        "SELECT string_agg(format('ALTER TABLE %s %s;', $1, remove), ''), string_agg(format('ALTER TABLE %s %s;', $1, restore), '') FROM (
+            SELECT format('RESET (%s)', names), format('SET (%s)', settings) FROM ({}) p (settings, names)
+            UNION ALL SELECT format('DROP CONSTRAINT %I', conname),
+                format('ADD CONSTRAINT %I %s; COMMENT ON CONSTRAINT %1$I ON %3$s IS %4$L', conname, pg_get_constraintdef(oid), $1, obj_description(oid, 'pg_constraint'))
+            FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND NOT convalidated AND (contype = 'f' OR NOT connoinherit)
+        ) changes (remove, restore)",
+        storage::PARAMETERS
+    );
+    let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+    server::with_portable_settings(|| {
+        let (remove, restore) = Spi::get_two_with_args::<String, String>(&query, &[name.into()])?;
+        let restore = restore.map(|statements| operator_schemas::wrap(table, statements));
+        remove.iter().try_for_each(|statements| Spi::run(statements)).map(|()| restore)
+    })
 }
 
 /// The shards of a table by their remainders.

@@ -6,7 +6,7 @@ use crate::cluster::map::{self, ClusterMap};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::jsonb::JsonbArgument;
 use crate::pg::server::{self, database};
-use crate::pg::session_settings;
+use crate::pg::{error_fields, session_settings};
 use crate::workers::EXTENSION;
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
@@ -37,7 +37,8 @@ pub fn here<R>(body: impl FnOnce() -> R) -> R {
     while_set(&HERE, body)
 }
 
-fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
+/// Runs `body` with a flag set, and restores the flag afterwards, also on an error.
+pub fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
     struct Before(&'static LocalKey<Cell<bool>>, bool);
     impl Drop for Before {
         fn drop(&mut self) {
@@ -146,6 +147,10 @@ CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETU
 "#)]
 fn run_here(statements: &str, search_path: &str) {
     server::forbid_in_recovery(c"orochi_internal.run_here()");
+    error_fields::keep(|| run_locally(statements, search_path));
+}
+
+fn run_locally(statements: &str, search_path: &str) {
     let path = CString::new(search_path).unwrap_or_default();
     let result = server::with_setting(c"search_path", Some(&path), || here(|| Spi::run(statements)));
     crate::partitioning::convert::done(result);
@@ -163,7 +168,9 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
         hint: "They are an object of texts.".into(),
     };
     added::give(serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise());
-    server::with_setting(c"check_function_bodies", Some(c"off"), || {
-        while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_here(statement, search_path)));
+    error_fields::keep(|| {
+        server::with_setting(c"check_function_bodies", Some(c"off"), || {
+            while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_locally(statement, search_path)));
+        })
     });
 }

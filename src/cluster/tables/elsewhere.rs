@@ -19,6 +19,8 @@ pub struct Elsewhere<'a> {
     nodes: &'a AllNodes,
     ddl: TableDdl,
     label: String,
+    /// The sequences that the other nodes did not have before.
+    sequences: Vec<sequences::Sequence>,
     /// The name of the table with its schema, quoted.
     name: String,
     /// The node of each shard.
@@ -34,7 +36,7 @@ impl<'a> Elsewhere<'a> {
         (shards, group): (u32, &str),
     ) -> Result<Self, spi::Error> {
         obstacles::check(table, column, &AIM)?;
-        sequences::check_before(table, &AIM)?;
+        let sequences = sequences::export(nodes, table);
         let open = OpenRel::table(table, pg_sys::NoLock);
         let (name, key) = (open.rel().sql_name(), open.rel().sql_column(column));
         drop(open);
@@ -44,6 +46,7 @@ impl<'a> Elsewhere<'a> {
         let distribution = Distribution::Hash { shards, group: group.to_owned() };
         Ok(Self {
             nodes,
+            sequences,
             ddl: TableDdl::of(table, &format!(" PARTITION BY HASH ({key})"))?,
             label: label(&name, &distribution),
             name,
@@ -60,7 +63,7 @@ impl<'a> Elsewhere<'a> {
     pub fn make(&self, table: Oid, method: &str, parts: &[Oid]) -> Result<(), spi::Error> {
         for link in self.nodes.others() {
             let TableDdl { table, links, row_security } = &self.ddl;
-            run_on(link, &format!("{table}{links}{}", self.label), SYSTEM).or_raise();
+            run_on(link, &format!("{table}{}{links}", self.label), SYSTEM).or_raise();
             let shards = self.places.iter().zip(parts).enumerate().filter(|(_, (node, _))| **node == link.node().id);
             for (number, (_, part)) in shards {
                 self.make_shard(link, method, number, *part)?;
@@ -68,7 +71,7 @@ impl<'a> Elsewhere<'a> {
             // Who is subject to it could not send rows.
             run_on(link, row_security, SYSTEM).or_raise();
         }
-        sequences::spread(self.nodes, table)?;
+        self.sequences.iter().for_each(|sequence| sequence.interleave(self.nodes, |_| false));
         table_ddl::compare(self.nodes, table).or_raise();
         Ok(())
     }

@@ -2,9 +2,12 @@
 //!
 //! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
-//! - [`sequences`]: numbers that only one node gives. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
+//! - [`sequences`]: interleaved copies of sequences. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
 //! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
+//! - [`alter_table`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
+//! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
+//! - [`local_use`]: inheritance and publications, which would see one node only.
 //! - [`others`]: what functions of other parts have all nodes do.
 //! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told. [`database`]: its name.
 //! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
@@ -12,32 +15,40 @@
 
 mod adapt;
 mod added;
+pub mod alter_table;
 mod convert;
 mod database;
 mod ddl_propagation;
 mod definitions;
 mod dump;
 mod elsewhere;
+pub mod error_names;
+mod foreign_keys;
 mod group;
 mod health;
 pub mod indexes;
+#[allow(dead_code, reason = "for the planner hook")]
+pub mod introspection;
 mod key;
+mod local_use;
 mod maintenance;
 mod named;
 mod objects;
 mod obstacles;
+pub mod only;
 pub mod others;
 mod reference;
 mod retyped;
 mod rows;
 mod schema_sync;
+mod sequence_statements;
 mod sequences;
 pub mod setval;
 mod shard;
 mod sql;
 pub mod statements;
 mod status;
-pub mod storage;
+mod storage;
 mod table_ddl;
 mod undistribute;
 mod value;
@@ -55,6 +66,8 @@ pub fn register() {
     raft::set_tables(raft::Tables { teach: schema_sync::sync_node, hold: || AllNodes::begin().map(drop) });
     crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
+    sequences::register();
+    error_names::register();
 }
 
 /// The `search_path` of statements that name every schema.

@@ -1,6 +1,6 @@
 //! Which relations a statement names, and which of them all nodes have.
 
-use super::views;
+use super::{sequences, views};
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -13,12 +13,14 @@ use std::ffi::CStr;
 pub struct Named {
     /// Tables of the cluster.
     ours: Vec<(Oid, String)>,
-    /// Whether there is a view that all nodes have.
-    has_views: bool,
+    /// Whether there is a view or sequence that all nodes have.
+    has_shared_objects: bool,
     /// The name of a shard.
     shard: Option<String>,
     /// The name of another relation.
     other: Option<String>,
+    /// The relations that only this node has.
+    pub local: Vec<Oid>,
 }
 
 impl Named {
@@ -31,17 +33,17 @@ impl Named {
         unsafe {
             let mut one = |name: *mut RangeVar| named.add(name);
             let of_list = |name: *mut pg_sys::Node| pg_sys::makeRangeVarFromNameList(name.cast());
-            // The name of something that belongs to a table comes last.
-            let without_last = |name: *mut pg_sys::Node| {
-                let list = pg_sys::list_copy(name.cast());
-                pg_sys::makeRangeVarFromNameList(pg_sys::list_truncate(list, (*list).length - 1))
+            let without_last = |name| table_of_member(name);
+            let of_statistics = |kind, name| {
+                if kind == OBJECT_STATISTIC_EXT { table_of_statistics(name) } else { std::ptr::null_mut() }
             };
             match (*node).type_ {
                 NodeTag::T_DropStmt => {
                     let drop = &*node.cast::<pg_sys::DropStmt>();
                     for name in pointers::<pg_sys::Node>(drop.objects) {
                         match drop.removeType {
-                            OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW => one(of_list(name)),
+                            OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW | OBJECT_SEQUENCE => one(of_list(name)),
+                            OBJECT_STATISTIC_EXT => one(table_of_statistics(name)),
                             OBJECT_POLICY | OBJECT_TRIGGER | OBJECT_RULE => one(without_last(name)),
                             _ => {}
                         }
@@ -52,9 +54,24 @@ impl Named {
                 }
                 NodeTag::T_LockStmt => pointers((*node.cast::<pg_sys::LockStmt>()).relations).into_iter().for_each(one),
                 NodeTag::T_AlterTableStmt => one((*node.cast::<pg_sys::AlterTableStmt>()).relation),
-                NodeTag::T_RenameStmt => one((*node.cast::<pg_sys::RenameStmt>()).relation),
+                NodeTag::T_RenameStmt => {
+                    let rename = &*node.cast::<pg_sys::RenameStmt>();
+                    one(rename.relation);
+                    one(of_statistics(rename.renameType, rename.object));
+                }
                 NodeTag::T_IndexStmt => one((*node.cast::<pg_sys::IndexStmt>()).relation),
-                NodeTag::T_AlterObjectSchemaStmt => one((*node.cast::<pg_sys::AlterObjectSchemaStmt>()).relation),
+                NodeTag::T_AlterObjectSchemaStmt => {
+                    let alter = &*node.cast::<pg_sys::AlterObjectSchemaStmt>();
+                    one(alter.relation);
+                    one(of_statistics(alter.objectType, alter.object));
+                }
+                NodeTag::T_AlterOwnerStmt => {
+                    let alter = &*node.cast::<pg_sys::AlterOwnerStmt>();
+                    one(of_statistics(alter.objectType, alter.object));
+                }
+                NodeTag::T_AlterStatsStmt => {
+                    one(table_of_statistics((*node.cast::<pg_sys::AlterStatsStmt>()).defnames.cast()))
+                }
                 NodeTag::T_CreatePolicyStmt => one((*node.cast::<pg_sys::CreatePolicyStmt>()).table),
                 NodeTag::T_AlterPolicyStmt => one((*node.cast::<pg_sys::AlterPolicyStmt>()).table),
                 NodeTag::T_CreateTrigStmt => one((*node.cast::<pg_sys::CreateTrigStmt>()).relation),
@@ -66,21 +83,23 @@ impl Named {
                         .filter(|name| (**name).type_ == NodeTag::T_RangeVar)
                         .for_each(|name| one(name.cast()));
                 }
-                NodeTag::T_CreateStmt => {
-                    let create = &*node.cast::<pg_sys::CreateStmt>();
-                    pointers(create.inhRelations).into_iter().for_each(one);
-                }
+
                 NodeTag::T_GrantStmt => {
                     let grant = &*node.cast::<pg_sys::GrantStmt>();
-                    if grant.objtype == OBJECT_TABLE && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT {
+                    if [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
+                        && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
+                    {
                         pointers(grant.objects).into_iter().for_each(one);
                     }
                 }
                 NodeTag::T_CommentStmt => {
                     let comment = &*node.cast::<pg_sys::CommentStmt>();
                     match comment.objtype {
-                        OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW => one(of_list(comment.object)),
-                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_POLICY => one(without_last(comment.object)),
+                        OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW | OBJECT_SEQUENCE => one(of_list(comment.object)),
+                        OBJECT_STATISTIC_EXT => one(table_of_statistics(comment.object)),
+                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_POLICY | OBJECT_TRIGGER => {
+                            one(without_last(comment.object))
+                        }
                         _ => {}
                     }
                 }
@@ -105,15 +124,18 @@ impl Named {
         let Some((relation, shown)) = (unsafe { find(name) }) else { return };
         match Kind::of(relation) {
             Kind::Table => self.ours.push((relation, shown)),
-            Kind::View => self.has_views = true,
+            Kind::View | Kind::Sequence => self.has_shared_objects = true,
             Kind::Shard => self.shard = Some(shown),
-            Kind::Other => self.other = Some(shown),
+            Kind::Other => {
+                self.other = Some(shown);
+                self.local.push(relation);
+            }
         }
     }
 
     /// Whether the statement is about nothing that other nodes have.
     pub fn is_local(&self) -> bool {
-        self.ours.is_empty() && !self.has_views && self.shard.is_none()
+        self.ours.is_empty() && !self.has_shared_objects && self.shard.is_none()
     }
 
     /// The same without shards, which a statement may name that changes nothing.
@@ -142,6 +164,8 @@ pub enum Kind {
     Table,
     /// A view that all nodes have.
     View,
+    /// A sequence that all nodes have.
+    Sequence,
     Shard,
     /// All else.
     Other,
@@ -155,6 +179,8 @@ impl Kind {
             Self::Shard
         } else if views::is_shared(relation) {
             Self::View
+        } else if sequences::is_shared(relation) {
+            Self::Sequence
         } else {
             Self::Other
         }
@@ -198,4 +224,31 @@ pub unsafe fn relation(name: *mut RangeVar) -> Oid {
     let (lock, if_there) = (pg_sys::NoLock as pg_sys::LOCKMODE, pg_sys::RVROption::RVR_MISSING_OK);
     // SAFETY: the caller's promise; looks into the catalog.
     unsafe { pg_sys::RangeVarGetRelidExtended(name, lock, if_there, None, std::ptr::null_mut()) }
+}
+
+/// The table in the qualified name of a column, constraint, policy or trigger; null if the name has only one part.
+///
+/// # Safety
+/// `name` must be a non-empty list of strings.
+pub unsafe fn table_of_member(name: *mut pg_sys::Node) -> *mut RangeVar {
+    // SAFETY: a copy is truncated, and the empty list is null.
+    unsafe {
+        let parts = pg_sys::list_copy(name.cast());
+        let table = pg_sys::list_truncate(parts, (*parts).length - 1);
+        if table.is_null() { std::ptr::null_mut() } else { pg_sys::makeRangeVarFromNameList(table) }
+    }
+}
+
+/// The table of a statistics object; null if there is no such object.
+///
+/// # Safety
+/// `name` must be a non-empty list of strings.
+pub unsafe fn table_of_statistics(name: *mut pg_sys::Node) -> *mut RangeVar {
+    // SAFETY: catalog lookups that accept missing objects.
+    unsafe {
+        let table = pg_sys::StatisticsGetRelation(pg_sys::get_statistics_object_oid(name.cast(), true), true);
+        let (schema, name) =
+            (pg_sys::get_namespace_name(pg_sys::get_rel_namespace(table)), pg_sys::get_rel_name(table));
+        if name.is_null() { std::ptr::null_mut() } else { pg_sys::makeRangeVar(schema, name, -1) }
+    }
 }

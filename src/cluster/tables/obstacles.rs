@@ -5,15 +5,7 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
-const OBSTACLES: [Obstacle; 7] = [
-    Obstacle {
-        query: "SELECT c.relname::text FROM pg_catalog.pg_attrdef f JOIN pg_catalog.pg_depend d ON d.objid = f.oid AND d.classid = 'pg_catalog.pg_attrdef'::regclass
-                JOIN pg_catalog.pg_class c ON c.oid = d.refobjid AND d.refclassid = 'pg_catalog.pg_class'::regclass AND c.relkind = 'S'
-            WHERE f.adrelid = $1 AND $2 >= 0 AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend o WHERE o.objid = c.oid AND o.classid = 'pg_catalog.pg_class'::regclass
-                AND o.refclassid = 'pg_catalog.pg_class'::regclass AND o.refobjid = $1 AND o.deptype = 'a') ORDER BY 1",
-        problem: "is a sequence that does not belong to the table, and that other nodes do not have",
-        hint: "ALTER SEQUENCE ... OWNED BY the column.",
-    },
+const OBSTACLES: [Obstacle; 5] = [
     Obstacle {
         query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND NOT tgisinternal AND tgparentid = 0 AND tgtype & 32 <> 0 ORDER BY 1",
         problem: "is a trigger for TRUNCATE, which tables of a cluster cannot have",
@@ -41,11 +33,6 @@ const OBSTACLES: [Obstacle; 7] = [
             WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
         problem: "has granted rights on the table without owning it",
         hint: "Have the owner grant them instead.",
-    },
-    Obstacle {
-        query: "SELECT t.relname::text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_class t ON t.oid = c.reltoastrelid WHERE c.oid = $1 AND $2 >= 0 AND t.reloptions IS NOT NULL",
-        problem: "has storage parameters of its own, which other nodes would not get",
-        hint: "ALTER TABLE ... RESET them.",
     },
 ];
 

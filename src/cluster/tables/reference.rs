@@ -23,7 +23,7 @@ pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         waiting::release(table)?;
         obstacles::check(table, 0, &AIM)?;
         obstacles::check_foreign_keys(table, 0, &AIM)?;
-        sequences::check_before(table, &AIM)?;
+        let sequences = sequences::export(nodes, table);
         let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
         let ddl = TableDdl::of(table, clauses(table))?;
         let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
@@ -32,10 +32,12 @@ pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         // With the label, rows would be for all nodes.
         let label = label(&name, &Distribution::Reference);
         nodes.run(&format!("{}{}{label}", ddl.links, ddl.row_security), SYSTEM).or_raise();
-        sequences::spread(nodes, table)?;
+        Distribution::Reference.set(table);
+        sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
         table_ddl::compare(nodes, table).or_raise();
+    } else {
+        Distribution::Reference.set(table);
     }
-    Distribution::Reference.set(table);
     Ok(())
 }
 

@@ -24,13 +24,14 @@ pub fn send(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), spi::Error> {
     let source = OpenRel::table(from, pg_sys::AccessShareLock).rel().sql_name();
     let copy = format!("COPY {to} ({names}) FROM STDIN");
     let progress = Progress::begin(from, Phase::Writing);
-    // With all rights, for policies would hide rows from the owner. Only functions that write values run, which are no code of users.
+    // Rows are read as a superuser, since policies could hide some from the owner; only output functions run. They are sent as the current user.
     let read = || {
         Spi::connect(|client| {
-            let mut cursor = client.try_open_cursor(&format!("SELECT {values} FROM ONLY {source}"), &[])?;
+            let mut cursor =
+                server::as_superuser(|| client.try_open_cursor(&format!("SELECT {values} FROM ONLY {source}"), &[]))?;
             let (mut batch, mut sent) = (Vec::new(), 0);
             loop {
-                let rows = cursor.fetch(FETCH)?;
+                let rows = server::as_superuser(|| cursor.fetch(FETCH))?;
                 let is_last = rows.is_empty();
                 sent += rows.len() as u64;
                 for row in rows {
@@ -50,7 +51,7 @@ pub fn send(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), spi::Error> {
             }
         })
     };
-    server::as_superuser(|| server::with_portable_text(read))
+    server::with_portable_text(read)
 }
 
 fn send_batch(link: &Link, copy: &str, batch: &[u8]) -> Result<(), OrochiError> {

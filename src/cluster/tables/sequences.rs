@@ -1,72 +1,382 @@
-//! Sequences of tables that are on all nodes: each node has its own, and gives numbers that no other gives.
+//! Shared sequences: those that a distributed or reference table owns or uses in a default.
 //!
-//! They count in steps, each node from another start: 1, 1025, 2049 on the first, 2, 1026, 2050 on the second.
+//! Every node has a copy, and the copies are interleaved so that no two nodes return the same value: a `bigint` sequence
+//! returns 1, 1025, 2049 on node 1 and 2, 1026, 2050 on node 2. A security label records the increment and start that the user declared.
+//! Version 0.2.0-dev wrote no label; its shared sequences are recognized by the table that owns them.
 
-use super::ddl_propagation::{AllNodes, here, run_on};
+use super::ddl_propagation::{AllNodes, ask_rows, run_on};
+use super::maintenance::name_of;
+use super::{SYSTEM, named};
+use crate::cluster::connection::Link;
+use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
-use crate::partitioning::convert::one;
-use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
+use crate::partitioning::convert::{done, one};
+use crate::pg::compat::{oid_list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
-use pgrx::pg_sys::Oid;
-use pgrx::{Spi, spi};
+use crate::pg::{ddl, label, select, server};
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, DependencyType, Oid};
+use std::ffi::CStr;
 
-/// What PostgreSQL allows sequences of a table to be and what nodes could not share.
-const BEFORE: Obstacle = Obstacle {
-    query: "SELECT s.seqrelid::regclass::text FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid
-        WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = $1 AND d.deptype IN ('a', 'i')
-            AND $2 >= 0 AND (s.seqcycle OR s.seqincrement <> 1) ORDER BY 1",
-    problem: "is a sequence that cycles, or counts in steps of its own",
-    hint: "ALTER SEQUENCE ... INCREMENT BY 1 NO CYCLE.",
-};
+pub const PROVIDER: &CStr = c"orochi_sequence";
 
-/// A sequence that a statement has made on each node.
-const AFTER: Obstacle = Obstacle {
-    query: "SELECT s.seqrelid::regclass::text FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid
-        WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = $1 AND d.deptype IN ('a', 'i')
-            AND $2 >= 0 AND s.seqincrement = 1 ORDER BY 1",
-    problem: "is a new sequence, which would give the same numbers on all nodes",
-    hint: "Have the sequence before the table is distributed, or use a UUID with gen_random_uuid().",
-};
+/// The statements that create sequence `$1` with its owner, privileges and comment.
+const CREATE: &str = include_str!("sequence_ddl.sql");
 
-/// Refuses sequences that cannot be shared among nodes.
-pub fn check_before(table: Oid, aim: &Aim) -> Result<(), spi::Error> {
-    check_all(&[BEFORE], table, 0, aim)
+/// The sequences that table `$1` owns or uses in a default.
+const USED: &str = "SELECT array_agg(seqrelid ORDER BY seqrelid) FROM pg_sequence WHERE seqrelid IN (
+    SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1 AND deptype IN ('a', 'i')
+    UNION SELECT d.refobjid FROM pg_attrdef a JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid
+        WHERE a.adrelid = $1 AND d.refclassid = 'pg_class'::regclass)";
+
+/// The types of sequences, each with its stride: the number of copies that can be interleaved.
+const TYPES: [(Oid, &str, i64); 3] =
+    [(pg_sys::INT2OID, "smallint", 16), (pg_sys::INT4OID, "integer", 64), (pg_sys::INT8OID, "bigint", 1024)];
+
+/// The parameters that differ between the user's declaration and a node's copy.
+#[derive(Clone, Copy)]
+struct Declared {
+    increment: i64,
+    start: i64,
 }
 
-/// Refuses sequences that a statement has added to a table of the cluster.
-pub fn check_after(table: Oid, aim: &Aim) -> Result<(), spi::Error> {
-    check_all(&[AFTER], table, 0, aim)
+impl Declared {
+    fn parse(label: &str) -> Result<Self, OrochiError> {
+        let parsed = label.strip_prefix("increment=").and_then(|rest| {
+            let (increment, start) = rest.split_once(", start=")?;
+            Some(Self {
+                increment: increment.parse().ok().filter(|increment| *increment != 0)?,
+                start: start.parse().ok()?,
+            })
+        });
+        parsed.ok_or_else(|| OrochiError::InvalidOption {
+            what: format!("invalid label of a shared sequence: \"{label}\""),
+            hint: "Use ALTER SEQUENCE, which maintains the label.".into(),
+        })
+    }
+
+    fn label(self) -> String {
+        format!("increment={}, start={}", self.increment, self.start)
+    }
+
+    /// The first value at or after `from` that belongs to a node.
+    fn first_of_node(self, from: i128, node: NodeId, stride: i64) -> i128 {
+        let increment = i128::from(self.increment);
+        let own = i128::from(self.start) + increment * (i128::from(node) - 1);
+        from + ((own - from) * increment.signum()).rem_euclid(increment * i128::from(stride)) * increment.signum()
+    }
 }
 
-/// Finds the sequences of a table, each with its step and the first number that node `$2` may give: above all that were given here.
-const SEQUENCES: &str = "WITH numbers AS (SELECT s.seqrelid::regclass AS name, m.step,
-        ceil(coalesce(pg_sequence_last_value(s.seqrelid::regclass), s.seqstart - 1)::numeric / m.step) * m.step + $2 AS first
-    FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid
-    CROSS JOIN LATERAL (SELECT CASE s.seqtypid WHEN 'int8'::regtype THEN 1024 WHEN 'int4'::regtype THEN 64 ELSE 16 END) m(step)
-    WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = $1 AND d.deptype IN ('a', 'i'))";
+/// What ALTER SEQUENCE says about those parameters.
+#[derive(Default)]
+pub struct Change {
+    increment: Option<i64>,
+    start: Option<i64>,
+    /// `Some(None)` is RESTART without a value.
+    restart: Option<Option<i64>>,
+    owned_by: bool,
+}
 
-/// The statements by which a node's sequences of a table get numbers of their own.
-pub fn numbers(table: Oid, node: NodeId) -> Result<String, spi::Error> {
-    let arguments = [table.into(), i64::from(node).into()];
-    if let Some(name) =
-        one(&format!("{SEQUENCES} SELECT name::text FROM numbers WHERE $2 >= step ORDER BY 1"), &arguments)?
-    {
-        OrochiError::TooMuch { what: format!("sequence {name} has no numbers for node {node}: its type is too small") }
+impl Change {
+    /// # Safety
+    /// `options` must be a list of `DefElem` from the grammar of sequence options.
+    pub unsafe fn parse(options: *mut pg_sys::List) -> Self {
+        let mut change = Self::default();
+        // SAFETY: every option has a name, and `defGetInt64` raises an error for an argument that is no integer.
+        unsafe {
+            for option in pointers::<pg_sys::DefElem>(options) {
+                let value = || (!(*option).arg.is_null()).then(|| pg_sys::defGetInt64(option));
+                match CStr::from_ptr((*option).defname).to_bytes() {
+                    b"increment" => change.increment = value(),
+                    b"start" => change.start = value(),
+                    b"restart" => change.restart = Some(value()),
+                    b"owned_by" => change.owned_by = true,
+                    _ => {}
+                }
+            }
+        }
+        change
+    }
+}
+
+/// This node's copy of a sequence.
+pub struct Sequence {
+    oid: Oid,
+    name: String,
+    declared: Declared,
+    stride: i64,
+    bounds: std::ops::RangeInclusive<i128>,
+    cycles: bool,
+    cache: i64,
+    type_name: &'static str,
+}
+
+impl Sequence {
+    /// Reads a sequence that is not interleaved, or has a label.
+    pub fn read(oid: Oid) -> Self {
+        let query = "SELECT ARRAY[seqtypid::int8, seqincrement, seqstart, seqmin, seqmax, seqcache, seqcycle::int] FROM pg_sequence WHERE seqrelid = $1";
+        let row = done(server::with_system_names(|| select::one::<Vec<i64>>(query, &[oid.into()])));
+        let (Some(&[data_type, increment, start, min, max, cache, cycles]), Some(name)) =
+            (row.as_deref(), name_of(oid))
+        else {
+            OrochiError::NoSuchRelation { oid }.raise()
+        };
+        let (_, type_name, stride) =
+            TYPES.into_iter().find(|(oid, ..)| i64::from(oid.to_u32()) == data_type).unwrap_or(TYPES[2]);
+        let declared =
+            label::get(oid, 0, PROVIDER).map_or(Ok(Declared { increment, start }), |label| Declared::parse(&label));
+        Self {
+            oid,
+            name,
+            declared: declared.or_raise(),
+            stride,
+            bounds: min.into()..=max.into(),
+            cycles: cycles != 0,
+            cache,
+            type_name,
+        }
+    }
+
+    /// Reads a sequence that version 0.2.0-dev may have interleaved, which supported only an increment of 1.
+    pub fn read_shared(oid: Oid) -> Self {
+        let mut sequence = Self::read(oid);
+        if !has_label(oid) && is_shared(oid) && TYPES.iter().any(|(.., stride)| *stride == sequence.declared.increment)
+        {
+            sequence.declared.increment = 1;
+        }
+        sequence
+    }
+
+    /// Creates it on a node, unless CREATE TABLE will do so for an identity column of a table for which `is_created` holds.
+    pub fn create_on(&self, link: &Link, is_created: impl Fn(Oid) -> bool) {
+        if !owner(self.oid, DependencyType::DEPENDENCY_INTERNAL).is_some_and(|(table, _)| is_created(table)) {
+            let statements = done(server::with_portable_settings(|| one(CREATE, &[self.oid.into()])));
+            run_on(link, &statements.unwrap_or_default(), SYSTEM).or_raise();
+        }
+    }
+
+    /// The first value beyond all that this node and the given ones have returned. Blocks `nextval` there until the transaction ends.
+    fn next_value<'a>(&self, others: impl Iterator<Item = &'a Link>) -> i128 {
+        let Self { name, cache, declared: Declared { increment, start }, .. } = self;
+        let lock = format!("ALTER SEQUENCE {name} CACHE {cache}");
+        let query = format!("SELECT last_value, is_called FROM {name}");
+        let next = |last: i64, is_called: bool| i128::from(last) + if is_called { i128::from(*increment) } else { 0 };
+        ddl::execute(&lock);
+        let (last, is_called) = done(pgrx::Spi::get_two::<i64, bool>(&query));
+        others.fold(next(last.unwrap_or(*start), is_called == Some(true)), |furthest, link| {
+            let row = run_on(link, &lock, SYSTEM).and_then(|()| ask_rows(link, &query, &[])).or_raise().concat();
+            let Some(last) = row.first().and_then(|last| last.parse().ok()) else {
+                OrochiError::Internal(format!(
+                    "unexpected state of sequence {name} on node {}: {row:?}",
+                    link.node().id
+                ))
+                .raise()
+            };
+            let theirs = next(last, row.last().is_some_and(|is_called| is_called == "t"));
+            if *increment > 0 { furthest.max(theirs) } else { furthest.min(theirs) }
+        })
+    }
+
+    fn alter(&self, increment: i128, start: i128, next: i128) -> String {
+        let Self { name, type_name, bounds, cache, .. } = self;
+        let (min, max, cycle) = (bounds.start(), bounds.end(), if self.cycles { "CYCLE" } else { "NO CYCLE" });
+        format!(
+            "ALTER SEQUENCE {name} AS {type_name} INCREMENT {increment} MINVALUE {min} MAXVALUE {max} START {start} RESTART {next} CACHE {cache} {cycle}"
+        )
+    }
+
+    /// The statements after which a node's copy continues with its own values, at or after `next`.
+    fn interleaved(&self, node: NodeId, next: i128) -> [String; 2] {
+        let Self { name, declared, stride, .. } = self;
+        if self.cycles {
+            let what = format!("cannot share sequence {name} between nodes, because it cycles");
+            OrochiError::Unsupported { what, hint: Some("Use ALTER SEQUENCE ... NO CYCLE.") }.raise();
+        }
+        let [start, next] = [declared.start.into(), next].map(|from| declared.first_of_node(from, node, *stride));
+        if i64::from(node) > *stride || !self.bounds.contains(&start) || !self.bounds.contains(&next) {
+            OrochiError::NotDone {
+                what: format!("sequence {name} has no values left for node {node}"),
+                sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
+                detail: format!("A sequence of type {} is divided among node numbers 1 to {stride}.", self.type_name),
+                hint: Some("Give the sequence a wider type or range."),
+            }
             .raise();
+        }
+        let label = format!("SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS '{}'", declared.label());
+        [self.alter(i128::from(declared.increment) * i128::from(*stride), start, next), label]
     }
-    let statement = "SELECT string_agg(format('ALTER SEQUENCE %s INCREMENT BY %s START WITH %s RESTART WITH %3$s;', name, step, first), E'\\n') FROM numbers";
-    Ok(one(&format!("{SEQUENCES} {statement}"), &arguments)?.unwrap_or_default())
+
+    /// Interleaves a sequence that every node has just created for itself.
+    pub fn interleave_new(&self, me: NodeId) {
+        self.interleaved(me, self.declared.start.into()).iter().for_each(|statement| ddl::execute(statement));
+    }
+
+    /// Interleaves all copies, beyond the values that were returned here and on the nodes for which `was_in_use` holds.
+    pub fn interleave(&self, nodes: &AllNodes, was_in_use: impl Fn(NodeId) -> bool) {
+        self.restart(
+            nodes,
+            self.next_value(nodes.others().map(|link| &**link).filter(|link| was_in_use(link.node().id))),
+        );
+    }
+
+    fn restart(&self, nodes: &AllNodes, next: i128) {
+        if owning_column(self.oid).is_none() || self.declared.increment != 1 {
+            self.require_current_setval();
+        }
+        self.interleaved(nodes.map.me, next).iter().for_each(|statement| ddl::execute(statement));
+        for link in nodes.others() {
+            run_on(link, &self.interleaved(link.node().id, next).join("; "), SYSTEM).or_raise();
+        }
+    }
+
+    /// The `setval` of version 0.2.0-dev ignores the label, and would make nodes return the same values.
+    fn require_current_setval(&self) {
+        let outdated = "SELECT extversion FROM pg_extension WHERE extname = 'orochi' AND extversion = '0.2.0-dev'";
+        if let Some(version) = done(server::with_system_names(|| one(outdated, &[]))) {
+            let what = format!("cannot share sequence {} between nodes with extension version {version}", self.name);
+            OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE on every node.") }.raise();
+        }
+    }
+
+    /// Gives all copies the parameters that a statement has given this node's. `self` was read before the statement.
+    pub fn propagate(&self, nodes: &AllNodes, change: &Change, was_shared: bool) {
+        let increment = change.increment.unwrap_or(self.declared.increment);
+        let start = change.start.unwrap_or(self.declared.start);
+        let changed = Self { declared: Declared { increment, start }, ..Self::read(self.oid) };
+        if !was_shared {
+            nodes.others().for_each(|link| changed.create_on(link, |_| false));
+        }
+        match change.restart {
+            Some(next) => changed.restart(nodes, next.unwrap_or(start).into()),
+            None => changed.interleave(nodes, |_| was_shared),
+        }
+        if change.owned_by {
+            let column = owning_column(self.oid).unwrap_or_else(|| "NONE".into());
+            nodes.run(&format!("ALTER SEQUENCE {} OWNED BY {column}", self.name), SYSTEM).or_raise();
+        }
+    }
+
+    /// The statements that make it an ordinary sequence of this node, which continues beyond the values of all nodes.
+    pub fn unshared(&self, nodes: Option<&AllNodes>) -> String {
+        let next = self.next_value(nodes.into_iter().flat_map(AllNodes::others).map(|link| &**link));
+        let within = next.clamp(*self.bounds.start(), *self.bounds.end());
+        let alter = self.alter(self.declared.increment.into(), self.declared.start.into(), within);
+        let (name, literal, is_exhausted) = (&self.name, pgrx::spi::quote_literal(&self.name), within != next);
+        format!(
+            "{alter}; SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS NULL; SELECT FROM pg_catalog.setval({literal}, {within}, {is_exhausted});"
+        )
+    }
 }
 
-/// Gives the sequences of a table numbers of their own on each node.
-pub fn spread(nodes: &AllNodes, table: Oid) -> Result<(), spi::Error> {
-    // From what this node has given until now, so before that changes.
-    let own = numbers(table, nodes.map.me)?;
-    if own.is_empty() {
-        return Ok(());
+/// Registers the label provider. Once, in `_PG_init`.
+pub fn register() {
+    label::register(PROVIDER, |object, text| {
+        if object.classId != pg_sys::RelationRelationId || !is_sequence(object.objectId) {
+            OrochiError::WrongObject { what: "provider \"orochi_sequence\" labels only sequences".into() }.raise();
+        }
+        text.map(Declared::parse).transpose().or_raise();
+    });
+}
+
+pub fn is_sequence(relation: Oid) -> bool {
+    // SAFETY: a catalog lookup that accepts any OID.
+    unsafe { pg_sys::get_rel_relkind(relation) as u8 == pg_sys::RELKIND_SEQUENCE }
+}
+
+fn has_label(sequence: Oid) -> bool {
+    label::get(sequence, 0, PROVIDER).is_some()
+}
+
+/// Whether a relation is a sequence that all nodes have.
+pub fn is_shared(relation: Oid) -> bool {
+    is_sequence(relation) && (has_label(relation) || owning_column(relation).is_some())
+}
+
+/// The table and column on which a sequence has this kind of dependency.
+fn owner(sequence: Oid, kind: DependencyType::Type) -> Option<(Oid, i32)> {
+    let (mut table, mut column) = (pg_sys::InvalidOid, 0);
+    // SAFETY: a catalog lookup that writes to the two locals.
+    unsafe { pg_sys::sequenceIsOwned(sequence, kind as _, &mut table, &mut column) }.then_some((table, column))
+}
+
+/// The qualified name of the column that owns a sequence, if it is in a distributed or reference table.
+fn owning_column(sequence: Oid) -> Option<String> {
+    let kinds = [DependencyType::DEPENDENCY_AUTO, DependencyType::DEPENDENCY_INTERNAL];
+    let (table, column) = kinds.into_iter().find_map(|kind| owner(sequence, kind))?;
+    Distribution::of(table)?;
+    // SAFETY: `get_attname` raises an error instead of returning null.
+    let column = unsafe { CStr::from_ptr(pg_sys::quote_identifier(pg_sys::get_attname(table, column as i16, false))) };
+    Some(format!("{}.{}", name_of(table)?, column.to_string_lossy()))
+}
+
+/// The sequences that a table owns.
+pub fn owned_by(table: Oid) -> Vec<Oid> {
+    // SAFETY: a catalog lookup that returns a list of OIDs.
+    unsafe { oid_list(pg_sys::getOwnedSequences(table)) }
+}
+
+/// The sequence of an identity column.
+pub fn of_identity(table: Oid, column: &CStr) -> Option<Oid> {
+    // SAFETY: a catalog lookup with a terminated name.
+    let column = unsafe { pg_sys::get_attnum(table, column.as_ptr()) }.into();
+    owned_by(table)
+        .into_iter()
+        .find(|sequence| owner(*sequence, DependencyType::DEPENDENCY_INTERNAL) == Some((table, column)))
+}
+
+/// The sequences that a table owns or uses in a default.
+pub fn used_by(table: Oid) -> Vec<Oid> {
+    done(server::with_system_names(|| select::one(USED, &[table.into()]))).unwrap_or_default()
+}
+
+/// The sequences that have a label.
+pub fn labeled() -> Vec<Oid> {
+    let query = "SELECT array_agg(objoid) FROM pg_seclabel WHERE provider = 'orochi_sequence'";
+    done(server::with_system_names(|| select::one(query, &[]))).unwrap_or_default()
+}
+
+/// Creates the sequences that a table needs on the other nodes, and returns those that are new there. The caller has to interleave them.
+#[must_use]
+pub fn export(nodes: &AllNodes, table: Oid) -> Vec<Sequence> {
+    let export = |oid| {
+        server::require_owner_of(oid);
+        let sequence = Sequence::read(oid);
+        // SAFETY: a catalog lookup for a relation that exists.
+        if unsafe { pg_sys::get_rel_persistence(oid) } as u8 == pg_sys::RELPERSISTENCE_TEMP {
+            let what = format!("cannot share temporary sequence {} between nodes", sequence.name);
+            OrochiError::Unsupported { what, hint: Some("Use a permanent sequence.") }.raise();
+        }
+        nodes.others().for_each(|link| sequence.create_on(link, |owner| owner == table));
+        sequence
+    };
+    used_by(table).into_iter().filter(|sequence| !is_shared(*sequence)).map(export).collect()
+}
+
+/// The table in the OWNED BY clause of sequence options; null if there is none.
+///
+/// # Safety
+/// As for [`Change::parse`].
+pub unsafe fn owned_by_clause(options: *mut pg_sys::List) -> *mut pg_sys::RangeVar {
+    // SAFETY: the argument of OWNED BY is a list of names.
+    unsafe {
+        let clause = pointers::<pg_sys::DefElem>(options)
+            .into_iter()
+            .find(|option| CStr::from_ptr((**option).defname) == c"owned_by");
+        clause.map_or(std::ptr::null_mut(), |clause| named::table_of_member((*clause).arg))
     }
-    for link in nodes.others() {
-        run_on(link, &numbers(table, link.node().id)?, super::SYSTEM).or_raise();
+}
+
+#[cfg(test)]
+mod unit {
+    use super::Declared;
+
+    #[test]
+    fn nodes_take_turns() {
+        let firsts =
+            |increment, start, from| [1, 2, 3].map(|node| Declared { increment, start }.first_of_node(from, node, 16));
+        assert_eq!(firsts(1, 1, 1), [1, 2, 3]);
+        assert_eq!(firsts(1, 1, 3), [17, 18, 3]);
+        assert_eq!(firsts(50, 1, 2), [801, 51, 101]);
+        assert_eq!(firsts(-1, -1, -2), [-17, -2, -3]);
     }
-    here(|| Spi::run(&own))
 }

@@ -1,12 +1,10 @@
-//! `setval()` and ALTER SEQUENCE ... RESTART WITH, after which a node would give the numbers of another: `setval.sql` takes their place.
+//! Replaces `setval()`, after which a node would return the values of another, with the function in `setval.sql`.
 
-use super::ddl_propagation;
-use crate::partitioning::convert::done;
 use crate::pg::compat::{list, pointers};
-use crate::pg::error_fields;
+
 use pgrx::pg_sys::{self, Node, NodeTag, Oid};
-use pgrx::{Spi, extension_sql_file, pg_guard};
-use std::ffi::{CStr, c_void};
+use pgrx::{extension_sql_file, pg_guard};
+use std::ffi::c_void;
 
 extension_sql_file!("setval.sql", name = "set_sequence", requires = ["internal_schema"]);
 
@@ -55,28 +53,4 @@ unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool
         }
         pg_sys::expression_tree_walker(node, Some(visit), context)
     }
-}
-
-/// Has all nodes go on where a statement of a user has restarted a sequence.
-///
-/// # Safety
-/// `statement` must be valid, and have been executed.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn after_alter(statement: *const pg_sys::AlterSeqStmt) {
-    // SAFETY: the caller's promise; it has options, whose names are terminated.
-    error_fields::keep(|| unsafe {
-        let mut options = pointers::<pg_sys::DefElem>((*statement).options).into_iter();
-        let restart =
-            options.find(|option| CStr::from_ptr((**option).defname) == c"restart" && !(**option).arg.is_null());
-        let sequence = super::named::relation((*statement).sequence);
-        if let Some(restart) = restart.filter(|_| {
-            !ddl_propagation::is_here() && sequence != pg_sys::InvalidOid && replacement() != pg_sys::InvalidOid
-        }) {
-            let arguments = [sequence.into(), pg_sys::defGetInt64(restart).into()];
-            done(Spi::run_with_args(
-                "SELECT orochi_internal.set_sequence($1::pg_catalog.regclass, $2, false)",
-                &arguments,
-            ));
-        }
-    });
 }

@@ -7,14 +7,15 @@ use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
 use super::objects::{self, Definition};
-use super::{adapt, added, database, dump, obstacles, retyped, schema_sync, sequences, table_ddl, waiting};
+use super::sequence_statements::{self, Effect};
+use super::{adapt, added, database, dump, local_use, obstacles, retyped, schema_sync, sequences, table_ddl, waiting};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, error_fields, server};
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
@@ -22,7 +23,12 @@ use std::ffi::{CStr, c_char};
 const AIM: Aim = Aim { table: "what the statement asks for", column: "the distribution column" };
 
 /// What is left to do when this node has executed a statement.
-pub enum Pending {
+pub struct Pending {
+    task: Option<Task>,
+    sequences: Vec<Effect>,
+}
+
+enum Task {
     Run(Shared),
     Define(Definition),
     Maintain(Maintenance),
@@ -33,7 +39,7 @@ pub enum Pending {
 }
 
 /// A statement that the other nodes have yet to execute.
-pub struct Shared {
+struct Shared {
     text: String,
     search_path: String,
     /// The tables of the cluster that it names, each with its name.
@@ -66,6 +72,12 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_SecLabelStmt
             | T_CreateStmt
             | T_CreatedbStmt
+            | T_CreateSeqStmt
+            | T_AlterSeqStmt
+            | T_AlterStatsStmt
+            | T_CreateForeignTableStmt
+            | T_CreatePublicationStmt
+            | T_AlterPublicationStmt
             | T_DropOwnedStmt
             | T_VacuumStmt
             | T_ReindexStmt
@@ -84,7 +96,6 @@ pub unsafe extern "C-unwind" fn before(
     text: *const c_char,
     context: pg_sys::ProcessUtilityContext::Type,
 ) -> *mut Pending {
-    let nothing = std::ptr::null_mut();
     if ddl_propagation::is_for_user() {
         // SAFETY: the caller's promise; the statement is executed once, from a tree of its own.
         unsafe { adapt::adapt((*statement).utilityStmt) };
@@ -93,46 +104,68 @@ pub unsafe extern "C-unwind" fn before(
         || context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
         || server::in_recovery()
     {
-        return nothing;
+        return std::ptr::null_mut();
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the hook's statement is valid, and outlives the result, which is freed with the current memory context.
     unsafe {
         let node = (*statement).utilityStmt;
-        let own = |pending| PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(pending);
-        dump::check(node).and_then(|()| database::check(node)).or_raise();
+        dump::check(node).and_then(|()| database::check(node)).and_then(|()| local_use::check(node)).or_raise();
+        let named = Named::by(node);
+        let sequences = sequence_statements::effects(node, &named.local);
+        let task = task(statement, text, context, named).filter(|task| {
+            // The effects change the same tables on the other nodes.
+            sequences.is_empty() || !matches!(task, Task::Compare(_))
+        });
+        if task.is_none() && sequences.is_empty() {
+            return std::ptr::null_mut();
+        }
+        PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending { task, sequences })
+    }
+}
+
+/// # Safety
+/// As for [`before`]; `named` must describe the statement.
+unsafe fn task(
+    statement: *const pg_sys::PlannedStmt,
+    text: *const c_char,
+    context: pg_sys::ProcessUtilityContext::Type,
+    named: Named,
+) -> Option<Task> {
+    // SAFETY: the hook's statement and text are valid, and the tag proves each cast.
+    unsafe {
+        let node = (*statement).utilityStmt;
         if Maintenance::is(node) {
             let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
             let others = (!maintenance::is_for_one(text)).then(|| Maintenance::of(node, is_top_level));
-            return others.flatten().map_or(nothing, |others| own(Pending::Maintain(others)));
+            return others.flatten().map(Task::Maintain);
         }
         if (*node).type_ == NodeTag::T_IndexStmt
             && (*node.cast::<pg_sys::IndexStmt>()).concurrent
             && maintenance::is_for_one(text)
         {
-            return nothing;
+            return None;
         }
-        let named = Named::by(node);
         // pg_dump locks each partition.
         let named = if (*node).type_ == NodeTag::T_LockStmt { named.without_shards() } else { named };
         if let Some(definition) = objects::before(node, &named, || own_text(&*statement, text)) {
-            return own(Pending::Define(definition));
+            return Some(Task::Define(definition));
         }
         if named.is_local() && drops_more(node) {
             let tables = done(server::with_system_names(schema_sync::tables));
             if tables.is_empty() || map::current().or_raise().is_none() {
-                return nothing;
+                return None;
             }
             let described = tables.into_iter().map(|(table, _)| {
                 (table, OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name(), table_ddl::description(table))
             });
-            return own(Pending::Compare(described.collect()));
+            return Some(Task::Compare(described.collect()));
         }
         if named.is_local() && waiting::may_refer(node) {
-            return own(Pending::Guard);
+            return Some(Task::Guard);
         }
         // A copy of a node has no map, and is of use for what is not distributed.
         if named.is_local() || map::current().or_raise().is_none() {
-            return nothing;
+            return None;
         }
         let tables = named.tables(adapt::has_list(node));
         let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node) };
@@ -144,7 +177,7 @@ pub unsafe extern "C-unwind" fn before(
             retyped::check(node.cast(), *table).or_raise();
         }
         let text = own_text(&*statement, text);
-        own(Pending::Run(Shared { text, search_path: server::search_path(), tables, added, compares }))
+        Some(Task::Run(Shared { text, search_path: server::search_path(), tables, added, compares }))
     }
 }
 
@@ -169,14 +202,22 @@ pub unsafe fn drops_more(node: *mut pg_sys::Node) -> bool {
 /// `pending` must come from [`before`], for the same statement.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
-    // SAFETY: the caller's promise.
-    let pending = match unsafe { &*pending } {
-        Pending::Run(pending) => pending,
-        // SAFETY: the caller's promise.
-        Pending::Define(definition) => return unsafe { objects::after(definition) },
-        Pending::Compare(tables) => return tables.iter().for_each(check_unchanged),
-        Pending::Maintain(others) => return others.execute().or_raise(),
-        Pending::Guard => return done(waiting::guard()),
+    // SAFETY: `before` allocated it in a memory context that lives as long as the statement.
+    let pending = unsafe { &*pending };
+    error_fields::keep(|| {
+        pending.task.iter().for_each(finish);
+        pending.sequences.iter().for_each(Effect::propagate);
+    });
+}
+
+fn finish(task: &Task) {
+    let pending = match task {
+        Task::Run(pending) => pending,
+        // SAFETY: a task does not outlive its statement.
+        Task::Define(definition) => return unsafe { objects::after(definition) },
+        Task::Compare(tables) => return tables.iter().for_each(check_unchanged),
+        Task::Maintain(others) => return others.execute().or_raise(),
+        Task::Guard => return done(waiting::guard()),
     };
     let mut values = added::Values::new();
     if pending.compares {
@@ -188,6 +229,9 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
         }
     }
     let Some(nodes) = AllNodes::connect().or_raise() else { return };
+    for (table, _) in pending.tables.iter().filter(|_| pending.compares) {
+        sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.interleave(&nodes, |_| false));
+    }
     nodes.execute_with(&pending.text, &pending.search_path, &values).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
@@ -209,11 +253,7 @@ fn check_result(table: Oid) {
     // A statement about an index has not locked the table.
     let open = OpenRel::table(table, pg_sys::AccessShareLock);
     let column = HashKey::of(open.rel()).map_or(0, |key| key.column());
-    done(
-        obstacles::check(table, column, &AIM)
-            .and_then(|()| obstacles::check_foreign_keys(table, column, &AIM))
-            .and_then(|()| sequences::check_after(table, &AIM)),
-    );
+    done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
 }
 
 /// The part of the text that the statement is.
@@ -249,9 +289,9 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             NodeTag::T_SecLabelStmt => {
                 refuse("SECURITY LABEL", Some("orochi.create_distributed_table() says how a table is distributed."))
             }
-            NodeTag::T_CreateStmt => refuse("CREATE TABLE with a partition or child", None),
+
             NodeTag::T_AlterTableStmt => {
-                const KNOWN: [Type; 34] = [
+                const KNOWN: &[Type] = &[
                     AT_AddColumn,
                     AT_ColumnDefault,
                     AT_DropNotNull,
@@ -283,7 +323,11 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     AT_EnableTrigAll,
                     AT_DisableTrigAll,
                     AT_AlterConstraint,
+                    AT_AddIdentity,
+                    AT_SetIdentity,
                     AT_DropIdentity,
+                    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+                    AT_SetExpression,
                     AT_DropExpression,
                     AT_SetAccessMethod,
                 ];

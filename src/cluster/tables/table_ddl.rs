@@ -6,10 +6,19 @@ use crate::pg::{OpenRel, operator_schemas, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi;
+use std::cell::Cell;
 use std::ffi::CString;
 
 /// Describes the table that `$1` is; `$2` follows the columns in CREATE TABLE.
 const STATEMENTS: &str = include_str!("table_ddl.sql");
+
+thread_local! {
+    /// Planning [`STATEMENTS`] takes much longer than running it, and DROP ... CASCADE runs it for every table.
+    static PLAN: Cell<Option<&'static spi::OwnedPreparedStatement>> = const { Cell::new(None) };
+}
+
+/// The step that creates owned sequences. Other nodes get them from [`super::sequences`], since tables may share them.
+const SEQUENCES: i32 = -1;
 
 /// The first step of STATEMENTS that looks at rows.
 const CONSTRAINTS: i32 = 5;
@@ -29,7 +38,8 @@ pub struct TableDdl {
 impl TableDdl {
     /// That of a table on this node. `clauses` follow the columns in CREATE TABLE.
     pub fn of(table: Oid, clauses: &str) -> Result<Self, spi::Error> {
-        let all = statements(table, clauses)?;
+        let mut all = statements(table, clauses)?;
+        all.retain(|(step, _)| *step != SEQUENCES);
         let (links, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|(step, _)| *step == LINKS);
         let (row_security, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(step, _)| *step == ROW_SECURITY);
         let text = |some| script(table, some);
@@ -52,15 +62,23 @@ fn script(table: Oid, statements: Vec<(i32, String)>) -> String {
 
 /// The statements, each with its step.
 fn statements(table: Oid, clauses: &str) -> Result<Vec<(i32, String)>, spi::Error> {
-    server::with_portable_settings(|| {
+    let read = || {
         Spi::connect(|client| {
-            let found = client.select(STATEMENTS, None, &[table.into(), clauses.into()])?;
+            let plan = match PLAN.get() {
+                Some(plan) => plan,
+                None => Box::leak(Box::new(
+                    client.prepare(STATEMENTS, &[pg_sys::OIDOID.into(), pg_sys::TEXTOID.into()])?.keep(),
+                )),
+            };
+            PLAN.set(Some(plan));
+            let found = client.select(plan, None, &[table.into(), clauses.into()])?;
             let statement = |row: spi::SpiHeapTupleData| {
                 Ok(Some((row.get::<i32>(1)?.unwrap_or(0), row.get::<String>(2)?.unwrap_or_default())))
             };
             found.filter_map(|row| statement(row).transpose()).collect()
         })
-    })
+    };
+    server::with_portable_settings(|| server::with_setting(c"plan_cache_mode", Some(c"force_generic_plan"), read))
 }
 
 /// What is the same for equal tables on all nodes. The order of statements comes from the numbers of objects, which differ.

@@ -18,10 +18,11 @@ SELECT step, statement FROM (
                 || format(' AS IDENTITY (SEQUENCE NAME %s)', (SELECT s.name FROM sequences s WHERE s.attnum = a.attnum AND s.deptype = 'i')),
             CASE WHEN a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = $1 AND k.contype = 'n' AND k.conkey[1] = a.attnum) THEN ' NOT NULL' END), ', ' ORDER BY a.attnum)
         FROM columns a JOIN pg_type y ON y.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = $1 AND d.adnum = a.attnum), $2) AS statement FROM t
-    UNION ALL SELECT -1, s.seqrelid::bigint, format('CREATE SEQUENCE %s AS %s CACHE %s', s.name, format_type(s.seqtypid, NULL), s.seqcache) FROM sequences s WHERE s.deptype = 'a'
-    UNION ALL SELECT 0, s.seqrelid::bigint, format('ALTER SEQUENCE %s OWNED BY %s.%s', s.name, t.name, a.name) FROM t, sequences s JOIN columns a USING (attnum) WHERE s.deptype = 'a'
+    UNION ALL SELECT -1, s.seqrelid::bigint, format('CREATE SEQUENCE %s AS %s CACHE %s; ALTER SEQUENCE %1$s OWNER TO %4$s', s.name, format_type(s.seqtypid, NULL), s.seqcache, s.relowner::regrole) FROM sequences s WHERE s.deptype = 'a'
+    UNION ALL SELECT 1, s.seqrelid::bigint, format('ALTER SEQUENCE %s OWNED BY %s.%s', s.name, t.name, a.name) FROM t, sequences s JOIN columns a USING (attnum) WHERE s.deptype = 'a'
     UNION ALL SELECT 1, 0, format('ALTER TABLE %s OWNER TO %s', t.name, t.owner_name) FROM t
     UNION ALL SELECT 1, 1, format('ALTER TABLE %s SET (%s)', t.name, array_to_string(t.reloptions, ', ')) FROM t WHERE t.reloptions IS NOT NULL
+    UNION ALL SELECT 1, 2, format('ALTER TABLE %s SET (toast.%I = %L)', t.name, o.option_name, o.option_value) FROM t JOIN pg_class c ON c.oid = t.reltoastrelid, pg_options_to_table(c.reloptions) o
     UNION ALL SELECT 2, a.attnum, format('ALTER TABLE %s ALTER COLUMN %s SET STORAGE %s', t.name, a.name, CASE a.attstorage WHEN 'p' THEN 'PLAIN' WHEN 'e' THEN 'EXTERNAL' WHEN 'm' THEN 'MAIN' ELSE 'EXTENDED' END)
         FROM t, columns a JOIN pg_type y ON y.oid = a.atttypid WHERE a.attstorage <> y.typstorage
     UNION ALL SELECT 3, a.attnum, format('ALTER TABLE %s ALTER COLUMN %s SET STATISTICS %s', t.name, a.name, a.attstattarget) FROM t, columns a WHERE a.attstattarget >= 0

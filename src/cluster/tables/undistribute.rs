@@ -1,7 +1,8 @@
 //! Making a distributed table, or one that is whole on every node, an ordinary table of this node.
 
-use super::ddl_propagation::{AllNodes, ask_rows, here};
-use super::{others, table_ddl};
+use super::ddl_propagation::{AllNodes, here};
+use super::sequences::{self, Sequence};
+use super::{others, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
@@ -9,7 +10,6 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, label, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
-use std::ffi::CString;
 
 const AIM: Aim = Aim { table: "one of this node alone", column: "the distribution column" };
 
@@ -40,11 +40,6 @@ const OBSTACLES: [Obstacle; 4] = [
     },
 ];
 
-/// Finds the sequences of a table, and the last number of each.
-const NUMBERS: &str = "SELECT s.seqrelid::regclass::text, coalesce(pg_catalog.pg_sequence_last_value(s.seqrelid::regclass)::text, '')
-    FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid
-    WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = pg_catalog.to_regclass($1) AND d.deptype IN ('a', 'i')";
-
 /// Makes a table of the cluster one of this node. The caller has checked permissions, and that it is one.
 pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     // SAFETY: a variable of this process.
@@ -55,7 +50,9 @@ pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Err
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     Spi::run(&format!("LOCK TABLE {name} IN ACCESS EXCLUSIVE MODE"))?;
     check_all(&OBSTACLES, table, if nodes.is_some() { 1 } else { 0 }, &AIM)?;
-    let numbers = sequences(table, &name, nodes)?;
+    let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
+    let numbers: String =
+        sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect();
     match Distribution::of(table) {
         Some(Distribution::Reference) => {
             let drop = format!("DROP TABLE {name}");
@@ -69,30 +66,6 @@ pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Err
     here(|| Spi::run(&numbers))
 }
 
-/// The statements after which sequences go on as those of one node, behind all numbers that any node has given.
-fn sequences(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<String, spi::Error> {
-    let arguments = [CString::new(name).ok()];
-    let others = nodes.into_iter().flat_map(AllNodes::others);
-    let others = others.map(|link| ask_rows(link, NUMBERS, &arguments)).collect::<Result<Vec<_>, _>>().or_raise();
-    let given = others.into_iter().flatten().map(|row| match &row[..] {
-        [sequence, last] if !last.is_empty() => format!("({}, {last}::bigint)", spi::quote_literal(sequence)),
-        _ => "(NULL, NULL)".into(),
-    });
-    let given: Vec<_> = std::iter::once("(NULL::text, NULL::bigint)".into()).chain(given).collect();
-    // Nodes count in steps, so that no two give the same number.
-    let step = if nodes.is_some() { "1" } else { "s.seqincrement" };
-    let statement = format!(
-        "SELECT string_agg(format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s CACHE %s %s;', s.seqrelid::regclass, {step}, s.seqmin, s.seqmax,
-                s.seqstart, s.seqcache, CASE WHEN s.seqcycle THEN 'CYCLE' ELSE 'NO CYCLE' END)
-            || coalesce(format('SELECT pg_catalog.setval(%L, %s);', s.seqrelid::regclass,
-                greatest(pg_catalog.pg_sequence_last_value(s.seqrelid::regclass), (SELECT max(g.last) FROM (VALUES {}) g(name, last) WHERE g.name = s.seqrelid::regclass::text))), ''), '')
-        FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid
-        WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid = $1 AND d.deptype IN ('a', 'i')",
-        given.join(", ")
-    );
-    Ok(one(&statement, &[table.into()])?.unwrap_or_default())
-}
-
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.
 fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     let columns = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_catalog.pg_attribute
@@ -101,6 +74,8 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     // After the rows come constraints and indexes, and last who may see the rows.
     let is_columnar = others::has_columnar_shards(table);
     let (made, later) = table_ddl::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
+    let parameters =
+        one(storage::PARAMETERS, &[name.into()])?.or_else(|| others::ask(table, storage::PARAMETERS, &[]).pop());
     // Policies must not hide rows: then it is an error.
     server::with_setting(c"row_security", Some(c"off"), || {
         Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed AS SELECT {columns} FROM {name}"))
@@ -108,6 +83,7 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     Spi::run(&format!("DROP TABLE {name}"))?;
     here(|| {
         Spi::run(&made)?;
+        parameters.iter().try_for_each(|parameters| Spi::run(&format!("ALTER TABLE {name} SET ({parameters})")))?;
         Spi::run(&format!(
             "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_temp.orochi_undistributed;
             DROP TABLE pg_temp.orochi_undistributed"

@@ -6,7 +6,7 @@ WITH RECURSIVE used (oid) AS (
 ),
 known AS (
     SELECT c.oid::regclass::text AS name, c.relkind = 'v' AND c.relpersistence = 'p' AS is_view,
-        EXISTS (SELECT FROM pg_seclabel l WHERE l.classoid = 'pg_class'::regclass AND l.objoid = c.oid AND l.objsubid = 0 AND l.provider = 'orochi_cluster') AS is_shared,
+        EXISTS (SELECT FROM pg_seclabel l WHERE l.classoid = 'pg_class'::regclass AND l.objoid = c.oid AND l.objsubid = 0 AND l.provider IN ('orochi_cluster', 'orochi_sequence')) AS is_shared,
         n.nspname IN ('pg_catalog', 'information_schema')
             OR EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e') AS is_system
     FROM used JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace

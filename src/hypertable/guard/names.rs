@@ -3,6 +3,8 @@
 //! PostgreSQL names the index that has met the other row, which is that of a chunk. Who has declared a constraint, and handles its violation, knows it by the name
 //! that it has on the hypertable.
 
+use crate::cluster::map;
+use crate::cluster::tables::error_names;
 use crate::hypertable::definition::PROVIDER;
 use crate::pg::partition::topmost;
 use crate::pg::{compat, label, reraise};
@@ -14,6 +16,16 @@ use std::sync::OnceLock;
 
 /// What executes a ModifyTable.
 static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut TupleTableSlot> = OnceLock::new();
+
+/// Whether the errors of a plan may name chunks or shards. Raises nothing.
+///
+/// # Safety
+/// `plan` must be valid.
+#[allow(dead_code, reason = "for the executor hooks")]
+pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
+    // SAFETY: only reads the plan.
+    unsafe { super::concerns(plan) || (*plan).commandType != CmdType::CMD_SELECT && !map::is_absent() }
+}
 
 /// Has the statements of a query that write to partitioned tables name constraints of hypertables.
 ///
@@ -28,7 +40,8 @@ pub unsafe extern "C-unwind" fn watch(query: *mut QueryDesc) {
                 return;
             }
             let table = (*(*node.cast::<ModifyTableState>()).rootResultRelInfo).ri_RelationDesc;
-            if (*(*table).rd_rel).relkind as u8 == RELKIND_PARTITIONED_TABLE
+            if ((*(*table).rd_rel).relkind as u8 == RELKIND_PARTITIONED_TABLE
+                || (*(*table).rd_rel).relispartition && !map::is_absent())
                 && let Some(modify) = (*node).ExecProcNodeReal.replace(execute)
             {
                 MODIFY.get_or_init(|| modify);
@@ -49,13 +62,13 @@ unsafe extern "C-unwind" fn execute(node: *mut PlanState) -> *mut TupleTableSlot
     }
 }
 
-/// Calls `body`, which writes to tables. ERRORs pass as they were raised, but that they name constraints of hypertables.
+/// Calls `body`, which writes to tables. ERRORs pass as they were raised, but that they name constraints of hypertables and distributed tables.
 ///
 /// # Safety
 /// As for [`reraise::changing`].
 pub unsafe fn translated<T>(body: impl FnOnce() -> T) -> T {
     // SAFETY: the caller's promise.
-    unsafe { reraise::changing(PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION as i32, translate, body) }
+    unsafe { reraise::changing(PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32, translate, body) }
 }
 
 /// Puts the names that the hypertable has in the place of those of the chunk.
@@ -66,6 +79,7 @@ pub unsafe fn translated<T>(body: impl FnOnce() -> T) -> T {
 unsafe extern "C-unwind" fn translate(report: *mut ErrorData) {
     // SAFETY: the caller's promise.
     unsafe {
+        error_names::translate(report);
         let report = &mut *report;
         let (Some(schema), Some(index)) = (text(report.schema_name), text(report.constraint_name)) else { return };
         let Some((table, constraint)) = declared(schema, index) else { return };

@@ -1,0 +1,164 @@
+//! Executes on this node the ALTER TABLE commands that an ordinary table accepts and a partitioned one does not, or handles differently.
+//!
+//! Storage parameters and the access method go to the shards. Foreign keys are added and validated one by one, after the other commands.
+//! Sequences of new serial and identity columns are interleaved before they fill the existing rows.
+
+use super::ddl_propagation::{self, here, while_set};
+use super::sequences::Sequence;
+use super::{foreign_keys, named};
+use crate::cluster::definition::Distribution;
+use crate::cluster::map;
+use crate::pg::compat::{list, pointers};
+use crate::pg::error::OrRaise;
+use crate::pg::{OpenRel, constraints, error_fields, partition};
+use pgrx::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Constraint, Oid, PlannedStmt};
+use std::cell::Cell;
+use std::ffi::{CStr, c_char};
+use std::ptr::null_mut;
+
+thread_local! {
+    /// Set while an ALTER TABLE runs that every node executes.
+    static IS_ON_ALL_NODES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Passes a statement to the next utility hook. It is not guarded.
+pub struct Next<'a>(pub &'a dyn Fn(*mut PlannedStmt));
+
+/// The steps of a statement, in the order in which they run.
+#[derive(Clone, Copy, PartialEq)]
+enum Step {
+    Table,
+    Shards,
+    AddForeignKey,
+    Validate,
+}
+
+fn step(command: &AlterTableCmd, has_plain_shards: bool) -> Step {
+    // SAFETY: called only for ADD CONSTRAINT, whose definition is a `Constraint`.
+    let constraint_type = || unsafe { (*command.def.cast::<Constraint>()).contype };
+    match command.subtype {
+        AlterTableType::AT_SetRelOptions | AlterTableType::AT_ResetRelOptions | AlterTableType::AT_SetAccessMethod
+            if has_plain_shards =>
+        {
+            Step::Shards
+        }
+        AlterTableType::AT_AddConstraint if constraint_type() == pg_sys::ConstrType::CONSTR_FOREIGN => {
+            Step::AddForeignKey
+        }
+        AlterTableType::AT_ValidateConstraint => Step::Validate,
+        _ => Step::Table,
+    }
+}
+
+/// Executes the statement if it is for a distributed or reference table and needs any of this; true if it is done.
+///
+/// # Safety
+/// `statement` and `text` must be the utility hook's, for an ALTER TABLE statement.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *const c_char, next: &Next) -> bool {
+    // SAFETY: the list holds commands, and only copies of them are changed or executed.
+    error_fields::keep(|| unsafe {
+        let alter = &*(*statement).utilityStmt.cast::<AlterTableStmt>();
+        let table = named::relation(alter.relation);
+        let Some(distribution) = Distribution::of(table).filter(|_| alter.objtype == pg_sys::ObjectType::OBJECT_TABLE)
+        else {
+            return false;
+        };
+        let commands = pointers::<AlterTableCmd>(pg_sys::copyObjectImpl(alter.cmds.cast()).cast());
+        let run = |commands: &[*mut AlterTableCmd]| {
+            let part = with_commands(statement, commands);
+            while_set(&IS_ON_ALL_NODES, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part)));
+        };
+        if distribution == Distribution::Reference
+            || commands.iter().all(|command| step(&**command, true) == Step::Table)
+        {
+            let may_add_sequence = commands.iter().any(|command| {
+                [AlterTableType::AT_AddColumn, AlterTableType::AT_AddIdentity].contains(&(**command).subtype)
+            });
+            return may_add_sequence.then(|| run(&commands)).is_some();
+        }
+        let shards = partition::own(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32).rel());
+        let are_plain = shards.iter().all(|shard| pg_sys::get_rel_relkind(*shard) as u8 == pg_sys::RELKIND_RELATION);
+        let [for_table, for_shards, added, validated] =
+            [Step::Table, Step::Shards, Step::AddForeignKey, Step::Validate].map(|wanted| {
+                commands.iter().copied().filter(|command| step(&**command, are_plain) == wanted).collect::<Vec<_>>()
+            });
+        if !for_table.is_empty() {
+            run(&for_table);
+        }
+        if !for_shards.is_empty() {
+            shards.iter().for_each(|shard| run_on_shard(with_commands(statement, &for_shards), text, *shard));
+        }
+        for command in added {
+            let key = (*command).def.cast::<Constraint>();
+            let is_emulated = foreign_keys::EMULATES_NOT_VALID && !std::mem::replace(&mut (*key).initially_valid, true);
+            foreign_keys::add(table, is_emulated, || run(&[command]));
+        }
+        for command in validated {
+            if foreign_keys::EMULATES_NOT_VALID
+                && let Some(constraint) = constraints::by_name(table, CStr::from_ptr((*command).name))
+            {
+                foreign_keys::validate(table, constraint);
+            }
+            run(&[command]);
+        }
+        true
+    })
+}
+
+/// A deep copy of a statement, with other commands.
+///
+/// # Safety
+/// `statement` must be a valid ALTER TABLE statement, and the commands valid.
+unsafe fn with_commands(statement: *mut PlannedStmt, commands: &[*mut AlterTableCmd]) -> *mut PlannedStmt {
+    // SAFETY: a copy has the node types of its original.
+    unsafe {
+        let copy = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
+        (*(*copy).utilityStmt.cast::<AlterTableStmt>()).cmds =
+            pg_sys::copyObjectImpl(list(commands.iter().copied()).cast()).cast();
+        copy
+    }
+}
+
+/// # Safety
+/// `statement` must be a private copy of an ALTER TABLE statement with this text, whose table is locked.
+unsafe fn run_on_shard(statement: *mut PlannedStmt, text: *const c_char, shard: Oid) {
+    // SAFETY: the lock keeps the shard's name valid. ALTER TABLE takes no parameters and returns no rows.
+    unsafe {
+        let schema = pg_sys::get_namespace_name(pg_sys::get_rel_namespace(shard));
+        (*(*statement).utilityStmt.cast::<AlterTableStmt>()).relation =
+            pg_sys::makeRangeVar(schema, pg_sys::get_rel_name(shard), -1);
+        let context = pg_sys::ProcessUtilityContext::PROCESS_UTILITY_QUERY;
+        here(|| {
+            pg_sys::ProcessUtility(
+                statement,
+                text,
+                false,
+                context,
+                null_mut(),
+                null_mut(),
+                pg_sys::None_Receiver,
+                null_mut(),
+            )
+        });
+    }
+}
+
+/// Interleaves the sequence that ALTER TABLE has just created for a column, as every other node does with its own.
+///
+/// # Safety
+/// `statement` must be valid and have been executed.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn after_create_sequence(statement: *const pg_sys::CreateSeqStmt) {
+    // SAFETY: the statement names a sequence. Only ALTER TABLE sets its owner.
+    let (sequence, is_for_column) =
+        unsafe { (named::relation((*statement).sequence), (*statement).ownerId != pg_sys::InvalidOid) };
+    let is_propagated = !ddl_propagation::is_here() || ddl_propagation::is_for_user();
+    if IS_ON_ALL_NODES.get()
+        && is_for_column
+        && is_propagated
+        && let Some(map) = map::current().or_raise()
+    {
+        Sequence::read(sequence).interleave_new(map.me);
+    }
+}

@@ -1,0 +1,139 @@
+//! Hides shards from the catalog queries of tools that do not know about partitions.
+//!
+//! A migration tool would take each shard for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
+//! Two kinds of query get a filter: those that read `pg_constraint.contype` but not `conparentid`, and those that return nothing but
+//! table names from `pg_class` and `pg_namespace`. pg_dump and psql read the columns about partitions, and see everything.
+
+use crate::partitioning::convert::done;
+use crate::pg::compat::pointers;
+use crate::pg::{constraints, select, server, stack};
+use pgrx::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry};
+use std::ffi::{CStr, CString};
+use std::ptr::{null, null_mut};
+
+const DISTRIBUTED_TABLES: &str =
+    "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference'";
+
+/// Whether a query reads one of the two catalogs, or has a subquery in FROM. Raises nothing.
+///
+/// # Safety
+/// `query` must be a rewritten query.
+pub unsafe fn may_concern(query: *const Query) -> bool {
+    // SAFETY: a range table is a list of entries.
+    unsafe {
+        let Some(entries) = (*query).rtable.as_ref().filter(|_| (*query).commandType == pg_sys::CmdType::CMD_SELECT)
+        else {
+            return false;
+        };
+        (0..entries.length as usize).any(|index| {
+            let entry = &*(*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
+            entry.rtekind == RTEKind::RTE_SUBQUERY
+                || [constraints::CATALOG.into(), pg_sys::RelationRelationId].contains(&entry.relid)
+        })
+    }
+}
+
+/// Adds the filters to a query and to the subqueries and views in its FROM clause.
+///
+/// # Safety
+/// `query` must be a rewritten query that the planner may change.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn hide_shards(query: *mut Query) {
+    // SAFETY: the planner hook's query is rewritten, and is the planner's own copy.
+    unsafe { add_filters(query) }
+}
+
+/// # Safety
+/// As for [`hide_shards`].
+unsafe fn add_filters(query: *mut Query) {
+    stack::check_depth();
+    // SAFETY: the kind of an entry says which fields are set. The filter is a new tree, with the entry's range table index.
+    unsafe {
+        for (index, entry) in (1..).zip(pointers::<RangeTblEntry>((*query).rtable)) {
+            let entry = &mut *entry;
+            let reads = |column| reads(query, entry, column);
+            let (catalog, column) = match entry.rtekind {
+                RTEKind::RTE_SUBQUERY if !entry.subquery.is_null() => {
+                    add_filters(entry.subquery);
+                    continue;
+                }
+                RTEKind::RTE_RELATION
+                    if entry.relid.to_u32() == constraints::CATALOG && reads(c"contype") && !reads(c"conparentid") =>
+                {
+                    ("pg_constraint", "CASE WHEN conparentid <> 0 THEN confrelid END")
+                }
+                RTEKind::RTE_RELATION
+                    if entry.relid == pg_sys::RelationRelationId
+                        && lists_names(query, index)
+                        && reads(c"relkind")
+                        && !reads(c"relispartition") =>
+                {
+                    ("pg_class", "CASE WHEN relispartition THEN oid END")
+                }
+                _ => continue,
+            };
+            if let Some(filter) = server::with_system_names(|| is_no_shard(catalog, column)) {
+                pg_sys::ChangeVarNodes(filter, 1, index, 0);
+                entry.securityQuals = pg_sys::lappend(entry.securityQuals, filter.cast());
+                (*query).hasSubLinks = true;
+            }
+        }
+    }
+}
+
+/// Whether a query reads a column of one of its relations.
+///
+/// # Safety
+/// `entry` must be a relation in the range table of `query`.
+#[cfg_attr(feature = "pg15", expect(unused_variables, reason = "the entry has the columns"))]
+unsafe fn reads(query: *const Query, entry: &RangeTblEntry, column: &CStr) -> bool {
+    // SAFETY: the set of selected columns is null or valid, and `perminfoindex` is checked against its list.
+    unsafe {
+        #[cfg(feature = "pg15")]
+        let selected = entry.selectedCols;
+        #[cfg(not(feature = "pg15"))]
+        let selected = pointers::<pg_sys::RTEPermissionInfo>((*query).rteperminfos)
+            .get((entry.perminfoindex as usize).wrapping_sub(1))
+            .map_or(null_mut(), |permissions| (**permissions).selectedCols);
+        let number = i32::from(pg_sys::get_attnum(entry.relid, column.as_ptr()));
+        pg_sys::bms_is_member(number - pg_sys::FirstLowInvalidHeapAttributeNumber, selected)
+    }
+}
+
+/// Whether a query joins the `pg_class` at this range table index with `pg_namespace` alone, and returns only `relname`.
+///
+/// # Safety
+/// `query` must be valid.
+unsafe fn lists_names(query: *const Query, index: i32) -> bool {
+    // SAFETY: the lists hold target entries and range table entries, and the tag proves the cast.
+    unsafe {
+        let &[target] = &pointers::<pg_sys::TargetEntry>((*query).targetList)[..] else { return false };
+        let column = (*target).expr.cast::<pg_sys::Var>();
+        let others = (1..)
+            .zip(pointers::<RangeTblEntry>((*query).rtable))
+            .filter(|(other, entry)| *other != index && (**entry).rtekind != RTEKind::RTE_JOIN);
+        (*(*target).expr).type_ == NodeTag::T_Var
+            && ((*column).varno, (*column).varattno) == (index, pg_sys::Anum_pg_class_relname as i16)
+            && others.map(|(_, entry)| (*entry).relid).eq([pg_sys::NamespaceRelationId])
+    }
+}
+
+/// The condition that `relation`, an expression on a catalog, is not a shard; `None` if the database has no distributed table.
+fn is_no_shard(catalog: &str, relation: &str) -> Option<*mut pg_sys::Node> {
+    // SAFETY: a privilege check for a catalog, which always exists, and a look at the snapshot stack.
+    let can_query = unsafe {
+        pg_sys::ActiveSnapshotSet()
+            && pg_sys::pg_class_aclcheck(pg_sys::SecLabelRelationId, server::current_user(), pg_sys::ACL_SELECT as _)
+                == pg_sys::AclResult::ACLCHECK_OK
+    };
+    can_query.then(|| done(select::one::<Oid>(DISTRIBUTED_TABLES, &[])))??;
+    let root = format!("nullif(pg_partition_root({relation})::oid, {relation})");
+    let text =
+        CString::new(format!("SELECT FROM {catalog} WHERE ({root} = ANY (ARRAY({DISTRIBUTED_TABLES}))) IS NOT TRUE"))
+            .ok()?;
+    // SAFETY: the text is one SELECT with a WHERE clause and no parameters.
+    unsafe {
+        let raw = *pointers(pg_sys::pg_parse_query(text.as_ptr())).first()?;
+        Some((*(*pg_sys::parse_analyze_fixedparams(raw, text.as_ptr(), null(), 0, null_mut())).jointree).quals)
+    }
+}

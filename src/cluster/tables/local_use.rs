@@ -1,0 +1,78 @@
+//! Refuses DDL that would let an object of one node use that node's part of a table as if it were the whole table.
+
+use super::named::{self, Kind};
+use super::sequences;
+use crate::cluster::map;
+use crate::pg::compat::pointers;
+use crate::pg::error::OrochiError;
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, RangeVar};
+use std::ffi::CStr;
+
+/// # Safety
+/// `node` must be a valid utility statement.
+pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
+    if !matches!(map::current(), Ok(Some(_))) {
+        return Ok(());
+    }
+    // SAFETY: the tag, or the type of a command, proves each cast. A `CreateForeignTableStmt` starts with a `CreateStmt`.
+    unsafe {
+        let refuse = |name: *mut RangeVar, action: &str| {
+            match (Kind::named(name), named::find(name)) {
+            (Some(Kind::Table | Kind::Shard), Some((_, name))) => Err(OrochiError::NotDone {
+                what: format!("cannot {action} \"{name}\""),
+                sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+                detail: "It is, or belongs to, a distributed or reference table, and the statement would affect only this node.".into(),
+                hint: Some("Call orochi.undistribute_table() first."),
+            }),
+            _ => Ok(()),
+        }
+        };
+        let published = |objects| {
+            let tables = pointers::<pg_sys::PublicationObjSpec>(objects)
+                .into_iter()
+                .filter_map(|object| (*object).pubtable.as_ref());
+            let mut tables = tables.filter(|table| Kind::named(table.relation) == Some(Kind::Table));
+            tables.try_for_each(|table| refuse(table.relation, "publish"))
+        };
+        match (*node).type_ {
+            NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
+                let parents = pointers((*node.cast::<pg_sys::CreateStmt>()).inhRelations);
+                parents.into_iter().try_for_each(|parent| refuse(parent, "create a partition or child of"))
+            }
+            NodeTag::T_AlterTableStmt => {
+                let commands = pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds);
+                commands.into_iter().try_for_each(|command| match (*command).subtype {
+                    AlterTableType::AT_AttachPartition => {
+                        refuse((*(*command).def.cast::<pg_sys::PartitionCmd>()).name, "attach partition")
+                    }
+                    AlterTableType::AT_AddInherit => refuse((*command).def.cast(), "inherit from"),
+                    _ => Ok(()),
+                })
+            }
+            NodeTag::T_CreatePublicationStmt => published((*node.cast::<pg_sys::CreatePublicationStmt>()).pubobjects),
+            NodeTag::T_AlterPublicationStmt => {
+                let alter = &*node.cast::<pg_sys::AlterPublicationStmt>();
+                if alter.action == pg_sys::AlterPublicationAction::AP_DropObjects {
+                    Ok(())
+                } else {
+                    published(alter.pubobjects)
+                }
+            }
+            NodeTag::T_SecLabelStmt => {
+                let provider = (*node.cast::<pg_sys::SecLabelStmt>()).provider;
+                if provider.is_null() || CStr::from_ptr(provider) != sequences::PROVIDER {
+                    return Ok(());
+                }
+                let hint = Some(
+                    "A sequence is shared as soon as a distributed or reference table owns it or uses it in a default.",
+                );
+                Err(OrochiError::Unsupported {
+                    what: "cannot set the label of a shared sequence on a cluster".into(),
+                    hint,
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Propagates the effects that statements have on shared sequences, where running the same text on every node would not do.
+
+use super::SYSTEM;
+use super::ddl_propagation::AllNodes;
+use super::maintenance::name_of;
+use super::named::{self, Kind};
+use super::sequences::{self, Change, Sequence};
+use crate::cluster::map;
+use crate::partitioning::convert::{done, one};
+use crate::pg::compat::pointers;
+use crate::pg::error::OrRaise;
+use crate::pg::server;
+use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
+use std::ffi::CStr;
+
+/// An effect that is propagated after the coordinator has executed the statement.
+pub enum Effect {
+    /// CREATE SEQUENCE ... OWNED BY a distributed or reference table.
+    Created(*mut RangeVar, Change),
+    /// ALTER SEQUENCE, or its equivalent for an identity column.
+    Altered { before: Sequence, change: Change, was_shared: bool },
+    /// A shared sequence is dropped, moved or given away with the local table that owns it.
+    FollowsLocalTable { sequence: Oid, name: String, placement: Option<String> },
+}
+
+/// The effects that a statement will have. `local_tables` are the relations in it that only this node has.
+///
+/// # Safety
+/// `node` must be a valid utility statement that outlives the effects.
+pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
+    if !matches!(map::current(), Ok(Some(_))) {
+        return Vec::new();
+    }
+    let altered = |sequence, change| {
+        server::require_owner_of(sequence);
+        drop(AllNodes::begin().or_raise());
+        Effect::Altered { before: Sequence::read_shared(sequence), change, was_shared: sequences::is_shared(sequence) }
+    };
+    // SAFETY: the tag proves each cast, and the grammar puts sequence options into these lists.
+    unsafe {
+        let gets_shared_owner = |options| Kind::named(sequences::owned_by_clause(options)) == Some(Kind::Table);
+        match (*node).type_ {
+            NodeTag::T_CreateSeqStmt => {
+                let create = &*node.cast::<pg_sys::CreateSeqStmt>();
+                if !gets_shared_owner(create.options)
+                    || create.if_not_exists && created(create.sequence) != pg_sys::InvalidOid
+                {
+                    return Vec::new();
+                }
+                drop(AllNodes::begin().or_raise());
+                vec![Effect::Created(create.sequence, Change::parse(create.options))]
+            }
+            NodeTag::T_AlterSeqStmt => {
+                let alter = &*node.cast::<pg_sys::AlterSeqStmt>();
+                let sequence = named::relation(alter.sequence);
+                let is_shared = sequences::is_shared(sequence)
+                    || sequences::is_sequence(sequence) && gets_shared_owner(alter.options);
+                is_shared.then(|| altered(sequence, Change::parse(alter.options))).into_iter().collect()
+            }
+            NodeTag::T_AlterTableStmt => {
+                let alter = &*node.cast::<pg_sys::AlterTableStmt>();
+                let commands = pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().map(|command| &*command);
+                let identities = commands
+                    .filter(|command| command.subtype == AlterTableType::AT_SetIdentity)
+                    .filter_map(|command| {
+                        let sequence =
+                            sequences::of_identity(named::relation(alter.relation), CStr::from_ptr(command.name))?;
+                        sequences::is_shared(sequence).then(|| altered(sequence, Change::parse(command.def.cast())))
+                    });
+                identities.chain(following(local_tables)).collect()
+            }
+            NodeTag::T_DropStmt | NodeTag::T_AlterObjectSchemaStmt => following(local_tables).collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// The relation with this name in the schema where CREATE would put it.
+///
+/// # Safety
+/// `name` must be valid.
+unsafe fn created(name: *mut RangeVar) -> Oid {
+    // SAFETY: catalog lookups with the terminated names of a `RangeVar`.
+    unsafe { pg_sys::get_relname_relid((*name).relname, pg_sys::RangeVarGetCreationNamespace(name)) }
+}
+
+fn following(local_tables: &[Oid]) -> impl Iterator<Item = Effect> {
+    let owned = local_tables.iter().flat_map(|table| sequences::owned_by(*table));
+    owned.filter(|sequence| sequences::is_shared(*sequence)).filter_map(|sequence| {
+        drop(AllNodes::begin().or_raise());
+        let name = name_of(sequence)?;
+        Some(Effect::FollowsLocalTable { sequence, placement: placement(sequence, &name), name })
+    })
+}
+
+/// The statements that give the copies called `name` the owner and schema of a sequence; `None` if it was dropped.
+fn placement(sequence: Oid, name: &str) -> Option<String> {
+    let query = "SELECT format('ALTER SEQUENCE %1$s OWNER TO %2$s; ALTER SEQUENCE %1$s SET SCHEMA %3$s', $2, relowner::regrole, relnamespace::regnamespace)
+        FROM pg_class WHERE oid = $1";
+    done(server::with_system_names(|| one(query, &[sequence.into(), name.into()])))
+}
+
+impl Effect {
+    pub fn propagate(&self) {
+        let Some(nodes) = AllNodes::connect().or_raise() else { return };
+        match self {
+            // SAFETY: `effects` requires that the statement with this name is still valid.
+            Self::Created(name, change) => Sequence::read(unsafe { created(*name) }).propagate(&nodes, change, false),
+            Self::Altered { before, change, was_shared } => before.propagate(&nodes, change, *was_shared),
+            Self::FollowsLocalTable { sequence, name, placement: before } => {
+                let after = placement(*sequence, name);
+                if after != *before {
+                    let statement = after.unwrap_or_else(|| format!("DROP SEQUENCE IF EXISTS {name} CASCADE"));
+                    nodes.execute(&statement, SYSTEM).or_raise();
+                }
+            }
+        }
+    }
+}
