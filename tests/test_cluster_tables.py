@@ -102,7 +102,7 @@ def test_same_answers(db):
 #: What a table has, the column, and the error.
 REFUSED = [
     ("k int, id int PRIMARY KEY", "k", "0A000"),
-    ("k int, EXCLUDE USING btree (k WITH =)", "k", "0A000"),
+    ("k int, v int, EXCLUDE USING btree (v WITH =)", "k", "0A000"),
     ("k mood", "k", "0A000"),
     ("k mood[]", "k", "0A000"),
     ("k holder", "k", "0A000"),

@@ -215,3 +215,35 @@ def test_no_change_on_one_node_alone(pair, kind):
     for statement in ("CREATE STATISTICS a ON k, v FROM t", "ALTER STATISTICS a RENAME TO b", "ALTER STATISTICS b SET STATISTICS 5", "DROP STATISTICS b"):
         pair.run(statement)
         pair.same("SELECT stxname, stxstattarget FROM pg_statistic_ext")
+
+
+def test_altering_indexes(pair):
+    pair.create("CREATE TABLE t AS SELECT generate_series(1, 20) AS k, 1 AS v", t=DISTRIBUTED)
+    pair.run("CREATE UNIQUE INDEX CONCURRENTLY a ON t (k)", "CREATE UNIQUE INDEX b ON t (k, v); CREATE INDEX c ON t (k)",
+             "ALTER TABLE t ADD CONSTRAINT t_pkey PRIMARY KEY USING INDEX a")
+    for statement in ("ALTER TABLE t ADD PRIMARY KEY USING INDEX b", "ALTER TABLE t ADD UNIQUE USING INDEX c", "DROP INDEX t_pkey",
+                      "INSERT INTO t VALUES (1)", "INSERT INTO t VALUES (NULL)", "ALTER INDEX c SET (fillfactor = 1)"):
+        assert pair.same(statement)
+    pair.run("INSERT INTO t VALUES (1) ON CONFLICT ON CONSTRAINT t_pkey DO NOTHING", "ALTER TABLE t ADD UNIQUE USING INDEX b INITIALLY DEFERRED")
+    pair.same(CONSTRAINTS)
+    pair.run("ALTER TABLE t DROP CONSTRAINT t_pkey; DROP INDEX c", "INSERT INTO t VALUES (1, 1); DELETE FROM t WHERE k = 1")
+    assert pair.same("INSERT INTO t VALUES (2, 1)")[0] == "23505"
+    for change in ("SET (fillfactor = 40, deduplicate_items = off)", "RESET (fillfactor)", "RESET (deduplicate_items)"):
+        pair.run(f"ALTER INDEX b {change}")
+        pair.same("SELECT DISTINCT reloptions FROM pg_class WHERE relnamespace = 'app'::regnamespace AND relkind IN ('i', 'I')")
+
+
+def test_exclusion_constraint(pair, installation):
+    pair.create("CREATE TABLE t (k int, EXCLUDE USING btree (k WITH =)); INSERT INTO t SELECT generate_series(1, 20)")
+    error = perform(pair.nodes[0], f"SELECT orochi.{DISTRIBUTED.format('t')}").error
+    if installation.major < 17:
+        assert error[0] == "0A000"
+    else:
+        assert pair.same("INSERT INTO t VALUES (1)")[0] == "23P01"
+
+
+def test_temporary_objects(pair):
+    pair.create("CREATE TABLE t AS SELECT generate_series(1, 20) AS k", t=DISTRIBUTED)
+    pair.same("CREATE TYPE pg_temp.e AS ENUM ('a'); CREATE FUNCTION pg_temp.f(k int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN -k; END'")
+    assert pair.same("SELECT k, 'a'::e FROM t WHERE pg_temp.f(k) = -3") == [("3", "a")]
+    pair.same("DROP FUNCTION pg_temp.f; DROP TYPE e")

@@ -134,12 +134,10 @@ def test_alembic(databases):
     def upgrade(database, version):
         with begin(database) as connection:
             context = MigrationContext.configure(connection)
-            changes = produce_migrations(context, ledger(version)).upgrade_ops
-            for change in changes.ops:
-                for operation in getattr(change, "ops", [change]):
-                    Operations(context).invoke(operation)
+            script = render_python_code(produce_migrations(context, ledger(version)).upgrade_ops)
+            exec(f"if True:\n    {script}", {"op": Operations(context), "sa": sa})
             assert compare_metadata(context, ledger(version)) == []
-            return render_python_code(changes)
+            return script
 
     assert upgrade("default", 0) == upgrade("plain", 0)
     with begin("default") as connection:

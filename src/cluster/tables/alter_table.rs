@@ -5,7 +5,7 @@
 
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
-use super::{foreign_keys, named};
+use super::{alter_index, foreign_keys, named};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::pg::compat::{list, pointers};
@@ -29,22 +29,24 @@ pub struct Next<'a>(pub &'a dyn Fn(*mut PlannedStmt));
 enum Step {
     Table,
     Shards,
+    UsingIndex,
     AddForeignKey,
     Validate,
 }
 
 fn step(command: &AlterTableCmd, has_plain_shards: bool) -> Step {
     // SAFETY: called only for ADD CONSTRAINT, whose definition is a `Constraint`.
-    let constraint_type = || unsafe { (*command.def.cast::<Constraint>()).contype };
+    let constraint = || unsafe { &*command.def.cast::<Constraint>() };
     match command.subtype {
         AlterTableType::AT_SetRelOptions | AlterTableType::AT_ResetRelOptions | AlterTableType::AT_SetAccessMethod
             if has_plain_shards =>
         {
             Step::Shards
         }
-        AlterTableType::AT_AddConstraint if constraint_type() == pg_sys::ConstrType::CONSTR_FOREIGN => {
+        AlterTableType::AT_AddConstraint if constraint().contype == pg_sys::ConstrType::CONSTR_FOREIGN => {
             Step::AddForeignKey
         }
+        AlterTableType::AT_AddConstraint if !constraint().indexname.is_null() => Step::UsingIndex,
         AlterTableType::AT_ValidateConstraint => Step::Validate,
         _ => Step::Table,
     }
@@ -60,6 +62,9 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
     error_fields::keep(|| unsafe {
         let alter = &*(*statement).utilityStmt.cast::<AlterTableStmt>();
         let table = named::relation(alter.relation);
+        if pg_sys::get_rel_relkind(table) as u8 == pg_sys::RELKIND_PARTITIONED_INDEX {
+            return set_index_parameters(statement, text, table);
+        }
         let Some(distribution) = Distribution::of(table).filter(|_| alter.objtype == pg_sys::ObjectType::OBJECT_TABLE)
         else {
             return false;
@@ -79,8 +84,8 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         }
         let shards = partition::own(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32).rel());
         let are_plain = shards.iter().all(|shard| pg_sys::get_rel_relkind(*shard) as u8 == pg_sys::RELKIND_RELATION);
-        let [for_table, for_shards, added, validated] =
-            [Step::Table, Step::Shards, Step::AddForeignKey, Step::Validate].map(|wanted| {
+        let [for_table, for_shards, using_index, added, validated] =
+            [Step::Table, Step::Shards, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
                 commands.iter().copied().filter(|command| step(&**command, are_plain) == wanted).collect::<Vec<_>>()
             });
         if !for_table.is_empty() {
@@ -88,6 +93,9 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         }
         if !for_shards.is_empty() {
             shards.iter().for_each(|shard| run_on_shard(with_commands(statement, &for_shards), text, *shard));
+        }
+        for command in using_index {
+            alter_index::add_constraint(table, (*with_commands(statement, &[command])).utilityStmt.cast(), text);
         }
         for command in added {
             let key = (*command).def.cast::<Constraint>();
@@ -104,6 +112,30 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         }
         true
     })
+}
+
+/// Executes a statement that only sets or resets storage parameters of a distributed table's index; false for any other.
+///
+/// # Safety
+/// As for [`execute`]; `index` must be the partitioned index that the statement names.
+unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char, index: Oid) -> bool {
+    // SAFETY: the list holds commands of the checked types, and ownership is checked when the table is locked.
+    unsafe {
+        let commands = pointers::<AlterTableCmd>((*(*statement).utilityStmt.cast::<AlterTableStmt>()).cmds);
+        let table = pg_sys::IndexGetRelation(index, true);
+        let known = [AlterTableType::AT_SetRelOptions, AlterTableType::AT_ResetRelOptions];
+        if Distribution::of(table).is_none() || !commands.iter().all(|command| known.contains(&(**command).subtype)) {
+            return false;
+        }
+        drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
+        for member in partition::family(index, pg_sys::AccessShareLock) {
+            match pg_sys::get_rel_relkind(member) as u8 {
+                pg_sys::RELKIND_INDEX => run_on_shard(with_commands(statement, &commands), text, member),
+                _ => commands.iter().for_each(|command| alter_index::set_parameters(member, &**command)),
+            }
+        }
+        true
+    }
 }
 
 /// A deep copy of a statement, with other commands.

@@ -62,14 +62,16 @@ pub fn convert(
     restore.iter().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))
 }
 
-/// Removes what cannot be converted in place, storage parameters and NOT VALID constraints, and returns the statements that restore it.
+/// Removes what cannot be converted in place, and returns the statements that restore it: storage parameters, NOT VALID constraints,
+/// and exclusion constraints, which partitioned tables support since PostgreSQL 17.
 fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
     let query = format!(
         "SELECT string_agg(format('ALTER TABLE %s %s;', $1, remove), ''), string_agg(format('ALTER TABLE %s %s;', $1, restore), '') FROM (
             SELECT format('RESET (%s)', names), format('SET (%s)', settings) FROM ({}) p (settings, names)
             UNION ALL SELECT format('DROP CONSTRAINT %I', conname),
                 format('ADD CONSTRAINT %I %s; COMMENT ON CONSTRAINT %1$I ON %3$s IS %4$L', conname, pg_get_constraintdef(oid), $1, obj_description(oid, 'pg_constraint'))
-            FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND NOT convalidated AND (contype = 'f' OR NOT connoinherit)
+            FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND (NOT convalidated AND (contype = 'f' OR NOT connoinherit)
+                OR contype = 'x' AND current_setting('server_version_num')::int >= 170000)
         ) changes (remove, restore)",
         storage::PARAMETERS
     );

@@ -5,7 +5,7 @@
 //! - [`sequences`]: interleaved copies of sequences. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
 //! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
-//! - [`alter_table`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
+//! - [`alter_table`], [`alter_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
 //! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
 //! - [`others`]: what functions of other parts have all nodes do.
@@ -15,6 +15,7 @@
 
 mod adapt;
 mod added;
+mod alter_index;
 pub mod alter_table;
 mod convert;
 mod database;

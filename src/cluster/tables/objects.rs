@@ -100,6 +100,28 @@ unsafe fn is_for_all(node: *mut Node) -> bool {
     }
 }
 
+/// Whether a statement creates a function, type or similar object in `pg_temp`, which belongs to this session on this node.
+///
+/// # Safety
+/// `node` must be a valid utility statement.
+unsafe fn creates_temporary_object(node: *mut Node) -> bool {
+    // SAFETY: the tag proves each cast, and the schema is resolved as the statement itself will resolve it.
+    unsafe {
+        let schema_of = |name| pg_sys::QualifiedNameGetCreationNamespace(name, &mut std::ptr::null_mut());
+        pg_sys::isTempNamespace(match (*node).type_ {
+            NodeTag::T_CreateFunctionStmt => schema_of((*node.cast::<pg_sys::CreateFunctionStmt>()).funcname),
+            NodeTag::T_CreateEnumStmt => schema_of((*node.cast::<pg_sys::CreateEnumStmt>()).typeName),
+            NodeTag::T_CreateRangeStmt => schema_of((*node.cast::<pg_sys::CreateRangeStmt>()).typeName),
+            NodeTag::T_CreateDomainStmt => schema_of((*node.cast::<pg_sys::CreateDomainStmt>()).domainname),
+            NodeTag::T_DefineStmt => schema_of((*node.cast::<pg_sys::DefineStmt>()).defnames),
+            NodeTag::T_CompositeTypeStmt => {
+                pg_sys::RangeVarGetCreationNamespace((*node.cast::<pg_sys::CompositeTypeStmt>()).typevar)
+            }
+            _ => return false,
+        })
+    }
+}
+
 /// The statement, if the other nodes are to execute it: one that names no table of theirs.
 ///
 /// # Safety
@@ -110,7 +132,7 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
         let is_wanted =
             named.is_local() && is_for_all(node) && settings::ddl_propagation() && !pg_sys::creating_extension;
         // A copy of a node has no map, and takes such statements for itself.
-        if !is_wanted || !matches!(map::current(), Ok(Some(_))) {
+        if !is_wanted || !matches!(map::current(), Ok(Some(_))) || creates_temporary_object(node) {
             return None;
         }
         let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);

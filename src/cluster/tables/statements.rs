@@ -329,6 +329,7 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     #[cfg(not(any(feature = "pg15", feature = "pg16")))]
                     AT_SetExpression,
                     AT_DropExpression,
+                    AT_DropOids,
                     AT_SetAccessMethod,
                 ];
                 for command in pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds) {
