@@ -205,16 +205,17 @@ def test_a_transaction_is_whole(nodes, session):
 
 
 def test_notify(nodes, session):
-    """Works on the session's node; on another, a transaction that has written on several cannot be prepared."""
-    run(session, "NOTIFY here")
+    """Reaches the coordinator's listeners from any node, also with two-phase commit."""
+    run(session, "LISTEN here; LISTEN there; NOTIFY here")
     set_amount(session, 2, 1, 1)
     session.commit()
     run(session, "INSERT INTO account VALUES (1, 1)")
     on(session, 2, "NOTIFY there")
     set_amount(session, 2, 1, 2)
-    with pytest.raises(errors.FeatureNotSupported):
-        session.commit()
-    assert [amounts(server) for server in nodes] == [{}, {1: 1}, {}]
+    session.commit()
+    assert [amounts(server) for server in nodes] == [{1: 1}, {1: 2}, {}]
+    run(session, "SELECT")
+    assert [notification.channel for notification in session.notifies] == ["here", "there"]
 
 
 def test_prepare_is_refused(session):
@@ -267,21 +268,20 @@ def test_deadlocks(nodes, session):
 
 
 def test_roles(nodes, session):
-    """A link belongs to a user. What one has written another does not see, so it may not look."""
+    """One link serves all roles of a session, so each sees what the others have written."""
     nodes[0].query("DROP ROLE IF EXISTS clerk")
     nodes[0].query("CREATE ROLE clerk LOGIN")
     for server in nodes:
         server.query("GRANT SELECT ON account TO clerk")
     assert on(session, 2, "SELECT current_user") == [["postgres"]]
     run(session, "SET ROLE clerk")
-    assert on(session, 2, "SELECT session_user") == [["clerk"]]
+    assert on(session, 2, "SELECT session_user, current_user") == [["postgres", "clerk"]]
     with pytest.raises(errors.InsufficientPrivilege):
         set_amount(session, 2, 1, 1)
     session.rollback()
     set_amount(session, 2, 1, 1)
     run(session, "SET ROLE clerk")
-    with pytest.raises(errors.FeatureNotSupported, match="as one user"):
-        on(session, 2, "SELECT * FROM public.account")
+    assert on(session, 2, "SELECT * FROM public.account") == [["1", "1"]]
     session.rollback()
 
 

@@ -56,7 +56,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if guard::begun() {
             guard::bind(query);
         }
-        if guard::concerns((*query).plannedstmt) {
+        if guard::names::concerns((*query).plannedstmt) {
             guard::names::watch(query);
         }
     }
@@ -92,7 +92,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             next(query);
         };
         // Constraints that are checked at the end of a statement are, now.
-        match guard::concerns((*query).plannedstmt) {
+        match guard::names::concerns((*query).plannedstmt) {
             true => guard::names::translated(finish),
             false => finish(),
         }

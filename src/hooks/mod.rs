@@ -6,6 +6,7 @@
 mod executor;
 mod paths;
 mod planning;
+mod session;
 mod utility;
 
 use crate::pg::prewarm;
@@ -14,6 +15,9 @@ use std::sync::OnceLock;
 
 /// The hooks that were there before.
 struct Previous {
+    post_parse_analyze: post_parse_analyze_hook_type,
+    needs_fmgr: needs_fmgr_hook_type,
+    fmgr: fmgr_hook_type,
     planner: planner_hook_type,
     executor_start: ExecutorStart_hook_type,
     executor_finish: ExecutorFinish_hook_type,
@@ -31,9 +35,13 @@ static PREVIOUS: OnceLock<Previous> = OnceLock::new();
 
 /// Installs the hooks. Once, in `_PG_init`.
 pub fn init() {
+    prewarm::init();
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
         let _ = PREVIOUS.set(Previous {
+            post_parse_analyze: post_parse_analyze_hook,
+            needs_fmgr: needs_fmgr_hook,
+            fmgr: fmgr_hook,
             planner: planner_hook,
             executor_start: ExecutorStart_hook,
             executor_finish: ExecutorFinish_hook,
@@ -46,10 +54,13 @@ pub fn init() {
             get_relation_stats: get_relation_stats_hook,
             get_attavgwidth: get_attavgwidth_hook,
         });
-        planner_hook = Some(planning::plan);
-        ExecutorStart_hook = Some(executor::executor_start);
+        post_parse_analyze_hook = Some(session::post_parse_analyze);
+        needs_fmgr_hook = Some(session::needs_fmgr);
+        fmgr_hook = Some(session::fmgr);
+        planner_hook = Some(session::plan);
+        ExecutorStart_hook = Some(session::executor_start);
         ExecutorFinish_hook = Some(executor::executor_finish);
-        ProcessUtility_hook = Some(utility::process_utility);
+        ProcessUtility_hook = Some(session::process_utility);
         set_rel_pathlist_hook = Some(paths::set_rel_pathlist);
         join_search_hook = Some(paths::join_search);
         set_join_pathlist_hook = Some(paths::set_join_pathlist);
@@ -58,5 +69,4 @@ pub fn init() {
         get_relation_stats_hook = Some(paths::get_relation_stats);
         get_attavgwidth_hook = Some(paths::get_attavgwidth);
     }
-    prewarm::init();
 }

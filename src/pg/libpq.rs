@@ -5,11 +5,15 @@
 
 use super::error::OrochiError;
 use super::kept_rows::KeptRows;
+use super::report::Report;
+use super::server::process;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::mem::ManuallyDrop;
 use std::ptr::{null, null_mut};
-use std::sync::OnceLock;
+use std::sync::{OnceLock, mpsc};
+use std::time::Instant;
 
 /// `PGconn`, `PGresult` and `PGcancel`, which only the library knows.
 type Opaque = *mut c_void;
@@ -43,6 +47,8 @@ functions! {
     PQsocket: fn(Opaque) -> c_int;
     PQbackendPID: fn(Opaque) -> c_int;
     PQerrorMessage: fn(Opaque) -> *const c_char;
+    PQparameterStatus: fn(Opaque, *const c_char) -> *const c_char;
+    PQsetNoticeReceiver: fn(Opaque, unsafe extern "C" fn(Opaque, Opaque), Opaque) -> Opaque;
     PQfinish: fn(Opaque);
     PQsetnonblocking: fn(Opaque, c_int) -> c_int;
     PQflush: fn(Opaque) -> c_int;
@@ -122,7 +128,40 @@ pub enum TransactionState {
     Unknown,
 }
 
-/// A connection, which closes when dropped. Nothing here waits.
+/// Receives a notice while libpq reads from the server. It must not raise errors or use the connection.
+pub type NoticeHandler = fn(&Answer);
+
+unsafe extern "C" fn receive_notice(handler: Opaque, raw: Opaque) {
+    let Some(library) = FUNCTIONS.get() else { return };
+    // libpq frees the result.
+    let notice = ManuallyDrop::new(Answer(Source::Library(Raw { raw, library })));
+    // SAFETY: `on_notice` registered a static handler as the argument.
+    unsafe { (*handler.cast::<NoticeHandler>())(&notice) };
+}
+
+/// A `PGcancel`, or null.
+struct CancelRequest(Opaque, &'static Functions);
+
+// SAFETY: libpq makes the request independent of its connection, for use in other threads.
+unsafe impl Send for CancelRequest {}
+
+impl CancelRequest {
+    /// Blocks until the postmaster has processed the request.
+    fn send(self) -> bool {
+        let mut message = [0; 256];
+        // SAFETY: the buffer is passed with its length, and libpq rejects a null request.
+        unsafe { (self.1.PQcancel)(self.0, message.as_mut_ptr(), message.len() as c_int) == 1 }
+    }
+}
+
+impl Drop for CancelRequest {
+    fn drop(&mut self) {
+        // SAFETY: owned by this value, and null is accepted.
+        unsafe { (self.1.PQfreeCancel)(self.0) }
+    }
+}
+
+/// A connection, which closes when dropped. Only `cancel` waits.
 pub struct Connection {
     /// Null once it is closed, which libpq takes for a connection that is of no use.
     raw: Cell<Opaque>,
@@ -189,6 +228,18 @@ impl Connection {
     pub fn process(&self) -> c_int {
         // SAFETY: as above.
         unsafe { (self.library.PQbackendPID)(self.raw.get()) }
+    }
+
+    /// A parameter that the server has reported; empty if it has not.
+    pub fn parameter(&self, name: &CStr) -> String {
+        // SAFETY: the connection is open or null, and the name is terminated.
+        text(unsafe { (self.library.PQparameterStatus)(self.raw.get(), name.as_ptr()) })
+    }
+
+    pub fn on_notice(&self, handler: &'static NoticeHandler) {
+        let argument = std::ptr::from_ref(handler).cast_mut().cast();
+        // SAFETY: the connection is open or null, and the handler outlives it.
+        unsafe { (self.library.PQsetNoticeReceiver)(self.raw.get(), receive_notice, argument) };
     }
 
     /// What went wrong last.
@@ -310,19 +361,16 @@ impl Connection {
         }
     }
 
-    /// Asks the server to cancel what it does for this connection, without waiting for the end of that.
-    pub fn cancel(&self) -> bool {
-        let mut message = [0; 256];
-        // SAFETY: the buffer is as long as said; the request is freed.
-        unsafe {
-            let request = (self.library.PQgetCancel)(self.raw.get());
-            if request.is_null() {
-                return false;
-            }
-            let sent = (self.library.PQcancel)(request, message.as_mut_ptr(), message.len() as c_int);
-            (self.library.PQfreeCancel)(request);
-            sent == 1
-        }
+    /// Asks the server to cancel the current statement. After `false` the request may still arrive, so the connection must not be used for another one.
+    pub fn cancel(&self, deadline: Instant) -> bool {
+        // SAFETY: the connection is open or null.
+        let request = CancelRequest(unsafe { (self.library.PQgetCancel)(self.raw.get()) }, self.library);
+        let (sender, outcome) = mpsc::channel();
+        // libpq has no non-blocking cancellation before version 17. The thread ends when the server answers, or TCP gives up on it.
+        let thread = process::spawn_thread("orochi cancel", move || {
+            let _ = sender.send(request.send());
+        });
+        thread.is_ok() && outcome.recv_timeout(deadline.saturating_duration_since(Instant::now())) == Ok(true)
     }
 
     /// Closes the connection, whoever still refers to it.
@@ -399,6 +447,22 @@ impl Answer {
         // SAFETY: as above.
         let field = unsafe { (library.PQresultErrorField)(*raw, c_int::from(code)) };
         (!field.is_null()).then(|| text(field))
+    }
+
+    /// The fields of an error or notice.
+    pub fn report(&self) -> Report {
+        Report {
+            sqlstate: self.error_field(b'C').unwrap_or_default(),
+            message: self.error_field(b'M').unwrap_or_default(),
+            detail: self.error_field(b'D'),
+            hint: self.error_field(b'H'),
+            context: self.error_field(b'W'),
+            schema: self.error_field(b's'),
+            table: self.error_field(b't'),
+            column: self.error_field(b'c'),
+            data_type: self.error_field(b'd'),
+            constraint: self.error_field(b'n'),
+        }
     }
 
     pub fn rows(&self) -> usize {

@@ -1,11 +1,12 @@
 //! A SELECT that a node of another query has as text, and executes by that query's snapshot.
 
-use super::compat::{self, pointers};
+use super::compat;
 use super::error::OrochiError;
-use super::{error_fields, server};
+use super::error_fields;
+use super::statement::{Deparsed, prepared};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, CachedPlanSource, Datum, DestReceiver, Oid, QueryDesc, TupleTableSlot};
-use std::ffi::{CString, c_int};
+use std::ffi::c_int;
 use std::ptr::null_mut;
 
 /// A statement that PostgreSQL plans as it does prepared ones. Its text has to name every schema.
@@ -22,22 +23,16 @@ pub struct Run<'a> {
 
 impl NestedQuery {
     /// Analyses a text with parameters of these types. Only in a transaction, with a snapshot.
+    pub fn deparsed(statement: Deparsed, types: &[Oid]) -> Result<Self, OrochiError> {
+        let source = prepared::plan_source(statement, types)?;
+        // SAFETY: the source is complete and unsaved.
+        unsafe { pg_sys::SaveCachedPlan(source) };
+        Ok(Self(source))
+    }
+
+    #[allow(dead_code)]
     pub fn new(text: &str, types: &[Oid]) -> Result<Self, OrochiError> {
-        let wrong = || OrochiError::Internal(format!("not one statement: {text}"));
-        let terminated = CString::new(text).map_err(|_| wrong())?;
-        // SAFETY: the source copies text and types. Until it is saved it belongs to the current memory context, which frees it after an ERROR.
-        server::with_portable_settings(|| unsafe {
-            let (text, count) = (terminated.as_ptr(), types.len() as c_int);
-            let &[raw] = pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text)).as_slice() else {
-                return Err(wrong());
-            };
-            let source = pg_sys::CreateCachedPlan(raw, text, pg_sys::CommandTag::CMDTAG_SELECT);
-            let queries = pg_sys::pg_analyze_and_rewrite_fixedparams(raw, text, types.as_ptr(), count, null_mut());
-            let (types, options) = (types.as_ptr().cast_mut(), pg_sys::CURSOR_OPT_PARALLEL_OK as c_int);
-            pg_sys::CompleteCachedPlan(source, queries, null_mut(), types, count, None, null_mut(), options, false);
-            pg_sys::SaveCachedPlan(source);
-            Ok(Self(source))
-        })
+        Self::deparsed(Deparsed { text, check_as: Default::default() }, types)
     }
 
     /// Hands each row to `row`, and then the query to `done`, before it ends.
@@ -55,7 +50,7 @@ impl NestedQuery {
             let parameters = run.values.map_or(null_mut(), |values| self.parameters(values));
             let owner = pg_sys::CurrentResourceOwner;
             pg_sys::PushActiveSnapshot(run.snapshot);
-            let plan = server::with_portable_settings(|| pg_sys::GetCachedPlan(self.0, parameters, owner, null_mut()));
+            let plan = pg_sys::GetCachedPlan(self.0, parameters, owner, null_mut());
             let mut receiver = Receiver::new(row);
             let query = pg_sys::CreateQueryDesc(
                 pg_sys::list_nth((*plan).stmt_list, 0).cast(),

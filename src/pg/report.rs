@@ -28,6 +28,12 @@ impl Report {
 
     /// Raises it as an ERROR. [`keep`](super::error_fields::keep) has names and context come through guards.
     pub fn raise(&self) -> ! {
+        self.emit(PgLogLevel::ERROR);
+        unreachable!("an ERROR report returned")
+    }
+
+    /// Reports it at a severity level.
+    pub fn emit(&self, level: PgLogLevel) {
         let text = |field: &str| CString::new(field.replace('\0', "")).unwrap_or_default();
         let message = text(&self.message);
         let others = [
@@ -44,7 +50,7 @@ impl Report {
         let [detail, hint, context, schema, table, column, data_type, constraint] =
             others.each_ref().map(|field| field.as_ref().map_or(null_mut(), |text| text.as_ptr().cast_mut()));
         let mut data = pg_sys::ErrorData {
-            elevel: PgLogLevel::ERROR as c_int,
+            elevel: level as c_int,
             sqlerrcode: self.code(),
             message: message.as_ptr().cast_mut(),
             detail,
@@ -61,7 +67,6 @@ impl Report {
         };
         // SAFETY: PostgreSQL copies the texts; the guard makes a panic of the ERROR, which frees them.
         unsafe { pg_sys::ThrowErrorData(&mut data) };
-        unreachable!("an ERROR report returned")
     }
 }
 

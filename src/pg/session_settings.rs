@@ -13,19 +13,20 @@ pub fn state() -> Vec<u8> {
     }
 }
 
-/// Calls `see` with the name and the value of each setting that was set for this session: by its client when it began, or by SET since.
-pub fn visit(state: &[u8], mut see: impl FnMut(&str, &str)) {
+/// Calls `see` with the name and value of each setting that comes from the role, the client or SET, and with whether a superuser has set it.
+pub fn visit(state: &[u8], mut see: impl FnMut(&str, &str, bool)) {
     let mut rest = state;
     let Some(length) = number(&mut rest) else { return };
     rest = rest.get(..length as usize).unwrap_or_default();
     while let (Some(name), Some(value), Some(file)) = (text(&mut rest), text(&mut rest), text(&mut rest)) {
         // The line in the file, where it comes from, and two fields on who may change it.
         let skipped = if file.is_empty() { 0 } else { 4 };
-        let Some(source) = rest.get(skipped..skipped + 4) else { return };
-        let source = u32::from_ne_bytes(source.try_into().unwrap_or_default());
+        let field = |offset: usize| Some(u32::from_ne_bytes(*rest.get(skipped + offset..)?.first_chunk()?));
+        let (Some(source), Some(context)) = (field(0), field(4)) else { return };
         rest = rest.get(skipped + 12..).unwrap_or_default();
-        if source >= pg_sys::GucSource::PGC_S_CLIENT {
-            see(&name.to_string_lossy(), &value.to_string_lossy());
+        if source >= pg_sys::GucSource::PGC_S_USER {
+            let is_privileged = [pg_sys::GucContext::PGC_SUSET, pg_sys::GucContext::PGC_SU_BACKEND].contains(&context);
+            see(&name.to_string_lossy(), &value.to_string_lossy(), is_privileged);
         }
     }
 }
@@ -42,11 +43,28 @@ fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a CStr> {
     Some(text)
 }
 
-/// A setting that is always there.
-pub fn get(name: &'static CStr) -> String {
+/// The value of a setting; empty if there is none.
+pub fn get(name: &CStr) -> String {
     // SAFETY: a terminated name; null if there is no such setting.
     unsafe {
         let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
         if value.is_null() { String::new() } else { CStr::from_ptr(value).to_string_lossy().into_owned() }
     }
+}
+
+/// Whether [`get`] would return `expected`.
+pub fn equals(name: &CStr, expected: &CStr) -> bool {
+    // SAFETY: the result is null or a terminated string, which is valid until the next call.
+    unsafe {
+        let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
+        expected == if value.is_null() { c"" } else { CStr::from_ptr(value) }
+    }
+}
+
+/// SET, or RESET for `None`. Unless `is_privileged`, the current user needs the privilege for it.
+pub fn set(name: &CStr, value: Option<&CStr>, is_privileged: bool) {
+    let context = if is_privileged { pg_sys::GucContext::PGC_SUSET } else { pg_sys::GucContext::PGC_USERSET };
+    let value = value.map_or(std::ptr::null(), CStr::as_ptr);
+    // SAFETY: within a transaction; the strings are copied.
+    unsafe { pg_sys::SetConfigOption(name.as_ptr(), value, context, pg_sys::GucSource::PGC_S_SESSION) };
 }

@@ -1,17 +1,50 @@
 """Several servers on loopback that are one cluster."""
 
+from . import process
 from .server import Server
 
 #: Each server has a worker for the cluster beside those of its databases.
 _CONFIG = {"max_prepared_transactions": "60", "max_worker_processes": "12", "shared_buffers": "32MB"}
 
 
+class ScramServer(Server):
+    """Requires SCRAM. Clients log in with the password `<role>-password`; the server's password file has only the superuser's."""
+
+    def init(self):
+        super().init()
+        self.run("postgres", "--single", "-D", self.data, "-c", "shared_preload_libraries=", "postgres",
+                 stdin="ALTER ROLE postgres PASSWORD 'postgres-password'\n")
+        self.admit("all")
+        self.store_passwords("postgres")
+        return self
+
+    def admit(self, roles):
+        """Writes pg_hba.conf, which applies from the next start or reload."""
+        (self.data / "pg_hba.conf").write_text(f"host all {roles} 127.0.0.1/32 scram-sha-256\n")
+
+    def store_passwords(self, *roles):
+        """Writes the password file for the server's own connections."""
+        file = self.root / "pgpass"
+        file.write_text("".join(f"*:*:*:{role}:{role}-password\n" for role in roles))
+        file.chmod(0o600)
+        process.give_away(file)
+
+    def dsn(self, database="postgres", user="postgres"):
+        return f"{super().dsn(database, user)} password={user}-password"
+
+    def _spawn(self):
+        command = ["env", f"PGPASSFILE={self.root / 'pgpass'}", self.installation.bindir / "postgres", "-D", self.data, "-p", self.port]
+        with open(self.log_path, "ab") as log:
+            self.postmaster = process.spawn(command, self.root, log, self.address_space)
+
+
 class Cluster:
     """Servers with the extension in one database each, which is distributed over them. `destroy` has to be called."""
 
-    def __init__(self, installation, size=3, config=None, database="postgres"):
+    def __init__(self, installation, size=3, config=None, database="postgres", scram=False):
         self.database = database
-        self.servers = [Server(installation, name=f"node{number}", config={**_CONFIG, **(config or {})})
+        kind = ScramServer if scram else Server
+        self.servers = [kind(installation, name=f"node{number}", config={**_CONFIG, **(config or {})})
                         for number in range(1, size + 1)]
         #: By which ports nodes know servers, if not by their own.
         self.ports = {}

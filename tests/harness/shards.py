@@ -36,6 +36,9 @@ class Nodes:
             folder = server.data / "orochi_cluster"
             folder.mkdir(exist_ok=True)
             process.give_away(folder)
+            if self.version == 1:
+                (folder / "secret").write_text("shared by all nodes of this cluster")
+                process.give_away(folder / "secret")
             new = folder / "new.json"
             new.write_text(json.dumps(found))
             process.give_away(new)

@@ -11,7 +11,6 @@ use crate::monitor::health::{HealthRow, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::{self, Area};
 use crate::pg::server::{self, process};
-use crate::pg::session_settings;
 use crate::{settings, workers};
 use pgrx::{PgSqlErrorCode, Spi, pg_sys};
 use std::cell::Cell;
@@ -29,8 +28,6 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// Who waits longer is told of by `orochi.health()`.
 const LONG: Duration = Duration::from_secs(5);
 const CHECK: &str = "node connections";
-/// What sessions are called that work for those of another node.
-const APPLICATION: &str = "orochi";
 /// Connections of a node that are for its workers and administrators.
 const RESERVED: i32 = 10;
 
@@ -38,7 +35,7 @@ const RESERVED: i32 = 10;
 #[derive(Default)]
 struct Seat {
     session: AtomicU32,
-    /// As many as it has connections to one node: more than one where it is several users.
+    /// 1 while it has connections, else 0.
     shares: AtomicU32,
     /// In a transaction that uses other nodes.
     is_busy: AtomicBool,
@@ -113,20 +110,17 @@ fn leave() {
     }
 }
 
-/// Makes sure of so many shares before a connection is opened. [`keep`] gives them back.
-pub fn take(wanted: u32) -> Result<(), OrochiError> {
+/// Acquires the session's share before a connection is opened. [`keep`] returns it.
+pub fn take() -> Result<(), OrochiError> {
     let Some((shares, seat)) = AREA.get().and_then(|shares| Some((shares, seat(shares)?))) else { return Ok(()) };
     seat.is_busy.store(true, Relaxed);
-    let has = seat.shares.load(Relaxed);
-    let more = wanted.saturating_sub(has);
-    if more == 0 {
+    if seat.shares.load(Relaxed) > 0 {
         return Ok(());
     }
-    if !(has > 0 || shares.waiting.load(Relaxed) == 0) || !shares.try_take(more) {
-        let line = Line::join(shares, seat);
-        line.wait(more, has > 0)?;
+    if shares.waiting.load(Relaxed) > 0 || !shares.try_take() {
+        Line::join(shares, seat).wait()?;
     }
-    seat.shares.store(has + more, Relaxed);
+    seat.shares.store(1, Relaxed);
     SINCE.set(Some(Instant::now()));
     Ok(())
 }
@@ -169,9 +163,9 @@ impl Shares {
         &self.seats[..self.used.load(Acquire)]
     }
 
-    fn try_take(&self, more: u32) -> bool {
+    fn try_take(&self) -> bool {
         let budget = budget();
-        self.taken.fetch_update(AcqRel, Relaxed, |taken| (taken + more <= budget).then_some(taken + more)).is_ok()
+        self.taken.fetch_update(AcqRel, Relaxed, |taken| (taken < budget).then_some(taken + 1)).is_ok()
     }
 
     fn is_first(&self, ticket: u64) -> bool {
@@ -206,15 +200,15 @@ impl Line {
         Self { shares, seat, ticket }
     }
 
-    /// Waits for shares. Who has one already, or works for another node's session, does not wait for long: others may wait for what he has.
-    fn wait(&self, more: u32, has_one: bool) -> Result<(), OrochiError> {
+    /// Waits for a share. A participant's wait is limited, because others may be waiting for its coordinator's share.
+    fn wait(&self) -> Result<(), OrochiError> {
         let began = Instant::now();
-        let is_limited = has_one || session_settings::get(c"application_name") == APPLICATION;
+        let is_limited = super::participant::is_active();
         // SAFETY: a variable of this process.
         let patience = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
         for number in self.ticket as usize.. {
-            if has_one || self.shares.is_first(self.ticket) {
-                if self.shares.try_take(more) {
+            if self.shares.is_first(self.ticket) {
+                if self.shares.try_take() {
                     break;
                 }
                 self.shares.wake_idle(number);

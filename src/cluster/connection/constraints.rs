@@ -56,7 +56,10 @@ pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetSt
         STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), format!("SET CONSTRAINTS {names} {mode}"))));
         // What has waited is checked now.
         for link in super::in_transaction().into_iter().filter(|link| link.may_have_written.get()) {
-            link.follow(pg_sys::GetCurrentTransactionNestLevel()).and_then(|()| link.run("")).or_raise();
+            link.follow(pg_sys::GetCurrentTransactionNestLevel())
+                .and_then(|()| link.start_for_client(""))
+                .and_then(|()| link.end())
+                .or_raise();
         }
     });
 }

@@ -1,9 +1,11 @@
 //! Statements that are ours: those that begin, follow and end transactions.
 
 use super::link::Link;
+use super::notices;
+use super::protocol::{Message, Origin};
 use super::wait::{self, Patience, Stopped};
 use crate::pg::error::OrochiError;
-use crate::pg::libpq::{Answer, Progress, Status, TransactionState};
+use crate::pg::libpq::{Answer, Connection, Progress, Status, TransactionState};
 use crate::pg::server;
 use std::ffi::CString;
 use std::time::{Duration, Instant};
@@ -12,32 +14,57 @@ use std::time::{Duration, Instant};
 const LOOK: Duration = Duration::from_millis(200);
 /// After this time without an answer the node is asked whether it is there, and again after twice as long.
 const SILENCE: Duration = Duration::from_secs(5);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(20);
 /// A node has this long to say what came of a COMMIT that was cancelled.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Link {
-    /// Sends one or more statements that are ours, after what was to be sent with the next, and does not wait.
+    /// Sends the pending statements and these, without a context: they must run no user code.
     pub fn start_script(&self, statements: &str, patience: Patience) -> Result<(), Stopped> {
-        let mut unsent = self.unsent.take();
-        unsent.push(statements.to_owned());
-        let text = CString::new(unsent.join(";")).unwrap_or_default();
-        if !self.connection.send_script(&text) {
-            return Err(Stopped::Lost);
-        }
-        wait::flush(&self.connection, patience)
+        self.queue_script(None, statements)?;
+        self.wait_for(wait::flush, patience)
+    }
+
+    fn queue_script(&self, control: Option<String>, statements: &str) -> Result<(), Stopped> {
+        let script: Vec<_> = control.into_iter().chain(self.unsent.take()).chain([statements.to_owned()]).collect();
+        let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
+        if is_sent { Ok(()) } else { Err(Stopped::Lost) }
+    }
+
+    /// Sends a control message by itself, and waits for the outcome.
+    pub(super) fn control(&self, message: &Message) -> Result<(), OrochiError> {
+        self.make_free()?;
+        self.queue_script(Some(message.to_sql()), "").map_err(|stopped| self.gone(stopped))?;
+        self.flush()?;
+        self.end().map(drop)
+    }
+
+    /// Certifies the participant's part of a serializable transaction.
+    pub fn certify(&self) -> Result<(), OrochiError> {
+        self.control(&Message::Certify)
     }
 
     /// Waits for the end of statements that are ours, and returns the last rows. An error is that of the first one that has failed.
     pub fn end_script(&self, patience: Patience) -> Result<Result<Option<Answer>, OrochiError>, Stopped> {
         let mut outcome = Ok(None);
+        self.read_script(&mut outcome, patience)?;
+        Ok(outcome)
+    }
+
+    /// Can be called again after a timeout.
+    fn read_script(
+        &self,
+        outcome: &mut Result<Option<Answer>, OrochiError>,
+        patience: Patience,
+    ) -> Result<(), Stopped> {
         loop {
-            wait::receive(&self.connection, patience)?;
+            self.wait_for(wait::receive, patience)?;
             match self.connection.result() {
-                None => return Ok(outcome),
+                None => return Ok(()),
                 Some(answer) if answer.status() == Status::Failed && outcome.is_ok() => {
-                    outcome = Err(self.failed(&answer))
+                    *outcome = Err(self.failed(&answer))
                 }
-                Some(answer) if answer.status() == Status::Rows && outcome.is_ok() => outcome = Ok(Some(answer)),
+                Some(answer) if answer.status() == Status::Rows && outcome.is_ok() => *outcome = Ok(Some(answer)),
                 Some(_) if !self.connection.is_usable() => return Err(Stopped::Lost),
                 Some(_) => {}
             }
@@ -52,24 +79,53 @@ impl Link {
 
     /// The same for statements that write nothing.
     pub fn start_reading(&self, statements: &str) -> Result<(), OrochiError> {
+        self.start_as(Origin::Internal, statements)
+    }
+
+    /// The same for statements that can fire triggers. They run with the client's `search_path`, so they must qualify every name.
+    pub fn start_for_client(&self, statements: &str) -> Result<(), OrochiError> {
+        self.may_have_written.set(true);
+        self.start_as(Origin::Client, statements)
+    }
+
+    fn start_as(&self, origin: Origin, statements: &str) -> Result<(), OrochiError> {
         self.make_free()?;
-        self.start_script(statements, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+        self.queue_script(Some(self.context(origin)), statements).map_err(|stopped| self.gone(stopped))?;
+        self.flush()
     }
 
     /// Waits for the end of what was started, and returns its last rows.
     pub fn end(&self) -> Result<Option<Answer>, OrochiError> {
-        self.await_answer()?;
-        self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?
+        let outcome = self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+        notices::deliver();
+        outcome
     }
 
-    /// Waits until there is something to read. A node that is silent may be busy: it is given up if nobody can connect to it.
+    /// Waits until a result can be read.
     pub(super) fn await_answer(&self) -> Result<(), OrochiError> {
-        let mut patience = SILENCE;
+        if self.connection.has_result() {
+            return Ok(());
+        }
+        self.wait_for(wait::receive, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+    }
+
+    /// Waits until all output has been sent.
+    pub(super) fn flush(&self) -> Result<(), OrochiError> {
+        self.wait_for(wait::flush, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+    }
+
+    /// Without a deadline, a silent node counts as busy for as long as it answers new connections.
+    fn wait_for(
+        &self,
+        step: fn(&Connection, Patience) -> Result<(), Stopped>,
+        patience: Patience,
+    ) -> Result<(), Stopped> {
+        let Patience::Session(None) = patience else { return step(&self.connection, patience) };
+        let mut interval = SILENCE;
         loop {
-            match wait::receive(&self.connection, Patience::Session(Some(Instant::now() + patience))) {
-                Ok(()) => return Ok(()),
-                Err(Stopped::Late) if !Self::is_silent(self.node().id) => patience *= 2,
-                Err(stopped) => return Err(self.gone(stopped)),
+            match step(&self.connection, Patience::Session(Some(Instant::now() + interval))) {
+                Err(Stopped::Late) if !self.is_unreachable() => interval = (interval * 2).min(MAX_PROBE_INTERVAL),
+                outcome => return outcome,
             }
         }
     }
@@ -77,27 +133,33 @@ impl Link {
     /// Waits for the end of a COMMIT. Whoever interrupts the session cancels it there, and learns what came of it: it may have been too late.
     pub fn end_commit(&self) -> Result<(), OrochiError> {
         let mut deadline: Option<Instant> = None;
+        let mut is_cancel_pending = false;
         let (mut asked, mut patience) = (Instant::now(), SILENCE);
-        while let Err(stopped) = wait::receive(&self.connection, Patience::Until(Instant::now() + LOOK)) {
+        let mut outcome = Ok(None);
+        while let Err(stopped) = self.read_script(&mut outcome, Patience::Until(Instant::now() + LOOK)) {
             if stopped == Stopped::Lost || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Err(self.gone(stopped));
             }
             if asked.elapsed() > patience {
-                if Self::is_silent(self.node().id) {
+                if self.is_unreachable() {
                     return Err(self.gone(stopped));
                 }
                 (asked, patience) = (Instant::now(), patience * 2);
             }
             if deadline.is_none() && server::is_interrupted() {
-                self.connection.cancel();
-                deadline = Some(Instant::now() + ANSWER_TIMEOUT);
+                is_cancel_pending = !self.connection.cancel(*deadline.insert(Instant::now() + ANSWER_TIMEOUT));
             }
         }
-        let patience = Patience::Until(Instant::now() + ANSWER_TIMEOUT);
-        self.end_script(patience).map_err(|stopped| self.gone(stopped))?.map(drop)?;
-        // It came too late.
-        server::forget_cancel();
-        Ok(())
+        if is_cancel_pending {
+            self.close();
+        }
+        if outcome.is_ok() {
+            // It came too late.
+            server::forget_cancel();
+        }
+        // The outcome is final: an interrupt while a notice is reported must not turn it into a failure.
+        server::holding_interrupts(notices::deliver);
+        outcome.map(drop)
     }
 
     /// Executes statements, and returns the last rows.
@@ -138,7 +200,7 @@ impl Link {
 
     /// Ends a transaction that has only read, and does not wait for that. If it fails nothing is lost.
     pub fn end_reading(&self) {
-        self.is_ending.set(self.start_reading("COMMIT").is_ok());
+        self.is_ending.set(self.start_as(Origin::Client, "COMMIT").is_ok());
         self.has_ended();
     }
 
@@ -152,10 +214,7 @@ impl Link {
         let patience = Patience::Session(Some(Instant::now() + ANSWER_TIMEOUT));
         let has_ended = !self.is_ending.take() || matches!(self.end_script(patience), Ok(Ok(_)));
         // Takes notice of a connection that the other end has closed, maybe after a last word.
-        has_ended
-            && !self.followed.borrow().is_unsure()
-            && (0..2).all(|_| self.connection.receive() != Progress::Failed)
-            && self.is_usable()
+        has_ended && (0..2).all(|_| self.connection.receive() != Progress::Failed) && self.is_usable()
     }
 
     pub fn transaction(&self) -> TransactionState {

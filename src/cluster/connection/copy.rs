@@ -2,7 +2,6 @@
 
 use super::link::Link;
 use super::reply::Statement;
-use super::wait::{self, Patience};
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::Status;
 use std::rc::Rc;
@@ -13,16 +12,17 @@ pub struct CopyIn(Rc<Statement>);
 impl Link {
     /// Begins one.
     pub fn begin_copy(&self, statement: &str) -> Result<CopyIn, OrochiError> {
-        if !self.unsent.borrow().is_empty() {
-            self.run("")?;
-        }
-        self.may_have_written.set(true);
-        let begun = self.launch(statement, &[])?;
-        self.await_answer()?;
-        match self.connection.result() {
-            Some(answer) if answer.status() == Status::CopyIn => self.takes_rows.set(true),
-            Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),
-            _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
+        // libpq does not allow COPY in a pipeline.
+        self.start_for_client(statement)?;
+        let begun = self.has_launched(Statement::default())?;
+        while !self.takes_rows.get() {
+            self.await_answer()?;
+            match self.connection.result() {
+                Some(answer) if answer.status() == Status::Done => {}
+                Some(answer) if answer.status() == Status::CopyIn => self.takes_rows.set(true),
+                Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),
+                _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
+            }
         }
         Ok(CopyIn(begun))
     }
@@ -37,7 +37,7 @@ impl Link {
         // In pieces, so that the library does not keep all of them.
         data.chunks(1 << 16).try_for_each(|piece| {
             self.connection.copy(piece);
-            wait::flush(&self.connection, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+            self.flush()
         })
     }
 
@@ -45,7 +45,7 @@ impl Link {
     pub fn end_copy(&self) -> Result<(), OrochiError> {
         if self.takes_rows.take() {
             self.connection.end_copy(None);
-            wait::flush(&self.connection, Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+            self.flush()?;
         }
         Ok(())
     }

@@ -1,11 +1,14 @@
-//! Savepoints of the session are savepoints on every node that it has used since.
+//! Transaction callbacks. Savepoints of the session are savepoints on every node that it has used since.
 
 use super::link::Link;
-use super::session::savepoint;
+use super::nesting::savepoint;
 use super::wait::Patience;
+use super::{notices, participant};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::error_fields;
 use crate::pg::libpq::TransactionState;
+use crate::pg::server::identity::CurrentUser;
+use crate::pg::statement::analysis;
 use pgrx::pg_sys;
 use std::ffi::c_void;
 use std::rc::Rc;
@@ -15,8 +18,23 @@ use std::time::{Duration, Instant};
 const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn register() {
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterSubXactCallback(Some(at_subtransaction_event), std::ptr::null_mut()) };
+    // SAFETY: the callbacks live as long as the process.
+    unsafe {
+        pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut());
+        pg_sys::RegisterSubXactCallback(Some(at_subtransaction_event), std::ptr::null_mut());
+    }
+}
+
+/// Not guarded: it owns nothing.
+unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    use pg_sys::XactEvent::*;
+    match event {
+        XACT_EVENT_ABORT if analysis::is_active() => analysis::abort(),
+        XACT_EVENT_COMMIT | XACT_EVENT_PREPARE if participant::is_active() => {
+            CurrentUser::clear_context();
+        }
+        _ => {}
+    }
 }
 
 /// Not guarded: it owns nothing, and what it calls is.
@@ -29,6 +47,12 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     use pg_sys::SubXactEvent::*;
     if [SUBXACT_EVENT_PRE_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && !super::is_unused() {
         end_subtransaction(event == SUBXACT_EVENT_ABORT_SUB);
+    }
+    if event == SUBXACT_EVENT_ABORT_SUB && analysis::is_active() {
+        analysis::abort();
+    }
+    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && participant::is_active() {
+        participant::notify::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
     }
 }
 
@@ -43,7 +67,7 @@ extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
     }
     for link in links {
         link.level.set(level - 1);
-        link.followed.borrow_mut().leave(is_rolled_back);
+        link.levels.borrow_mut().leave(is_rolled_back);
     }
 }
 
@@ -65,4 +89,5 @@ fn roll_back(links: &[Rc<Link>], level: i32) {
             link.connection.close();
         }
     }
+    notices::discard(level);
 }

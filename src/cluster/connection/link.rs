@@ -1,28 +1,22 @@
 //! A connection to a node, in a transaction that follows the session's.
 
+use super::context::SessionState;
+use super::nesting::Levels;
+use super::notices;
 use super::planned::Plans;
+use super::protocol::Origin;
 use super::reply::{Reply, Statement};
-use super::session;
 use super::wait::{self, Patience, Stopped};
-use crate::cluster::map::{self, Node, NodeId};
+use crate::cluster::map::Node;
 use crate::cluster::waits;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::{Answer, Connection, Status, TransactionState};
-use crate::pg::report::Report;
-use crate::pg::server;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::CString;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
-
-/// A node has this long to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What the sessions at the other end have for good: values come as any session understands them, and a statement ends when nobody waits for it any
-/// more, because the asking server is gone.
-const OPTIONS: &std::ffi::CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c standard_conforming_strings=on -c array_nulls=on -c search_path=pg_catalog -c client_min_messages=warning -c orochi.consistent_reads=off -c client_connection_check_interval=1s -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
+use std::time::Instant;
 
 /// A connection to a node. It has one statement at a time; what is left of the one before is kept for whoever reads it.
 pub struct Link {
@@ -33,8 +27,10 @@ pub struct Link {
     process: i32,
     /// How many transactions deep the other end is: 0 has none, 1 a transaction, more are savepoints.
     pub(super) level: Cell<i32>,
-    /// What the other end has of the session's.
-    pub(super) followed: RefCell<session::Followed>,
+    pub(super) levels: RefCell<Levels>,
+    /// The session as the participant knows it.
+    pub(super) sent_session: RefCell<Option<SessionState>>,
+    pub(super) check_as: Cell<crate::pg::statement::CheckAs>,
     /// By which of the session's snapshots the other end reads parts of tables.
     pub(in crate::cluster) point: Cell<i64>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
@@ -55,61 +51,30 @@ pub struct Link {
 }
 
 impl Link {
-    /// Connects as the current user.
-    pub(super) fn open(id: NodeId) -> Result<Self, OrochiError> {
-        let (mut link, connected) = Self::connect(id)?;
-        connected.map_err(|stopped| link.gone(stopped))?;
-        link.process = link.connection.process();
-        waits::add(id, link.process);
-        Ok(link)
-    }
-
-    /// Whether a node says nothing to those who connect. One that refuses them is there.
-    pub(super) fn is_silent(id: NodeId) -> bool {
-        matches!(Self::connect(id), Ok((_, Err(Stopped::Late))))
-    }
-
-    fn connect(id: NodeId) -> Result<(Self, Result<(), Stopped>), OrochiError> {
-        let map = map::current()?;
-        let found = map.as_ref().and_then(|map| Some((map.node(id)?.clone(), map.database.clone())));
-        let (node, database) = found.ok_or_else(|| OrochiError::NoSuchObject {
-            what: format!("node {id} does not exist"),
-            hint: "orochi.nodes lists the nodes of the cluster.",
-        })?;
-        let text = |text: String| CString::new(text).unwrap_or_default();
-        let (host, port) = (text(node.host.clone()), text(node.port.to_string()));
-        let (database, user) = (text(database), text(server::user_name()));
+    /// Reserves a file descriptor, and starts to connect.
+    pub(super) fn new(
+        node: Node,
+        start: impl FnOnce() -> Result<Connection, OrochiError>,
+    ) -> Result<Self, OrochiError> {
         // SAFETY: counts the sockets of this process, which has one thread.
         if !unsafe { pg_sys::AcquireExternalFD() } {
             return Err(OrochiError::NotDone {
-                what: format!("could not connect to node {id}"),
+                what: format!("could not connect to node {}", node.id),
                 sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_RESOURCES,
                 detail: "This session has too many open files.".into(),
                 hint: Some("Raise max_files_per_process."),
             });
         }
         let socket = Socket;
-        let connection = Connection::start(&[
-            (c"host", &host),
-            (c"port", &port),
-            (c"dbname", &database),
-            (c"user", &user),
-            (c"application_name", c"orochi"),
-            (c"client_encoding", c"UTF8"),
-            // A node that is gone without a word is noticed within some 15 seconds.
-            (c"keepalives_idle", c"5"),
-            (c"keepalives_interval", c"3"),
-            (c"keepalives_count", c"3"),
-            (c"tcp_user_timeout", c"15000"),
-            (c"options", OPTIONS),
-        ])?;
-        let link = Self {
+        Ok(Self {
             node,
-            connection,
+            connection: start()?,
             _socket: socket,
             process: 0,
             level: Cell::new(0),
-            followed: RefCell::default(),
+            levels: RefCell::default(),
+            sent_session: RefCell::default(),
+            check_as: Cell::default(),
             point: Cell::new(0),
             unsent: RefCell::default(),
             may_have_written: Cell::new(false),
@@ -119,10 +84,13 @@ impl Link {
             plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
-        };
-        let patience = Patience::Session(Some(Instant::now() + CONNECT_TIMEOUT));
-        let connected = wait::connect(&link.connection, patience);
-        Ok((link, connected))
+        })
+    }
+
+    /// Tells deadlock detection which backend serves this link.
+    pub(super) fn register_backend(&mut self) {
+        self.process = self.connection.process();
+        waits::add(self.node.id, self.process);
     }
 
     /// The node at the other end.
@@ -135,7 +103,7 @@ impl Link {
     pub fn send(&self, statement: &str, parameters: &[Option<CString>]) -> Result<(), OrochiError> {
         self.sent.take();
         self.may_have_written.set(true);
-        let sent = self.launch(statement, parameters)?;
+        let sent = self.launch(Origin::Internal, statement, parameters)?;
         self.sent.replace(Some(sent));
         Ok(())
     }
@@ -158,31 +126,35 @@ impl Link {
         statement: &str,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
-        Ok(Reply::new(self.clone(), self.launch(statement, parameters)?))
+        if statement.contains(" orochi_part_") {
+            return self.query_deparsed(
+                crate::pg::statement::Deparsed { text: statement, check_as: self.check_as.get() },
+                None,
+                parameters,
+            );
+        }
+        Ok(Reply::new(self.clone(), self.launch(Origin::Internal, statement, parameters)?))
     }
 
-    /// Sends statements at once, of which one is wanted, after so many others.
-    fn launch_script(&self, statements: &[String], others: usize) -> Result<Rc<Statement>, OrochiError> {
-        let text = CString::new(statements.join(";"));
-        let text = text.map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
-        if !self.connection.send_script(&text) || !self.connection.give_rows_singly() {
-            return Err(self.gone(Stopped::Lost));
-        }
-        self.has_launched(Statement::after(others))
+    /// The same for one statement that a user wrote.
+    pub(super) fn query_user_text(self: &Rc<Self>, statement: &str) -> Result<Reply, OrochiError> {
+        self.may_have_written.set(true);
+        // The leading space keeps it from being a control message.
+        Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), &[])?))
     }
 
     pub(super) fn has_launched(&self, statement: Statement) -> Result<Rc<Statement>, OrochiError> {
         counters::add(Counter::RemoteStatements, 1);
         let started = Rc::new(statement);
         self.running.replace(Some(started.clone()));
-        wait::flush(&self.connection, Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+        self.flush()?;
         Ok(started)
     }
 
     /// Executes a statement, and returns how many rows it has written.
     pub fn execute(&self, statement: &str, parameters: &[Option<CString>]) -> Result<u64, OrochiError> {
         self.may_have_written.set(true);
-        let statement = self.launch(statement, parameters)?;
+        let statement = self.launch(Origin::Internal, statement, parameters)?;
         let mut affected = 0;
         while let Some(answer) = self.read(&statement)? {
             affected = answer.affected();
@@ -190,22 +162,37 @@ impl Link {
         Ok(affected)
     }
 
-    pub(super) fn launch(&self, statement: &str, parameters: &[Option<CString>]) -> Result<Rc<Statement>, OrochiError> {
+    fn launch(
+        &self,
+        origin: Origin,
+        statement: &str,
+        parameters: &[Option<CString>],
+    ) -> Result<Rc<Statement>, OrochiError> {
         let text = CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
         self.make_free()?;
-        if !self.unsent.borrow().is_empty() {
-            if parameters.is_empty() {
-                let mut statements = self.unsent.take();
-                let others = statements.len();
-                statements.push(statement.to_owned());
-                return self.launch_script(&statements, others);
-            }
-            self.run("")?;
-        }
-        if !self.connection.send(&text, parameters) || !self.connection.give_rows_singly() {
+        self.launch_pipeline(self.context(origin), None, || self.connection.send(&text, parameters))
+    }
+
+    /// Sends in one round trip: the context, the pending statements, a further control message, and the statement that `send` queues.
+    pub(super) fn launch_pipeline(
+        &self,
+        context: String,
+        control: Option<String>,
+        send: impl FnOnce() -> bool,
+    ) -> Result<Rc<Statement>, OrochiError> {
+        let (connection, pending) = (&self.connection, self.unsent.take());
+        let preceding = 1 + pending.len() + usize::from(control.is_some());
+        let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
+        let is_sent = connection.begin_pipeline()
+            && parse(context)
+            && pending.into_iter().all(|text| CString::new(text).is_ok_and(|text| connection.send(&text, &[])))
+            && control.is_none_or(parse)
+            && send()
+            && connection.sync();
+        if !is_sent {
             return Err(self.gone(Stopped::Lost));
         }
-        self.has_launched(Statement::default())
+        self.has_launched(Statement::after(preceding))
     }
 
     /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
@@ -239,18 +226,15 @@ impl Link {
         loop {
             match self.result()? {
                 Some(answer) if answer.status() == Status::Failed => {
-                    self.plans.forget();
                     let error = self.failed(&answer);
                     while self.connection.is_usable() && self.result()?.is_some() {}
                     self.end_running();
-                    if self.level.get() == 0 && self.followed.borrow().is_unsure() {
-                        self.connection.close();
-                    }
+                    notices::deliver();
                     return Err(error);
                 }
                 None => {
                     self.end_running();
-                    self.followed.borrow_mut().is_told();
+                    notices::deliver();
                     if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
                         self.connection.close();
                         return Err(OrochiError::Unsupported {
@@ -307,13 +291,15 @@ impl Link {
         self.sent.take();
         self.running.take();
         self.takes_rows.set(false);
-        if self.connection.transaction() == TransactionState::Active {
-            // What is cancelled may be the preparation of a statement.
-            self.plans.forget();
+        if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
+            self.forget_remote_state();
             let patience = Patience::Until(deadline);
-            let mut is_calm = self.connection.cancel();
+            let mut is_calm = self.connection.cancel(deadline);
             while is_calm {
-                is_calm = wait::receive(&self.connection, patience).is_ok();
+                if wait::receive(&self.connection, patience).is_err() {
+                    is_calm = false;
+                    break;
+                }
                 match self.connection.result().map(|answer| answer.status()) {
                     None if self.connection.is_in_pipeline() && self.connection.is_usable() => {}
                     None => break,
@@ -354,23 +340,16 @@ impl Link {
 
     /// The error that a node has answered with.
     pub(super) fn failed(&self, answer: &Answer) -> OrochiError {
+        self.forget_remote_state();
+        let mut report = answer.report();
         // Class 57P: the other session has been ended, not this one.
-        let sqlstate = answer.error_field(b'C').filter(|code| !code.starts_with("57P"));
-        let Some(sqlstate) = sqlstate else { return self.gone(Stopped::Lost) };
+        if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
+            return self.gone(Stopped::Lost);
+        }
         let Node { id, host, port } = &self.node;
         let place = format!("node {id} at {host}:{port}");
-        OrochiError::Reported(Box::new(Report {
-            sqlstate,
-            message: answer.error_field(b'M').unwrap_or_default(),
-            detail: answer.error_field(b'D'),
-            hint: answer.error_field(b'H'),
-            context: Some(answer.error_field(b'W').map_or(place.clone(), |context| format!("{context}\n{place}"))),
-            schema: answer.error_field(b's'),
-            table: answer.error_field(b't'),
-            column: answer.error_field(b'c'),
-            data_type: answer.error_field(b'd'),
-            constraint: answer.error_field(b'n'),
-        }))
+        report.context = Some(report.context.map_or(place.clone(), |context| format!("{context}\n{place}")));
+        OrochiError::Reported(Box::new(report))
     }
 }
 

@@ -1,9 +1,11 @@
-//! Statements that are sent again and again: a node plans them once, and gets values as parameters. What has to come before them is sent with them.
+//! Deparsed statements, which a participant prepares once and then executes with parameters.
 
 use super::link::Link;
-use super::reply::{Reply, Statement};
-use super::wait::Stopped;
+use super::protocol::{Message, Origin, STATEMENT_PREFIX};
+use super::reply::Reply;
 use crate::pg::error::OrochiError;
+use crate::pg::server::identity::role_name;
+use crate::pg::statement::{CheckAs, Deparsed};
 use pgrx::pg_sys::FormData_pg_attribute;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -13,6 +15,8 @@ use std::rc::Rc;
 
 /// A session has so many statements planned on a node. Those that write count once for each shard.
 const MOST: usize = 400;
+/// The number of statements that run once: each replaces the previous one.
+const UNCACHED: u64 = 0;
 
 thread_local! {
     /// That of the next one.
@@ -35,16 +39,16 @@ impl Shape {
 #[derive(Default)]
 pub struct Plans {
     /// By their texts.
-    numbers: RefCell<HashMap<(String, Shape), u64>>,
+    numbers: RefCell<HashMap<(String, CheckAs, Shape), u64>>,
     /// There are others that are not needed any more.
     are_stale: Cell<bool>,
 }
 
 impl Plans {
     /// The number of a statement, and whether it is still to be prepared.
-    fn number(&self, statement: &str, shape: Shape) -> (u64, bool) {
+    fn number(&self, statement: Deparsed, shape: Shape) -> (u64, bool) {
         let mut numbers = self.numbers.borrow_mut();
-        let key = (statement.to_owned(), shape);
+        let key = (statement.text.to_owned(), statement.check_as, shape);
         if let Some(number) = numbers.get(&key) {
             return (*number, false);
         }
@@ -64,7 +68,7 @@ impl Plans {
     }
 
     /// Whether plans are to be dropped there, of which this end knows none then.
-    pub(super) fn drop_stale(&self) -> bool {
+    fn drop_stale(&self) -> bool {
         let are_stale = self.are_stale.take();
         if are_stale {
             self.numbers.take();
@@ -74,33 +78,34 @@ impl Plans {
 }
 
 impl Link {
-    /// Sends a statement that gives few rows, and does not wait for what comes of it. The link can be used for others before that has been read.
-    pub fn query_planned(
+    /// Sends a deparsed statement without waiting. With a shape, the participant caches its plan. The link can be used for other statements before the reply has been read.
+    pub fn query_deparsed(
         self: &Rc<Self>,
-        statement: &str,
-        shape: Shape,
+        statement: Deparsed,
+        shape: Option<Shape>,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
         self.make_free()?;
-        let zero = |_| OrochiError::Internal("a statement has a zero byte".into());
-        let before = self.unsent.take().into_iter().map(CString::new).collect::<Result<Vec<_>, _>>().map_err(zero)?;
-        let (number, is_new) = self.plans.number(statement, shape);
-        let name = CString::new(format!("orochi_{number}")).map_err(zero)?;
-        let connection = &self.connection;
-        let sent = if before.is_empty() && !is_new {
-            connection.send_prepared(&name, parameters) && connection.give_rows_singly()
-        } else {
-            let text = CString::new(statement).map_err(zero)?;
-            connection.begin_pipeline()
-                && before.iter().all(|statement| connection.send(statement, &[]))
-                && (!is_new || connection.prepare(&name, &text))
-                && connection.send_prepared(&name, parameters)
-                && connection.sync()
-        };
-        if !sent {
-            return Err(self.gone(Stopped::Lost));
-        }
-        let started = self.has_launched(Statement::after(before.len() + usize::from(is_new)))?;
-        Ok(Reply::new(self.clone(), started))
+        let (target_role, source_role) = (role_name(statement.check_as.target), role_name(statement.check_as.sources));
+        let context = self.context(Origin::Client);
+        let drop_others = self.plans.drop_stale();
+        let (number, is_new) = shape.map_or((UNCACHED, true), |shape| self.plans.number(statement, shape));
+        let name = format!("{STATEMENT_PREFIX}{number}");
+        let prepare = is_new.then(|| {
+            Message::Prepare { name: name.clone(), text: statement.text.into(), target_role, source_role, drop_others }
+                .to_sql()
+        });
+        let send = || CString::new(name).is_ok_and(|name| self.connection.send_prepared(&name, parameters));
+        Ok(Reply::new(self.clone(), self.launch_pipeline(context, prepare, send)?))
+    }
+
+    #[allow(dead_code)]
+    pub fn query_planned(
+        self: &Rc<Self>,
+        text: &str,
+        shape: Shape,
+        parameters: &[Option<CString>],
+    ) -> Result<Reply, OrochiError> {
+        self.query_deparsed(Deparsed { text, check_as: self.check_as.get() }, Some(shape), parameters)
     }
 }

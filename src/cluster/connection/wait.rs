@@ -36,6 +36,9 @@ impl Patience {
         if socket < 0 {
             return Err(Stopped::Lost);
         }
+        if matches!(self, Self::Session(_)) {
+            super::notices::deliver();
+        }
         match self {
             // Most answers come at once, and a wait for several things takes longer to prepare. A signal ends this one.
             Self::Session(_) if read && !write && is_readable(socket, SHORT_MS) => {

@@ -1,6 +1,7 @@
 //! Servers come and go: what `add_node` and `remove_node` do in the session that calls them, and what the other server does for it.
 
 use super::client;
+use super::credentials;
 use super::directory::{Directory, Identity};
 use super::groups;
 use super::link;
@@ -152,7 +153,8 @@ pub fn join(identity: Identity) -> Result<(), OrochiError> {
         client::leave(QUESTION)?;
         wait_for(Instant::now() + QUESTION, || Ok((!directory.is_member()).then_some(())))?;
     }
-    create(identity)
+    create(identity)?;
+    credentials::ensure_role()
 }
 
 fn not_written(error: std::io::Error) -> OrochiError {
@@ -243,13 +245,15 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
         None => found(candidate.way.map_err(OrochiError::Internal)?, &user)?,
     };
     wait_for(until, || Ok(map::current()?.map(|_| ())))?;
+    credentials::ensure_role()?;
     adopt_groups()?;
+    let secret = Some(credentials::secret()?);
     let joining = client::propose(Command::AddNode { host: address.host.clone(), port: address.port }, PATIENCE)?;
     let (node, member) = match joining {
         Outcome::Joining { node, member } => (node, member),
         outcome => return Err(refused(outcome)),
     };
-    let invitation = Identity { member, founder: None, ..identity };
+    let invitation = Identity { member, founder: None, secret, ..identity };
     let text = serde_json::to_string(&invitation).map_err(|error| OrochiError::Internal(error.to_string()))?;
     let joined = remote.query(c"SELECT orochi_internal.cluster_join($1)", &[&text], Instant::now() + QUESTION);
     if let Err(failure) = joined {
@@ -305,6 +309,7 @@ fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
         database: database::name(database::current()).unwrap_or_default(),
         user: user.into(),
         founder: Some((address.host, address.port)),
+        secret: Some(credentials::random_token()),
     };
     create(identity.clone())?;
     Ok(identity)

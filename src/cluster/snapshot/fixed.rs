@@ -10,7 +10,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// A node that could not be reached is not tried again for so long, unless a query needs it.
@@ -60,14 +59,13 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
         }
         return Ok(());
     }
-    let mut links = super::links(reads.nodes.iter().filter(|(_, reader)| *reader != 0))?;
+    let mut links = Vec::new();
     for node in map.others() {
         let is_away = AWAY.with_borrow(|away| away.iter().any(|(id, since)| *id == node.id && since.elapsed() < PAUSE));
         if is_away && !asks {
             continue;
         }
         match connection::to(node.id) {
-            Ok(link) if links.iter().any(|known| Rc::ptr_eq(known, &link)) => {}
             Ok(link) => links.push(link),
             // Whoever needs it learns that it is away.
             Err(OrochiError::NotDone { .. }) => AWAY.with_borrow_mut(|away| {

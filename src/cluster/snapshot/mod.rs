@@ -64,6 +64,8 @@ pub struct Point {
     number: i64,
     /// That of this node.
     here: pg_sys::Snapshot,
+    /// The other nodes that have taken theirs.
+    nodes: RefCell<BTreeSet<NodeId>>,
 }
 
 thread_local! {
@@ -217,7 +219,8 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
         if !reads.needs_one_moment() {
             return Ok(None);
         }
-        let links = links(reads.nodes.iter())?;
+        let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
+        let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
         LAST.set(LAST.get() + 1);
         let is_of_one_moment = is_consistent && isolation() == Isolation::Statement;
         let number = if is_of_one_moment { LAST.get() } else { -LAST.get() };
@@ -231,7 +234,7 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
             links.iter().try_for_each(|link| link.start_reading(&take))?;
             links.iter().try_for_each(|link| link.end().map(drop))?;
         }
-        let point = Rc::new(Point { number, here: (*query).snapshot });
+        let point = Rc::new(Point { number, here: (*query).snapshot, nodes: RefCell::new(nodes) });
         POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
         links.iter().for_each(|link| link.point.set(number));
         Ok(Some(point))
@@ -246,14 +249,6 @@ fn taking(number: i64) -> String {
         numbers.collect::<Vec<_>>().join(",")
     });
     format!("SELECT orochi_internal.take_snapshot({number}, '{{{others}}}')")
-}
-
-/// Links to nodes, each as a role; 0 is the current user.
-fn links<'a>(nodes: impl Iterator<Item = &'a (NodeId, u32)>) -> Result<Vec<Rc<Link>>, OrochiError> {
-    // The owner of a view may be the current user, who has one link.
-    let user = server::current_user().to_u32();
-    let nodes: BTreeSet<_> = nodes.map(|(node, reader)| (*node, if *reader == user { 0 } else { *reader })).collect();
-    nodes.into_iter().map(|(node, reader)| connection::to_as(node, pg_sys::Oid::from(reader))).collect()
 }
 
 /// A query of a function that is not volatile has the snapshot of the query that calls it, and reads other nodes as that does.
@@ -309,6 +304,11 @@ fn take<T>(
 impl Point {
     /// Has parts of tables be read by this on a node.
     pub fn use_on(&self, link: &Link) -> Result<(), OrochiError> {
+        // A stable function shares the snapshot of its caller, but may read more nodes.
+        if self.nodes.borrow_mut().insert(link.node().id) {
+            link.start_reading(&taking(self.number))?;
+            link.end()?;
+        }
         if link.point.replace(self.number) != self.number {
             link.start_reading(&format!("SELECT orochi_internal.use_snapshot({})", self.number))?;
             link.end()?;

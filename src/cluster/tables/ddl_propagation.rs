@@ -1,7 +1,7 @@
 //! DDL propagation: runs a statement on all nodes, in the session's transaction.
 
 use super::{adapt, added};
-use crate::cluster::connection::{self, Link};
+use crate::cluster::connection::{self, Link, participant};
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::jsonb::JsonbArgument;
@@ -147,6 +147,7 @@ CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETU
 "#)]
 fn run_here(statements: &str, search_path: &str) {
     server::forbid_in_recovery(c"orochi_internal.run_here()");
+    participant::require_coordinator("function run_here").or_raise();
     error_fields::keep(|| run_locally(statements, search_path));
 }
 
@@ -163,6 +164,7 @@ CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text, 
 "#)]
 fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument) {
     server::forbid_in_recovery(c"orochi_internal.run_statement()");
+    participant::require_coordinator("function run_statement").or_raise();
     let invalid = |_| OrochiError::InvalidOption {
         what: "invalid values of added columns".into(),
         hint: "They are an object of texts.".into(),

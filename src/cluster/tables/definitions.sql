@@ -54,7 +54,7 @@ SELECT 0 AS step, r.oid::bigint AS number, 'role ' || quote_ident(r.rolname) AS 
         CASE WHEN r.rolcreatedb THEN ' CREATEDB' END, CASE WHEN r.rolcreaterole THEN ' CREATEROLE' END, CASE WHEN NOT r.rolinherit THEN ' NOINHERIT' END, CASE WHEN r.rolcanlogin THEN ' LOGIN' END,
         CASE WHEN r.rolreplication THEN ' REPLICATION' END, CASE WHEN r.rolbypassrls THEN ' BYPASSRLS' END, ' CONNECTION LIMIT ' || nullif(r.rolconnlimit, -1),
         ' PASSWORD ' || quote_literal(r.rolpassword), ' VALID UNTIL ' || quote_literal(r.rolvaliduntil)) AS definition
-    FROM pg_authid r WHERE r.oid >= 16384 AND r.rolname !~ '^pg_'
+    FROM pg_authid r WHERE r.oid >= 16384 AND r.rolname !~ '^pg_' AND r.rolname <> 'orochi_node'
 UNION ALL SELECT 0, 5000000000 + m.member::bigint, format('membership of %I in %I', pg_get_userbyid(m.member), pg_get_userbyid(m.roleid)),
         format('GRANT %I TO %I', pg_get_userbyid(m.roleid), pg_get_userbyid(m.member)) || CASE WHEN m.admin_option THEN ' WITH ADMIN OPTION' ELSE '' END
     FROM pg_auth_members m WHERE m.member >= 16384

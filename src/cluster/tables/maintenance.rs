@@ -103,11 +103,7 @@ impl Maintenance {
 
     fn start(&self, node: NodeId) -> Result<connection::Reply, OrochiError> {
         let text = format!("{FOR_ONE}{}", self.text);
-        let link =
-            if self.is_in_transaction { connection::to(node)? } else { connection::to_read(node, pg_sys::InvalidOid)? };
-        // Settings go first: statements that are sent together are one transaction.
-        link.start_reading("SELECT")?;
-        link.end()?;
+        let link = if self.is_in_transaction { connection::to(node)? } else { connection::to_autocommit(node)? };
         if self.is_in_transaction { link.query(&text, &[]) } else { link.query_reading(&text, &[]) }
     }
 }

@@ -11,6 +11,7 @@ mod decision;
 mod health;
 mod name;
 mod recovery;
+pub mod serializable;
 
 use super::connection::wait::{Patience, Stopped};
 use super::connection::{self, Link};
@@ -51,6 +52,7 @@ pub fn register() {
     if server::preloading() {
         server::set_default(c"max_prepared_transactions", server::max_connections());
     }
+    server::shmem::register(&serializable::AREA);
     recovery::register();
     crate::monitor::health::register(health::check);
 }
@@ -63,6 +65,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};
     if [XACT_EVENT_COMMIT, XACT_EVENT_ABORT, XACT_EVENT_PREPARE].contains(&event) {
         super::unseen::forget();
+        serializable::set_uses_local_rows(false);
         connection::budget::at_end_of_transaction();
     }
 }
@@ -90,6 +93,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     for link in &links {
         link.require_open()?;
     }
+    connection::notices::deliver();
     // SAFETY: variables of this process.
     let (writes_here, is_serializable) = unsafe {
         let id = pg_sys::GetTopTransactionIdIfAny();
@@ -103,15 +107,19 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     if links.is_empty() {
         return Ok(());
     }
-    // A serializable transaction can still fail here after this.
-    let counts_here = writes_here || is_serializable;
+    // A serializable transaction that has read here can still fail here after this.
+    let counts_here = writes_here || is_serializable && serializable::uses_local_rows();
     if links.len() == 1 && !counts_here {
         return commit(&links);
     }
-    let (mut writers, unsure): (Links, Links) = links.into_iter().partition(|link| link.has_written_rows.get());
+    let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster is gone".into()))?;
+    // Deferred triggers must have run before certification.
+    let is_known = |link: &Rc<Link>| link.has_written_rows.get() && !is_serializable;
+    let (mut writers, unsure): (Links, Links) = links.iter().cloned().partition(is_known);
     let (others, readers) = self::writers(unsure)?;
     writers.extend(others);
     if is_serializable {
+        serializable::certify(&links, counts_here.then_some(map.me))?;
         commit(&readers)?;
     } else {
         readers.iter().for_each(|link| link.end_reading());
@@ -119,7 +127,6 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     if writers.len() + usize::from(counts_here) <= 1 {
         return commit(&writers);
     }
-    let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster is gone".into()))?;
     let name = name::new(map.me);
     snapshot::let_readers_go_first();
     snapshot::mark();
@@ -165,7 +172,7 @@ fn end_reading(mut links: Links) -> Result<(), OrochiError> {
 fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
     let script =
         "SET CONSTRAINTS ALL IMMEDIATE; SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
-    links.iter().try_for_each(|link| link.start(script))?;
+    links.iter().try_for_each(|link| link.start_for_client(script))?;
     let mut found = (Vec::new(), Vec::new());
     for link in links {
         let has_written = link.end()?.is_some();
@@ -176,7 +183,7 @@ fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
 
 fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
     for link in links {
-        link.start("COMMIT")?;
+        link.start_for_client("COMMIT")?;
     }
     for link in links {
         link.end_commit().map_err(|error| unknown(link, error))?;
@@ -199,7 +206,7 @@ fn unknown(link: &Link, error: OrochiError) -> OrochiError {
 }
 
 fn run_on_all(links: &[Rc<Link>], script: &str) -> Result<(), OrochiError> {
-    links.iter().try_for_each(|link| link.start(script))?;
+    links.iter().try_for_each(|link| link.start_for_client(script))?;
     links.iter().try_for_each(|link| link.end().map(drop))
 }
 
@@ -233,6 +240,7 @@ fn roll_back() {
         }
         _ => "ROLLBACK".into(),
     });
+    connection::notices::discard(1);
     connection::forget_lost();
 }
 

@@ -7,6 +7,7 @@ use super::decision::done;
 use super::name;
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::raft::credentials;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
@@ -60,6 +61,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     if !is_here {
         return Ok(JobReport::default());
     }
+    context.attempt("setting up the cluster role", || credentials::ensure_role().or_raise());
     let ended = end_prepared(context, &map);
     let forgotten = forget_done(context, &map);
     Ok(JobReport { work_done: ended + forgotten, more: forgotten >= BATCH as u64 })

@@ -21,7 +21,6 @@ static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut Tupl
 ///
 /// # Safety
 /// `plan` must be valid.
-#[allow(dead_code, reason = "for the executor hooks")]
 pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
     // SAFETY: only reads the plan.
     unsafe { super::concerns(plan) || (*plan).commandType != CmdType::CMD_SELECT && !map::is_absent() }

@@ -1,13 +1,18 @@
 //! The server as a set of processes: shared memory, locks on it, signals, background workers.
 
+pub mod authentication;
 pub mod background_task;
 pub mod database;
+pub mod function_language;
+pub mod identity;
+pub mod locked_settings;
 pub mod lwlock;
 pub mod process;
 pub mod restored;
 pub mod shared_words;
 pub mod shmem;
 pub mod threads;
+pub mod timestamps;
 pub mod top_level;
 pub mod utility;
 pub mod worker;
@@ -68,6 +73,12 @@ pub fn my_pid() -> i32 {
 pub fn in_transaction() -> bool {
     // SAFETY: reads the state of this process.
     unsafe { pg_sys::IsTransactionState() }
+}
+
+/// The transaction nesting level: 1 at top level, and one more for each subtransaction.
+pub fn transaction_level() -> i32 {
+    // SAFETY: reads the state of this process.
+    unsafe { pg_sys::GetCurrentTransactionNestLevel() }
 }
 
 /// True if the current user has the privileges of `pg_monitor`, as superusers do.
@@ -193,6 +204,15 @@ pub fn is_interrupted() -> bool {
     unsafe { pg_sys::InterruptPending != 0 && (pg_sys::QueryCancelPending != 0 || pg_sys::ProcDiePending != 0) }
 }
 
+/// Runs `body` between HOLD_INTERRUPTS and RESUME_INTERRUPTS.
+pub fn holding_interrupts(body: impl FnOnce()) {
+    // SAFETY: only the main thread changes the counter, and an ERROR resets it.
+    unsafe { pg_sys::InterruptHoldoffCount += 1 };
+    body();
+    // SAFETY: incremented above.
+    unsafe { pg_sys::InterruptHoldoffCount -= 1 };
+}
+
 /// Forgets that somebody wanted the statement to be cancelled.
 pub fn forget_cancel() {
     // SAFETY: a flag that the check for interrupts looks at.
@@ -285,7 +305,7 @@ pub fn set_for_transaction(name: &CStr, value: &CStr) {
     set(name, Some(value), pg_sys::GucAction::GUC_ACTION_LOCAL);
 }
 
-fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
+pub(super) fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
     let value = value.map_or(std::ptr::null(), CStr::as_ptr);
     let (context, source) = (pg_sys::GucContext::PGC_SUSET, pg_sys::GucSource::PGC_S_SESSION);
     // SAFETY: both texts are terminated; within a transaction, whose end puts the setting back.

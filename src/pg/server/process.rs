@@ -244,7 +244,7 @@ impl Drop for ExternalFile {
     }
 }
 
-/// Starts a thread, in a background worker only. It gets no signals, which are the main thread's business, and must not call PostgreSQL.
+/// Starts a thread; never in the postmaster. It gets no signals, which are the main thread's business, and must not call PostgreSQL.
 pub fn spawn_thread<T: Send + 'static>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'static,

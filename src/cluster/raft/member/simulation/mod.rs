@@ -117,7 +117,8 @@ async fn leave(world: &Shared, port: u16, member: MemberId) {
 fn create(world: &Shared, port: u16, member: MemberId, founder: Option<(String, u16)>) -> bool {
     let mut world = lock(world);
     let server = world.servers.entry(port).or_default();
-    let identity = Identity { cluster: "c".into(), member, database: "d".into(), user: "u".into(), founder };
+    let identity =
+        Identity { cluster: "c".into(), member, database: "d".into(), user: "u".into(), founder, secret: None };
     if server.identity.as_ref().is_some_and(|known| *known != identity) {
         return false;
     }

@@ -1,7 +1,17 @@
-//! SQL statements that are executed here, in the session's transaction, with values given as text.
+//! Deparsed statements, and their local execution with parameters of type text.
+//!
+//! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
+
+pub mod analysis;
+pub mod prepared;
+mod privileges;
+
+pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 
 use super::error::OrochiError;
 use super::externs::guarded;
+use super::server;
+use analysis::Setup;
 use pgrx::pg_sys::{self, DestReceiver, Tuplestorestate};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,12 +29,41 @@ guarded! {
     );
 }
 
+/// SQL that a coordinator has generated from a statement whose privileges it has checked.
+#[derive(Clone, Copy)]
+pub struct Deparsed<'a> {
+    /// Qualifies every name outside `pg_catalog`.
+    pub text: &'a str,
+    pub check_as: CheckAs,
+}
+
+/// An SPI plan, with the memory that its parser setup callback reads.
+struct Plan {
+    raw: pg_sys::SPIPlanPtr,
+    _setup: Box<Setup>,
+    _types: Vec<pg_sys::Oid>,
+}
+
+impl Plan {
+    /// # Safety
+    /// SPI must be connected.
+    unsafe fn new(text: &CStr, check_as: CheckAs, parameters: usize) -> Self {
+        let types = vec![pg_sys::TEXTOID; parameters];
+        let mut setup = Box::new(Setup { check_as, types: types.as_ptr(), count: parameters as i32 });
+        // SAFETY: the setup and its types are on the heap, and are kept with the plan.
+        let raw = server::with_standard_literals(|| unsafe {
+            pg_sys::SPI_prepare_params(text.as_ptr(), Some(analysis::parser_setup), (&raw mut *setup).cast(), 0)
+        });
+        Self { raw, _setup: setup, _types: types }
+    }
+}
+
 /// A session keeps so many plans.
 const MOST_PLANS: usize = 400;
 
 thread_local! {
-    /// Plans of statements, by their texts and how many parameters they have.
-    static PLANS: RefCell<HashMap<(String, usize), pg_sys::SPIPlanPtr>> = RefCell::default();
+    /// Plans of statements, by text, roles and number of parameters.
+    static PLANS: RefCell<HashMap<(String, CheckAs, usize), Plan>> = RefCell::default();
     /// How many of them are being executed.
     static RUNNING: Cell<usize> = const { Cell::new(0) };
 }
@@ -49,44 +88,58 @@ impl Drop for Running {
 ///
 /// # Safety
 /// `rows` must be null or a valid store, made in the current memory context or one above.
-pub unsafe fn execute(
-    statement: &str,
+pub unsafe fn execute_deparsed(
+    statement: Deparsed,
+    cache_plan: bool,
     parameters: &[Option<CString>],
     rows: *mut Tuplestorestate,
 ) -> Result<u64, OrochiError> {
-    let text = to_c(statement)?;
-    // SAFETY: the caller's promise.
-    unsafe { run(parameters, rows, |options| pg_sys::SPI_execute_extended(text.as_ptr(), options)) }
-}
-
-/// The same for a statement that is executed again and again: it is planned once.
-///
-/// # Safety
-/// As for [`execute`].
-pub unsafe fn execute_planned(
-    statement: &str,
-    parameters: &[Option<CString>],
-    rows: *mut Tuplestorestate,
-) -> Result<u64, OrochiError> {
-    let key = (statement.to_owned(), parameters.len());
-    let known = PLANS.with_borrow(|plans| plans.get(&key).copied());
-    let text = to_c(statement)?;
-    // SAFETY: the caller's promise; a plan that is kept lives until it is freed, which is not while one is executed.
+    let key = cache_plan.then(|| (statement.text.to_owned(), statement.check_as, parameters.len()));
+    let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).map(|plan| plan.raw)));
+    let text = to_c(statement.text)?;
+    // SAFETY: `run` connects SPI, and cached plans are not freed while any plan runs. SPI returns an error code for a null plan.
     unsafe {
         run(parameters, rows, |options| {
-            let plan = known.unwrap_or_else(|| {
-                let mut types = vec![pg_sys::TEXTOID; key.1];
-                let plan = pg_sys::SPI_prepare(text.as_ptr(), key.1 as i32, types.as_mut_ptr());
-                if !plan.is_null() && pg_sys::SPI_keepplan(plan) == 0 {
-                    forget_plans();
-                    PLANS.with_borrow_mut(|plans| plans.insert(key, plan));
-                }
-                plan
-            });
-            let _running = Running::begin();
-            if plan.is_null() { pg_sys::SPI_result } else { pg_sys::SPI_execute_plan_extended(plan, options) }
+            let execute = |plan| {
+                let _running = Running::begin();
+                pg_sys::SPI_execute_plan_extended(plan, options)
+            };
+            if let Some(plan) = cached {
+                return execute(plan);
+            }
+            let plan = Plan::new(&text, statement.check_as, parameters.len());
+            let raw = plan.raw;
+            if let Some(key) = key.filter(|_| pg_sys::SPI_keepplan(raw) == 0) {
+                forget_plans();
+                PLANS.with_borrow_mut(|plans| plans.insert(key, plan));
+            }
+            execute(raw)
         })
     }
+}
+
+/// # Safety
+/// As for [`execute_deparsed`].
+#[allow(dead_code)]
+pub unsafe fn execute(
+    text: &str,
+    parameters: &[Option<CString>],
+    rows: *mut Tuplestorestate,
+) -> Result<u64, OrochiError> {
+    // SAFETY: `rows` is passed on unchanged.
+    unsafe { execute_deparsed(Deparsed { text, check_as: CheckAs::default() }, false, parameters, rows) }
+}
+
+/// # Safety
+/// As for [`execute_deparsed`].
+#[allow(dead_code)]
+pub unsafe fn execute_planned(
+    text: &str,
+    parameters: &[Option<CString>],
+    rows: *mut Tuplestorestate,
+) -> Result<u64, OrochiError> {
+    // SAFETY: `rows` is passed on unchanged.
+    unsafe { execute_deparsed(Deparsed { text, check_as: CheckAs::default() }, true, parameters, rows) }
 }
 
 /// Makes room if there are many plans.
@@ -97,7 +150,7 @@ unsafe fn forget_plans() {
     if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MOST_PLANS {
         for plan in PLANS.take().into_values() {
             // SAFETY: kept until now, and nobody executes it.
-            unsafe { pg_sys::SPI_freeplan(plan) };
+            unsafe { pg_sys::SPI_freeplan(plan.raw) };
         }
     }
 }
@@ -109,7 +162,7 @@ fn to_c(statement: &str) -> Result<CString, OrochiError> {
 /// Has a statement executed with these parameters.
 ///
 /// # Safety
-/// As for [`execute`].
+/// As for [`execute_deparsed`].
 unsafe fn run(
     parameters: &[Option<CString>],
     rows: *mut Tuplestorestate,

@@ -1,0 +1,105 @@
+//! The roles, settings and timestamps that accompany each statement to another node.
+
+use super::link::Link;
+use super::notices;
+use super::protocol::{Message, Origin, Session, Setting};
+use crate::pg::server::identity::{Identity, role_name};
+use crate::pg::server::timestamps::Timestamps;
+use crate::pg::{compat, session_settings};
+use pgrx::pg_sys;
+use std::ffi::CStr;
+
+/// Forwarded if they were set for the session or its role, as are all settings with a dot in their name.
+const FORWARDED_IF_SET: &[&str] = &[
+    "bytea_output",
+    "default_text_search_config",
+    "hash_mem_multiplier",
+    "jit",
+    "lc_monetary",
+    "lc_numeric",
+    "lc_time",
+    "lock_timeout",
+    "max_parallel_workers_per_gather",
+    "row_security",
+    "session_replication_role",
+    "work_mem",
+    "xmlbinary",
+    "xmloption",
+];
+
+/// Forwarded wherever their value comes from.
+const ALWAYS_FORWARDED: [&CStr; 3] = [c"TimeZone", c"application_name", c"synchronous_commit"];
+
+fn is_forwarded(name: &str) -> bool {
+    // The coordinator takes the consistent snapshots for all nodes.
+    name.contains('.') && name != "orochi.consistent_reads" || FORWARDED_IF_SET.contains(&name)
+}
+
+/// What a [`Session`] is built from, in a form that is cheap to read and compare.
+#[derive(PartialEq)]
+pub struct SessionState {
+    identity: Identity,
+    search_path: String,
+    always_forwarded: [String; ALWAYS_FORWARDED.len()],
+    date_order: u32,
+    serialized_settings: Vec<u8>,
+}
+
+impl SessionState {
+    fn get() -> Self {
+        let has_settings = compat::may_have_own_setting(is_forwarded);
+        Self {
+            identity: Identity::get(),
+            search_path: session_settings::get(c"search_path"),
+            always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
+            // SAFETY: only the main thread changes settings.
+            date_order: unsafe { pg_sys::DateOrder } as u32,
+            serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
+        }
+    }
+
+    fn to_session(&self) -> Session {
+        let setting =
+            |name: &str, value: &str, is_privileged| Setting { name: name.into(), value: value.into(), is_privileged };
+        // Participants write dates in ISO format, and read them in the client's field order.
+        let date_style = match self.date_order {
+            pg_sys::DATEORDER_YMD => "ISO, YMD",
+            pg_sys::DATEORDER_DMY => "ISO, DMY",
+            _ => "ISO, MDY",
+        };
+        let mut settings = vec![setting("DateStyle", date_style, false)];
+        for (name, value) in ALWAYS_FORWARDED.iter().zip(&self.always_forwarded) {
+            settings.push(setting(&name.to_string_lossy(), value, false));
+        }
+        session_settings::visit(&self.serialized_settings, |name, value, is_privileged| {
+            if is_forwarded(name) {
+                settings.push(setting(name, value, is_privileged));
+            }
+        });
+        Session {
+            session_user: role_name(self.identity.session_user),
+            role: role_name(self.identity.role),
+            current_user: role_name(self.identity.current.role),
+            security_context: self.identity.current.context,
+            search_path: self.search_path.clone(),
+            settings,
+        }
+    }
+}
+
+impl Link {
+    /// The control message for the next statement. It must be sent before anything else can fail.
+    pub(super) fn context(&self, origin: Origin) -> String {
+        let state = SessionState::get();
+        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
+        self.sent_session.replace(Some(state));
+        self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
+        Message::Context(origin, self.level.get().max(1), Timestamps::get(), session).to_sql()
+    }
+
+    /// After an error or a cancellation, it is unknown which control messages the participant has processed.
+    pub(super) fn forget_remote_state(&self) {
+        self.sent_session.take();
+        self.plans.forget();
+    }
+}

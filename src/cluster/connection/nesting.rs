@@ -1,0 +1,62 @@
+//! Mirrors the session's transaction and savepoints on a participant.
+
+use pgrx::pg_sys;
+
+/// The participant's state at one nesting level.
+#[derive(Default, Clone, Copy)]
+struct Level {
+    is_read_only: bool,
+    /// The number of the last SET CONSTRAINTS.
+    constraints: u64,
+}
+
+/// The participant's transaction, then each of its savepoints.
+#[derive(Default)]
+pub struct Levels(Vec<Level>);
+
+impl Levels {
+    /// The statements that take the participant from level `from` to the session's state at level `to`. Level 0 is no transaction. They return no rows.
+    pub fn follow(&mut self, from: i32, to: i32) -> Vec<String> {
+        let mut script = Vec::new();
+        if from == 0 {
+            self.0 = vec![Level::default()];
+            script.push(begin());
+        }
+        for level in from.max(1) + 1..=to {
+            script.push(format!("SAVEPOINT {}", savepoint(level)));
+            self.0.extend(self.0.last().copied());
+        }
+        let Some(level) = self.0.last_mut() else { return script };
+        super::constraints::follow(&mut level.constraints, &mut script);
+        // SAFETY: only the main thread changes settings.
+        if unsafe { pg_sys::XactReadOnly } && !level.is_read_only {
+            script.push("SET LOCAL transaction_read_only = on".into());
+            level.is_read_only = true;
+        }
+        script
+    }
+
+    /// A savepoint has ended. SET CONSTRAINTS survives a release; read-only mode does not.
+    pub fn leave(&mut self, is_rolled_back: bool) {
+        if let (Some(left), Some(parent), false) = (self.0.pop(), self.0.last_mut(), is_rolled_back) {
+            parent.constraints = left.constraints;
+        }
+    }
+}
+
+fn begin() -> String {
+    // SAFETY: variables of this process.
+    let (isolation, deferrable) = unsafe { (pg_sys::XactIsoLevel as u32, pg_sys::XactDeferrable) };
+    let isolation = match isolation {
+        pg_sys::XACT_SERIALIZABLE => "SERIALIZABLE",
+        pg_sys::XACT_REPEATABLE_READ => "REPEATABLE READ",
+        _ => "READ COMMITTED",
+    };
+    let deferrable = if deferrable { " DEFERRABLE" } else { "" };
+    format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}")
+}
+
+/// The name of the savepoint that begins a level.
+pub fn savepoint(level: i32) -> String {
+    format!("orochi_{level}")
+}

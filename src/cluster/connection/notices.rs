@@ -1,0 +1,52 @@
+//! Passes notices and notifications from other nodes on to the client and to listeners.
+//!
+//! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
+
+use super::participant::notify;
+use super::protocol::{NOTIFICATION_SQLSTATE, Notification};
+use crate::pg::libpq::{Answer, NoticeHandler};
+use crate::pg::report::Report;
+use crate::pg::server;
+use pgrx::PgLogLevel;
+use std::cell::RefCell;
+
+thread_local! {
+    static NOTICES: RefCell<Vec<(PgLogLevel, Report)>> = const { RefCell::new(Vec::new()) };
+    static RECEIVED: RefCell<Vec<Notification>> = const { RefCell::new(Vec::new()) };
+}
+
+pub static ALL: NoticeHandler = |notice| receive(notice, true);
+/// For statements such as propagated DDL, whose notices the coordinator raises itself.
+pub static NOTIFICATIONS: NoticeHandler = |notice| receive(notice, false);
+
+fn receive(notice: &Answer, forwards_notices: bool) {
+    let level = match notice.error_field(b'V').as_deref() {
+        Some("WARNING") => PgLogLevel::WARNING,
+        Some("NOTICE") => PgLogLevel::NOTICE,
+        Some("INFO") => PgLogLevel::INFO,
+        _ => return,
+    };
+    let report = notice.report();
+    if report.sqlstate == NOTIFICATION_SQLSTATE {
+        RECEIVED.with_borrow_mut(|received| received.extend(serde_json::from_str::<Notification>(&report.message)));
+    } else if forwards_notices && !report.sqlstate.starts_with("57P") {
+        NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
+    }
+}
+
+/// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake.
+pub fn deliver() {
+    for (level, report) in NOTICES.take() {
+        report.emit(level);
+    }
+    let is_due = |notification: &mut Notification| notification.level >= server::transaction_level();
+    for notification in RECEIVED.with_borrow_mut(|received| received.extract_if(.., is_due).collect::<Vec<_>>()) {
+        notify::issue(&notification.channel, &notification.payload);
+    }
+}
+
+/// The (sub)transaction at `level` has been rolled back.
+pub fn discard(level: i32) {
+    NOTICES.take();
+    RECEIVED.with_borrow_mut(|received| received.retain(|notification| notification.level < level));
+}

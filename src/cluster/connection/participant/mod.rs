@@ -1,0 +1,138 @@
+//! The backend at the far end of a connection between nodes.
+//!
+//! It becomes a participant by answering a challenge, and then runs each statement in the session that the coordinator describes.
+//!
+//! - [`session`]: roles and settings. [`notify`]: NOTIFY. [`guards`]: what only a coordinator may do.
+
+pub mod guards;
+pub mod notify;
+mod session;
+
+use super::protocol::{CHALLENGE, Message, Origin, PREFIX};
+use crate::cluster::map;
+use crate::cluster::raft::credentials;
+use crate::cluster::transaction::serializable;
+use crate::pg::compat::pointers;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::identity::role_oid;
+use crate::pg::server::{self, authentication, locked_settings};
+use crate::pg::statement::{CheckAs, Deparsed, prepared};
+use crate::pg::{error_fields, plan_tree};
+use pgrx::pg_sys::{self, Node, NodeTag};
+use pgrx::{PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
+use std::ffi::{CStr, CString, c_char};
+
+thread_local! {
+    /// The challenge that awaits its answer. It is valid for one attempt.
+    static PENDING_CHALLENGE: Cell<Option<String>> = const { Cell::new(None) };
+    /// The origin of the current statement; `None` unless this backend is a participant.
+    static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
+}
+
+/// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
+pub fn is_active() -> bool {
+    ORIGIN.get().is_some()
+}
+
+/// Whether the current top-level statement is one of the coordinator's own, such as propagated DDL.
+pub fn is_internal() -> bool {
+    ORIGIN.get() == Some(Origin::Internal)
+}
+
+/// Restricts an operation that changes only this node to coordinators and superusers.
+pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
+    if is_internal() || server::is_superuser() { Ok(()) } else { Err(reserved(operation)) }
+}
+
+fn reserved(operation: &str) -> OrochiError {
+    OrochiError::NotDone {
+        what: format!("permission denied for {operation}"),
+        sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
+        detail: "It is reserved for the statements that nodes send to each other.".into(),
+        hint: Some("Use ordinary statements, which reach all nodes."),
+    }
+}
+
+/// Whether a utility statement is a control message. Raises nothing.
+///
+/// # Safety
+/// `statement` must be null, or have been parsed from `text` at `location`.
+pub unsafe fn is_control_message(statement: *const Node, text: *const c_char, location: i32) -> bool {
+    // SAFETY: both pointers are checked for null. Only the text that the client has sent is at the address `debug_query_string`.
+    unsafe {
+        statement.as_ref().is_some_and(|statement| statement.type_ == NodeTag::T_VariableSetStmt)
+            && location == 0
+            && !text.is_null()
+            && text == pg_sys::debug_query_string
+            && CStr::from_ptr(text).to_bytes().starts_with(PREFIX.as_bytes())
+    }
+}
+
+/// Acts on a control message.
+///
+/// # Safety
+/// [`is_control_message`] must hold for `statement`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStmt) {
+    error_fields::keep(|| {
+        // SAFETY: the prefix ends within a string literal, so the first argument is a string constant.
+        let json =
+            unsafe { plan_tree::text((&raw mut (*pointers::<pg_sys::A_Const>((*statement).args)[0]).val).cast()) };
+        let invalid = |error| OrochiError::InvalidOption {
+            what: format!("invalid control message: {error}"),
+            hint: "Install the same version of Orochi on all nodes.".into(),
+        };
+        serde_json::from_str(&json).map_err(invalid).and_then(handle).or_raise();
+    });
+}
+
+fn handle(message: Message) -> Result<(), OrochiError> {
+    match message {
+        Message::Hello => {
+            let challenge = credentials::random_token();
+            authentication::report_parameter(CHALLENGE, &CString::new(challenge.as_str()).unwrap_or_default());
+            PENDING_CHALLENGE.set(Some(challenge));
+            Ok(())
+        }
+        Message::Proof(proof) => authenticate(&proof),
+        _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
+        Message::Context(origin, level, timestamps, changed) => {
+            ORIGIN.set(Some(origin));
+            notify::set_statement_level(level);
+            timestamps.adopt();
+            session::apply(changed, origin)
+        }
+        Message::Prepare { name, text, target_role, source_role, drop_others } => {
+            if drop_others {
+                prepared::drop_all();
+            }
+            let check_as =
+                CheckAs { target: role_oid(target_role.as_deref()), sources: role_oid(source_role.as_deref()) };
+            prepared::store(&CString::new(name).unwrap_or_default(), Deparsed { text: &text, check_as })
+        }
+        Message::Certify => serializable::certify_for_coordinator(),
+    }
+}
+
+/// The comparison need not take constant time, because each attempt has a new challenge.
+fn authenticate(proof: &str) -> Result<(), OrochiError> {
+    let detail = match (PENDING_CHALLENGE.take(), map::current()?) {
+        (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
+            if ORIGIN.replace(Some(Origin::User)).is_none() {
+                locked_settings::lock();
+            }
+            return Ok(());
+        }
+        (_, None) => "This database is not part of a cluster.",
+        _ => "The answer to the challenge does not match this node and its cluster secret.",
+    };
+    Err(OrochiError::NotDone {
+        what: "cluster authentication failed".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
+        detail: detail.into(),
+        hint: Some(
+            "Check the addresses in orochi.nodes, and that orochi_cluster/secret is absent or equal on all nodes.",
+        ),
+    })
+}

@@ -1,0 +1,130 @@
+//! NOTIFY on a participant is issued by the coordinator instead, in the client's transaction.
+//!
+//! So it reaches the coordinator's listeners if and only if that transaction commits, and the participant can still PREPARE. Notifications travel as INFO messages.
+//! Those from a subtransaction that the coordinator does not know, such as an EXCEPTION block in a trigger, wait here until it commits.
+
+use crate::cluster::connection::protocol::{NOTIFICATION_SQLSTATE, Notification};
+use crate::pg::compat::list;
+use crate::pg::error::OrochiError;
+use crate::pg::externs::guarded;
+use crate::pg::node::NodeRef;
+use crate::pg::plan_tree;
+use crate::pg::report::Report;
+use crate::pg::server::{self, authentication, function_language};
+use pgrx::pg_sys::{NodeTag, Oid};
+use pgrx::prelude::*;
+use std::cell::{Cell, RefCell};
+use std::ffi::{CStr, CString, c_char};
+
+guarded! {
+    /// Validates a notification and queues it until commit (commands/async.h).
+    fn Async_Notify(channel: *const c_char, payload: *const c_char);
+}
+
+/// `NOTIFY_PAYLOAD_MAX_LENGTH` of commands/async.c.
+const PAYLOAD_LIMIT: usize = (pg_sys::BLCKSZ - pg_sys::NAMEDATALEN - 128) as usize;
+const PG_NOTIFY: Oid = Oid::from_u32(pg_sys::F_PG_NOTIFY);
+
+thread_local! {
+    /// The transaction nesting level of the coordinator's statement.
+    static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
+    /// In ascending order of level. Like PostgreSQL's own list, it grows with the notifications of the open subtransactions.
+    static PENDING: RefCell<Vec<Notification>> = const { RefCell::new(Vec::new()) };
+}
+
+pub(super) fn set_statement_level(level: i32) {
+    STATEMENT_LEVEL.set(level);
+}
+
+/// Issues a notification in the client's session, whichever node that is on.
+pub fn issue(channel: &str, payload: &str) {
+    let is_valid = (1..pg_sys::NAMEDATALEN as usize).contains(&channel.len()) && payload.len() < PAYLOAD_LIMIT;
+    if super::is_active() && is_valid {
+        return forward(Notification {
+            level: server::transaction_level(),
+            channel: channel.into(),
+            payload: payload.into(),
+        });
+    }
+    let [channel, payload] = [channel, payload].map(|text| CString::new(text).unwrap_or_default());
+    // SAFETY: within a transaction; the strings are copied. Invalid ones get PostgreSQL's own error.
+    unsafe { Async_Notify(channel.as_ptr(), payload.as_ptr()) };
+}
+
+fn forward(notification: Notification) {
+    if notification.level > STATEMENT_LEVEL.get() {
+        return PENDING.with_borrow_mut(|pending| pending.push(notification));
+    }
+    let message = serde_json::to_string(&notification).unwrap_or_default();
+    Report { sqlstate: NOTIFICATION_SQLSTATE.into(), message, ..Report::default() }.emit(PgLogLevel::INFO);
+}
+
+/// Hands the notifications of the subtransaction that ends to its parent, or drops them.
+#[pg_guard]
+pub extern "C-unwind" fn end_subtransaction(is_committed: bool) {
+    let level = server::transaction_level();
+    let ended = PENDING.with_borrow_mut(|pending| pending.split_off(pending.partition_point(|it| it.level < level)));
+    if is_committed {
+        ended.into_iter().for_each(|notification| forward(Notification { level: level - 1, ..notification }));
+    }
+}
+
+/// Executes a NOTIFY statement.
+///
+/// # Safety
+/// `statement` must be valid.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn execute(statement: *const pg_sys::NotifyStmt) {
+    // SAFETY: the channel is a terminated string, and so is the payload unless it is null.
+    unsafe {
+        let payload = if (*statement).payload.is_null() { c"" } else { CStr::from_ptr((*statement).payload) };
+        issue(&CStr::from_ptr((*statement).conditionname).to_string_lossy(), &payload.to_string_lossy());
+    }
+}
+
+/// Replaces the calls of `pg_notify` in a query, because calls of built-in functions have no hook.
+///
+/// # Safety
+/// `query` must be the planner's argument.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn redirect_calls(query: *mut pg_sys::Query) {
+    fn visit(node: NodeRef) -> bool {
+        // SAFETY: the tag proves the layout, the planner may modify its input, and both functions have the same signature.
+        unsafe {
+            let call = node.raw::<pg_sys::FuncExpr>();
+            if node.tag() == NodeTag::T_FuncExpr && (*call).funcid == PG_NOTIFY {
+                (*call).funcid = replacement().unwrap_or(PG_NOTIFY);
+            }
+        }
+        node.any_child(&mut visit)
+    }
+    // SAFETY: the planner's argument is a well-formed tree.
+    unsafe { NodeRef::new(query) }.map(visit);
+}
+
+/// Whether inlining a function could hide a call from [`redirect_calls`].
+#[pg_guard]
+pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
+    function_language::is_volatile_sql_calling(function, "pg_notify")
+}
+
+/// `None` until ALTER EXTENSION has created it.
+fn replacement() -> Option<Oid> {
+    let (name, types) = (["orochi_internal", "notify"].map(plan_tree::string), [pg_sys::TEXTOID; 2]);
+    // SAFETY: the name is a list of strings, and there are two argument types.
+    let found = unsafe { pg_sys::LookupFuncName(list(name), 2, types.as_ptr(), true) };
+    (found != pg_sys::InvalidOid).then_some(found)
+}
+
+/// `pg_notify` for participants.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.notify(channel text, payload text) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn notify_coordinator(channel: Option<&str>, payload: Option<&str>) {
+    server::forbid_in_recovery(c"NOTIFY");
+    if !authentication::may_execute(PG_NOTIFY) {
+        OrochiError::Forbidden { what: "permission denied for function pg_notify".into() }.raise();
+    }
+    issue(channel.unwrap_or_default(), payload.unwrap_or_default());
+}

@@ -1,0 +1,88 @@
+//! Keeps a participant's roles and settings equal to the client's.
+//!
+//! The description of the session is not transactional. It is compared with the actual state before every statement, which undoes the effects of rollbacks and
+//! of SET in user code alike.
+
+use crate::cluster::connection::protocol::{Origin, Session};
+use crate::pg::error::OrochiError;
+use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
+use crate::pg::session_settings;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::CString;
+
+#[derive(Default)]
+struct Desired {
+    identity: Option<Identity>,
+    search_path: CString,
+    /// Every setting that the coordinator has ever sent.
+    settings: BTreeMap<CString, Value>,
+}
+
+struct Value {
+    /// `None` for this node's default.
+    wanted: Option<CString>,
+    is_privileged: bool,
+    /// How PostgreSQL spelled the value after it was last set.
+    canonical: Option<CString>,
+    /// Some value has been accepted here, so the setting can be reset.
+    was_applied: bool,
+}
+
+thread_local! {
+    static DESIRED: RefCell<Desired> = RefCell::default();
+}
+
+pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError> {
+    DESIRED.with_borrow_mut(|desired| {
+        if let Some(session) = changed {
+            desired.update(session);
+        }
+        desired
+            .identity
+            .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session".into()))?
+            .adopt();
+        let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
+        if !session_settings::equals(c"search_path", path) {
+            session_settings::set(c"search_path", Some(path), false);
+        }
+        for (name, value) in &mut desired.settings {
+            if !value.canonical.as_ref().is_some_and(|canonical| session_settings::equals(name, canonical)) {
+                session_settings::set(name, value.wanted.as_deref(), value.is_privileged);
+                (value.canonical, value.was_applied) = (Some(to_c(session_settings::get(name))), true);
+            }
+        }
+        Ok(())
+    })
+}
+
+impl Desired {
+    fn update(&mut self, session: Session) {
+        // If a role does not exist here, the previous identity must not stay valid.
+        self.identity = None;
+        self.identity = Some(Identity {
+            session_user: role_oid(session.session_user.as_deref()),
+            role: role_oid(session.role.as_deref()),
+            current: CurrentUser { role: role_oid(session.current_user.as_deref()), context: session.security_context },
+        });
+        self.search_path = to_c(session.search_path);
+        let mut previous = std::mem::take(&mut self.settings);
+        for setting in session.settings {
+            let (name, wanted) = (to_c(setting.name), Some(to_c(setting.value)));
+            let old = previous.remove(&name);
+            let was_applied = old.as_ref().is_some_and(|old| old.was_applied);
+            let canonical = old.filter(|old| old.wanted == wanted).and_then(|old| old.canonical);
+            self.settings.insert(name, Value { wanted, is_privileged: setting.is_privileged, canonical, was_applied });
+        }
+        for (name, old) in previous {
+            if old.was_applied {
+                let canonical = old.canonical.filter(|_| old.wanted.is_none());
+                self.settings.insert(name, Value { wanted: None, is_privileged: true, canonical, was_applied: true });
+            }
+        }
+    }
+}
+
+fn to_c(text: String) -> CString {
+    CString::new(text).unwrap_or_default()
+}

@@ -1,0 +1,80 @@
+//! Control messages from a coordinator to the backend that serves it on another node, the participant.
+//!
+//! A message is written as `SET orochi.coordinator TO E'<JSON>'`, which needs no catalog object and takes no snapshot. The participant acts on it during parse
+//! analysis, so in a pipeline a Parse message is enough. It counts only at the very start of the text that came over the connection: functions cannot send one, and
+//! the coordinator never puts user text there.
+
+use crate::pg::server::timestamps::Timestamps;
+use serde::{Deserialize, Serialize};
+use std::ffi::CStr;
+
+pub const PREFIX: &str = "SET orochi.coordinator TO E'";
+/// The parameter in which a participant reports its challenge.
+pub const CHALLENGE: &CStr = c"orochi.challenge";
+/// The names of the coordinator's prepared statements begin with this.
+pub const STATEMENT_PREFIX: &str = "orochi_";
+/// The SQLSTATE of an INFO message that carries a [`Notification`].
+pub const NOTIFICATION_SQLSTATE: &str = "00OR1";
+
+#[derive(Serialize, Deserialize)]
+pub enum Message {
+    /// Asks for a challenge.
+    Hello,
+    /// Answers it. All further messages require this one.
+    Proof(String),
+    /// Precedes every statement: its origin, its transaction nesting level, its timestamps, and the session if that has changed.
+    Context(Origin, i32, Timestamps, Option<Session>),
+    /// Prepares a deparsed statement.
+    Prepare { name: String, text: String, target_role: Option<String>, source_role: Option<String>, drop_others: bool },
+    /// Certifies this node's part of a serializable transaction.
+    Certify,
+}
+
+/// Who wrote a statement, and for whom it runs.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// Orochi, for itself: `search_path` is `pg_catalog`, and notices are dropped.
+    Internal,
+    /// Orochi, on behalf of the client: deparsed statements, COPY, and whatever fires deferred triggers.
+    Client,
+    /// The user.
+    User,
+}
+
+/// The state of the client's session. Roles go by name, because OIDs differ between nodes.
+#[derive(Serialize, Deserialize)]
+pub struct Session {
+    pub session_user: Option<String>,
+    pub role: Option<String>,
+    pub current_user: Option<String>,
+    pub security_context: i32,
+    pub search_path: String,
+    pub settings: Vec<Setting>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Setting {
+    pub name: String,
+    pub value: String,
+    /// A superuser has set it, so it applies whatever the current user may set.
+    pub is_privileged: bool,
+}
+
+/// A NOTIFY on its way to the coordinator.
+#[derive(Serialize, Deserialize)]
+pub struct Notification {
+    /// The transaction nesting level that it belongs to.
+    pub level: i32,
+    pub channel: String,
+    pub payload: String,
+}
+
+impl Message {
+    pub fn to_sql(&self) -> String {
+        let mut json = serde_json::to_string(self).unwrap_or_default();
+        if memchr::memchr2(b'\\', b'\'', json.as_bytes()).is_some() {
+            json = json.replace('\\', "\\\\").replace('\'', "''");
+        }
+        [PREFIX, &json, "'"].concat()
+    }
+}

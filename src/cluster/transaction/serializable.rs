@@ -1,0 +1,140 @@
+//! SERIALIZABLE across nodes.
+//!
+//! PostgreSQL finds the dependency cycles within a node. A cycle across nodes passes through at least two multi-node transactions, so it is enough to order those in
+//! the same way everywhere. Before such a transaction commits, it is certified on each node that it has used:
+//!
+//! 1. It takes the node's certification lock, in order of node id, and holds it until it ends. That defines the order.
+//! 2. Its snapshot must include everything that its predecessors on the node have written or seen. Otherwise it fails with 40001.
+//!
+//! Serializable snapshot isolation admits no chain of dependencies from a transaction to one that committed before its snapshot, so no chain leads back to a
+//! predecessor. The test is conservative: it ignores which rows were used. A restart loses nothing that matters, because all later snapshots are newer, and
+//! PostgreSQL assumes that a recovered prepared transaction has conflicts.
+
+use crate::cluster::connection::{self, Link};
+use crate::cluster::map::{self, NodeId};
+use crate::cluster::snapshot::{self, Isolation};
+use crate::pg::compat::pointers;
+use crate::pg::error::OrochiError;
+use crate::pg::server::shmem::Area;
+use crate::pg::server::{self, database};
+use pgrx::{PgSqlErrorCode, pg_sys};
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
+
+/// Distinguishes the lock from users' advisory locks, which have 1 or 2 here.
+const LOCK_CLASS: u16 = 83;
+
+pub static AREA: Area<LastCertified> = Area::new(c"orochi serializable");
+
+/// The transaction that was certified last on this node. Protected by the certification lock.
+#[derive(Default)]
+pub struct LastCertified {
+    /// Its full transaction id; 0 if it wrote nothing here.
+    writer: AtomicU64,
+    /// Of its snapshot: the first id that had not completed, and how many earlier ones were running.
+    xmax: AtomicU64,
+    running: AtomicU32,
+}
+
+thread_local! {
+    /// The transaction may have read rows that this node stores.
+    static USES_LOCAL_ROWS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Raises nothing.
+pub fn is_active() -> bool {
+    snapshot::isolation() == Isolation::Serializable
+}
+
+/// Raises nothing.
+pub fn set_uses_local_rows(uses: bool) {
+    USES_LOCAL_ROWS.set(uses);
+}
+
+pub fn uses_local_rows() -> bool {
+    USES_LOCAL_ROWS.get()
+}
+
+/// Records whether a plan can read a user table of this node.
+///
+/// # Safety
+/// `plan` must be valid.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn note_plan(plan: *const pg_sys::PlannedStmt) {
+    // SAFETY: a range table is a list of entries.
+    let mut entries = unsafe { pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter().map(|entry| &*entry) };
+    if entries.any(|entry| {
+        entry.relkind as u8 == pg_sys::RELKIND_RELATION && entry.relid.to_u32() >= pg_sys::FirstNormalObjectId
+    }) {
+        set_uses_local_rows(true);
+    }
+}
+
+/// Certifies the transaction on the nodes of `links`, which are in order of node id, and on this node if it takes part.
+pub fn certify(links: &[Rc<Link>], here: Option<NodeId>) -> Result<(), OrochiError> {
+    if links.len() + usize::from(here.is_some()) < 2 {
+        return Ok(());
+    }
+    let (before, after) = links.split_at(links.partition_point(|link| Some(link.node().id) < here));
+    before.iter().try_for_each(|link| link.certify())?;
+    if here.is_some() {
+        certify_here()?;
+    }
+    after.iter().try_for_each(|link| link.certify())
+}
+
+/// Certifies a participant's part. What it has read on further nodes was in transactions of their own, which the coordinator cannot order.
+pub fn certify_for_coordinator() -> Result<(), OrochiError> {
+    let Some(link) = connection::in_transaction().into_iter().next() else { return certify_here() };
+    Err(OrochiError::NotDone {
+        what: "cannot commit a SERIALIZABLE transaction in which a remote trigger or policy used a further node".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+        detail: format!("It used node {} with a snapshot of its own.", link.node().id),
+        hint: Some("Use only reference tables and rows with the same distribution key there, or use REPEATABLE READ."),
+    })
+}
+
+fn certify_here() -> Result<(), OrochiError> {
+    let last = AREA.get().ok_or(OrochiError::NotPreloaded)?;
+    let tag = pg_sys::LOCKTAG {
+        locktag_field1: database::current().to_u32(),
+        locktag_field4: LOCK_CLASS,
+        locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
+        locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
+        ..Default::default()
+    };
+    // SAFETY: within a serializable transaction, whose snapshot is valid until it ends. An id that this snapshot sees as running is still in the commit log.
+    let (age, misses_write, own_id) = unsafe {
+        pg_sys::LockAcquire(&tag, pg_sys::ExclusiveLock as pg_sys::LOCKMODE, false, false);
+        let snapshot = pg_sys::GetTransactionSnapshot();
+        let writer = last.writer.load(SeqCst);
+        let id = pg_sys::TransactionId::from(writer as u32);
+        let misses_write = writer >= with_epoch((*snapshot).xmin)
+            && pg_sys::XidInMVCCSnapshot(id, snapshot)
+            && pg_sys::TransactionIdDidCommit(id);
+        let age = (with_epoch((*snapshot).xmax), Reverse((*snapshot).xcnt));
+        (age, misses_write, pg_sys::GetTopFullTransactionIdIfAny().value)
+    };
+    if misses_write || age < (last.xmax.load(SeqCst), Reverse(last.running.load(SeqCst))) {
+        let me = map::current()?.map_or(0, |map| map.me);
+        return Err(OrochiError::NotDone {
+            what: "could not serialize access due to a concurrent multi-node transaction".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+            detail: format!("It wrote or saw changes on node {me} that this transaction does not see."),
+            hint: Some("The transaction might succeed if retried."),
+        });
+    }
+    let (xmax, Reverse(running)) = age;
+    last.xmax.store(xmax, SeqCst);
+    last.running.store(running, SeqCst);
+    last.writer.store(own_id, SeqCst);
+    Ok(())
+}
+
+/// The full form of a recent transaction id.
+fn with_epoch(id: pg_sys::TransactionId) -> u64 {
+    let next = server::next_transaction_id();
+    next - u64::from((next as u32).wrapping_sub(id.into_inner()))
+}

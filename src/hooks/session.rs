@@ -1,0 +1,138 @@
+//! The hooks that extend a session to all nodes. They run before Orochi's other hooks.
+
+use super::{PREVIOUS, executor, planning, utility};
+use crate::cluster::connection::participant::{self, guards, notify};
+use crate::cluster::map;
+use crate::cluster::transaction::serializable;
+use crate::pg::reserve;
+use crate::pg::server::identity::CurrentUser;
+use crate::pg::server::timestamps;
+use crate::pg::statement::{self, analysis};
+use pgrx::pg_sys::*;
+use std::ffi::c_char;
+
+pub unsafe extern "C-unwind" fn post_parse_analyze(
+    state: *mut ParseState,
+    query: *mut Query,
+    jumble: *mut JumbleState,
+) {
+    // SAFETY: the parser passes its state and the query that it has built from that state's text.
+    unsafe {
+        let text = (*state).p_sourcetext;
+        if participant::is_control_message((*query).utilityStmt, text, (*query).stmt_location) {
+            // Keeps it out of pg_stat_statements.
+            (*query).queryId = 0;
+            reserve::hold();
+            reserve::require();
+            return participant::receive((*query).utilityStmt.cast());
+        }
+        if analysis::is_active() {
+            analysis::end(text, query);
+        }
+        if let Some(next) = PREVIOUS.get().and_then(|p| p.post_parse_analyze) {
+            next(state, query, jumble);
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn plan(
+    query: *mut Query,
+    text: *const c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    // SAFETY: the planner's arguments are passed on.
+    unsafe {
+        if participant::is_active() {
+            timestamps::restore();
+            notify::redirect_calls(query);
+        }
+        planning::plan(query, text, options, parameters)
+    }
+}
+
+pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
+    // SAFETY: a query that is about to start has a plan.
+    unsafe {
+        if !map::is_absent() {
+            reserve::hold();
+            timestamps::restore();
+            let plan = (*query).plannedstmt;
+            if statement::is_deparsed((*plan).stmt_location) {
+                statement::waive_checked_privileges(plan);
+            } else if (*plan).commandType != CmdType::CMD_SELECT || (*plan).hasModifyingCTE {
+                reserve::require();
+                guards::check_user_plan(plan);
+            }
+            if serializable::is_active() {
+                reserve::require();
+                serializable::note_plan(plan);
+            }
+        }
+        executor::executor_start(query, flags);
+    }
+}
+
+pub unsafe extern "C-unwind" fn process_utility(
+    statement: *mut PlannedStmt,
+    text: *const c_char,
+    read_only: bool,
+    context: ProcessUtilityContext::Type,
+    params: ParamListInfo,
+    environment: *mut QueryEnvironment,
+    destination: *mut DestReceiver,
+    completion: *mut QueryCompletion,
+) {
+    // SAFETY: each cast follows the statement's tag, and the arguments are passed on unchanged.
+    unsafe {
+        let next = || {
+            utility::process_utility(statement, text, read_only, context, params, environment, destination, completion)
+        };
+        let node = (*statement).utilityStmt;
+        if participant::is_control_message(node, text, (*statement).stmt_location) {
+            return;
+        }
+        if (*node).type_ == NodeTag::T_CopyStmt && !map::is_absent() {
+            reserve::hold();
+            reserve::require();
+            guards::check_copy(node.cast(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
+            serializable::set_uses_local_rows(true);
+        }
+        if !participant::is_active() {
+            return next();
+        }
+        timestamps::restore();
+        match (*node).type_ {
+            NodeTag::T_NotifyStmt => notify::execute(node.cast()),
+            // A rollback restores the savepoint's security context and then `role`, for which that context must be clear.
+            NodeTag::T_TransactionStmt
+                if (*node.cast::<TransactionStmt>()).kind == TransactionStmtKind::TRANS_STMT_SAVEPOINT =>
+            {
+                let user = CurrentUser::clear_context();
+                next();
+                user.set();
+            }
+            _ => {
+                guards::check_prepared_name(node);
+                next();
+            }
+        }
+    }
+}
+
+pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
+    analysis::is_active() && analysis::watches(function)
+        || participant::is_active() && notify::prevents_inlining(function)
+        // SAFETY: the argument is passed on unchanged.
+        || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
+}
+
+pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
+    if analysis::is_active() {
+        analysis::on_call(event);
+    }
+    if let Some(next) = PREVIOUS.get().and_then(|p| p.fmgr) {
+        // SAFETY: the arguments are passed on unchanged.
+        unsafe { next(event, function, argument) };
+    }
+}

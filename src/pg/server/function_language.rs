@@ -1,0 +1,21 @@
+//! The language that a function is written in.
+
+use pgrx::pg_catalog::pg_proc::{PgProc, ProVolatile};
+use pgrx::pg_sys::Oid;
+
+/// Fixed OIDs of catalog/pg_language_d.h, which has no bindings.
+const INTERNAL_LANGUAGE: Oid = Oid::from_u32(12);
+const C_LANGUAGE: Oid = Oid::from_u32(13);
+const SQL_LANGUAGE: Oid = Oid::from_u32(14);
+
+pub fn is_compiled(function: Oid) -> bool {
+    PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))
+}
+
+/// Whether a function is a volatile SQL function whose body may call `name`. A SQL-standard body has no source text, so it always may.
+pub fn is_volatile_sql_calling(function: Oid, name: &str) -> bool {
+    PgProc::new(function)
+        .filter(|found| found.prolang() == SQL_LANGUAGE && found.provolatile() == ProVolatile::Volatile)
+        .map(|found| found.prosrc().to_ascii_lowercase())
+        .is_some_and(|source| source.is_empty() || source.contains(name))
+}

@@ -1,0 +1,58 @@
+//! Settings that SQL must not change in a backend that serves another node.
+
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, GucSource, GucStringCheckHook, config_string};
+use std::cell::Cell;
+use std::ffi::{CStr, c_char, c_int, c_void};
+
+/// SET SESSION AUTHORIZATION could reach the login role, and another encoding would change how the coordinator's literals are read.
+const LOCKED: [&CStr; 2] = [c"session_authorization", c"client_encoding"];
+
+thread_local! {
+    static ORIGINAL_CHECKS: [Cell<GucStringCheckHook>; 2] = const { [Cell::new(None), Cell::new(None)] };
+}
+
+/// Locks the settings for the life of the process, and keeps `application_name` in `pg_stat_activity` as it is. Call it once.
+pub fn lock() {
+    let checks: [GucStringCheckHook; 2] = [Some(check::<0>), Some(check::<1>)];
+    // SAFETY: all three are built-in string settings, whose records are private to this process.
+    unsafe {
+        for (index, check) in checks.into_iter().enumerate() {
+            let original = std::mem::replace(&mut (*find(LOCKED[index])).check_hook, check);
+            ORIGINAL_CHECKS.with(|all| all[index].set(original));
+        }
+        (*find(c"application_name")).assign_hook = None;
+    }
+}
+
+fn find(name: &CStr) -> *mut config_string {
+    // SAFETY: the array has that many records, each with a name.
+    #[cfg(feature = "pg15")]
+    let found = unsafe {
+        let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
+        all.iter().copied().find(|setting| CStr::from_ptr((**setting).name) == name).unwrap_or(std::ptr::null_mut())
+    };
+    // SAFETY: a lookup by a terminated name.
+    #[cfg(not(feature = "pg15"))]
+    let found = unsafe { pg_sys::find_option(name.as_ptr(), false, true, 0) };
+    assert!(!found.is_null(), "setting {name:?} does not exist");
+    found.cast()
+}
+
+/// Unguarded: it owns nothing.
+unsafe extern "C-unwind" fn check<const INDEX: usize>(
+    value: *mut *mut c_char,
+    extra: *mut *mut c_void,
+    source: GucSource::Type,
+) -> bool {
+    // SAFETY: PostgreSQL only reads the message; the original hook gets the arguments unchanged.
+    unsafe {
+        if source == GucSource::PGC_S_SESSION {
+            pg_sys::GUC_check_errcode(PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE as c_int);
+            pg_sys::GUC_check_errdetail_string =
+                c"The parameter cannot be changed on a connection between nodes.".as_ptr().cast_mut();
+            return false;
+        }
+        ORIGINAL_CHECKS.with(|all| all[INDEX].get()).is_none_or(|original| original(value, extra, source))
+    }
+}
