@@ -247,3 +247,29 @@ def test_temporary_objects(pair):
     pair.same("CREATE TYPE pg_temp.e AS ENUM ('a'); CREATE FUNCTION pg_temp.f(k int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN -k; END'")
     assert pair.same("SELECT k, 'a'::e FROM t WHERE pg_temp.f(k) = -3") == [("3", "a")]
     pair.same("DROP FUNCTION pg_temp.f; DROP TYPE e")
+
+
+def test_sequence_without_a_label(pair):
+    """As version 0.2.0-dev left it."""
+    pair.create("CREATE TABLE t (k int, id serial)", t=DISTRIBUTED)
+    pair.same("DELETE FROM pg_seclabel WHERE provider = 'orochi_sequence'")
+    pair.run("SELECT setval('t_id_seq', 1000)")
+    before = pair.draw("t_id_seq")
+    pair.run("ALTER SEQUENCE t_id_seq AS bigint")
+    assert before[0] > 1000 and pair.draw("t_id_seq")[0] > before[-1]
+    assert ok(pair.nodes[2], "SELECT seqincrement FROM pg_sequence WHERE seqrelid = 't_id_seq'::regclass") == [("1024",)]
+
+
+def test_dump_of_a_single_server(server, database):
+    session = server.connect(database, options={"search_path": "app"})
+    ok(session, f"""CREATE SCHEMA app; CREATE TABLE p (k serial); CREATE TABLE t WITH (fillfactor = 60) AS SELECT generate_series(1, 20) AS k;
+        SELECT orochi.{DISTRIBUTED.format('p')}, orochi.{DISTRIBUTED.format('t')};
+        CREATE UNIQUE INDEX i ON p (k); ALTER INDEX i SET (fillfactor = 50); ALTER TABLE p ADD PRIMARY KEY USING INDEX i;
+        ALTER TABLE ONLY t ADD FOREIGN KEY (k) REFERENCES p NOT VALID, ADD CHECK (k > 5) NOT VALID""")
+    queries = (CONSTRAINTS, "TABLE t ORDER BY k", "SELECT relname, reloptions FROM pg_class WHERE relnamespace = 'app'::regnamespace ORDER BY 1")
+    before = [ok(session, query) for query in queries]
+    dump = server.run("pg_dump", "-n", "app", server.dsn(database)).stdout
+    ok(session, "DROP SCHEMA app CASCADE")
+    server.run("psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", server.dsn(database), "-f", "-", stdin=dump)
+    assert [ok(session, query) for query in queries] == before and len(before[0]) == 2
+    session.close()

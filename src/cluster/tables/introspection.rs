@@ -120,9 +120,10 @@ unsafe fn lists_names(query: *const Query, index: i32) -> bool {
 
 /// The condition that `relation`, an expression on a catalog, is not a shard; `None` if the database has no distributed table.
 fn is_no_shard(catalog: &str, relation: &str) -> Option<*mut pg_sys::Node> {
-    // SAFETY: a privilege check for a catalog, which always exists, and a look at the snapshot stack.
+    // SAFETY: a privilege check for a catalog, which always exists, and a look at the state of the transaction.
     let can_query = unsafe {
         pg_sys::ActiveSnapshotSet()
+            && !pg_sys::IsInParallelMode()
             && pg_sys::pg_class_aclcheck(pg_sys::SecLabelRelationId, server::current_user(), pg_sys::ACL_SELECT as _)
                 == pg_sys::AclResult::ACLCHECK_OK
     };
