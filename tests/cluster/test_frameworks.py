@@ -17,7 +17,7 @@ PASSWORD = "only-the-client-knows"
 @pytest.fixture(scope="module")
 def databases(installation):
     """Port and database of each node, and of a database without the extension."""
-    cluster = Cluster(installation)
+    cluster = Cluster(installation, scram=True)
     try:
         first = cluster.start().servers[0]
         first.create_database("plain", extension=False)
