@@ -25,7 +25,7 @@ QUERIES = [
     ("SELECT id, rank() OVER (ORDER BY sum(price) DESC) FROM items GROUP BY id ORDER BY 1 LIMIT 5", "GROUP BY 1"),
     ("SELECT id, sum, sum(customer) FROM orders o GROUP BY id, sum ORDER BY o.sum, id LIMIT 5", "LIMIT"),
     ("SELECT o.id, o.placed, sum(price) FROM orders o JOIN items USING (id) GROUP BY o.id ORDER BY 3 DESC, 1 LIMIT 5", "LIMIT"),
-    ("SELECT i.id, count(*) FROM orders o LEFT JOIN items i USING (id) GROUP BY i.id ORDER BY 2 DESC, 1 LIMIT 5", "pg_catalog.count"),
+    ("SELECT i.id, count(*) FROM orders o LEFT JOIN items i USING (id) GROUP BY i.id ORDER BY 2 DESC, 1 LIMIT 5", "count(*)"),
     ("SELECT sum(customer) FROM orders WHERE id IN (SELECT id FROM items GROUP BY id HAVING sum(price) > 900)", "orochi_column_1)"),
     ("SELECT count(*), sum(total) FROM orders LEFT JOIN (SELECT id, sum(price) AS total FROM items GROUP BY id) t USING (id)", "LEFT JOIN (SELECT id AS"),
     ("SELECT r.id, r.label, count(*) FROM regions r JOIN customers c ON c.region = r.id GROUP BY r.id ORDER BY 1", "GROUP BY 1, 2"),
@@ -44,7 +44,7 @@ QUERIES = [
     ("SELECT n, o.id FROM (VALUES (3), (NULL), (1499)) v (n) JOIN orders o ON o.customer = n ORDER BY 2", "($1)"),
     ("SELECT (SELECT name FROM customers WHERE id = n) FROM generate_series(0, 20) n", "id = ($1)"),
     ("SELECT n, l.id FROM generate_series(5, 15) n, LATERAL (SELECT id FROM orders WHERE customer = n ORDER BY placed DESC LIMIT 2) l ORDER BY 1, 2", "LIMIT"),
-    ("SELECT l.* FROM (VALUES (1), (NULL), (2), (3)) v (n), LATERAL (SELECT count(*), max(name) FROM customers WHERE id = n) l", "pg_catalog.count"),
+    ("SELECT l.* FROM (VALUES (1), (NULL), (2), (3)) v (n), LATERAL (SELECT count(*), max(name) FROM customers WHERE id = n) l", "count(*)"),
 ]
 
 

@@ -66,6 +66,7 @@ QUERIES = """
     SELECT customer FROM orders ORDER BY customer FETCH FIRST 2 ROWS WITH TIES
     SELECT DISTINCT customer FROM orders ORDER BY customer LIMIT 3
     SELECT count(*) FROM ONLY orders
+    SELECT id FROM orders WHERE id > 990 + random() ORDER BY id FOR UPDATE
     SELECT count(*) FROM (SELECT random() AS r FROM orders) s WHERE r >= 0
     SELECT count(DISTINCT customer), string_agg(DISTINCT note, ',' ORDER BY note) FROM orders
     SELECT customer, region, count(*) FROM orders o JOIN customers c ON c.id = customer GROUP BY GROUPING SETS ((customer), (region), ()) ORDER BY 1, 2, 3
@@ -124,10 +125,7 @@ def test_same_rows(sessions, query):
     for session in sessions:
         whole, distributed = both(session, query)
         assert whole.error is None, whole
-        if "ONLY" in query:
-            assert distributed.rows == [("0",)]
-        else:
-            assert distributed.rows == whole.rows, distributed
+        assert distributed.rows == whole.rows, distributed
 
 
 def explained(session, query, options="COSTS OFF"):
@@ -150,8 +148,7 @@ def test_explain(sessions):
 def test_refused(sessions):
     """What cannot be had of rows of other nodes is an error."""
     ok(sessions[0], "SET search_path = d, w, public")
-    for query in ("SELECT ctid FROM orders", "SELECT id FROM orders WHERE tableoid = 1", "SELECT xmin FROM orders",
-                  "SELECT * FROM orders WHERE id > 5 * random() FOR UPDATE"):
+    for query in ("SELECT ctid FROM orders", "SELECT id FROM orders WHERE tableoid = 1", "SELECT xmin FROM orders", "SELECT ctid FROM orders FOR UPDATE"):
         assert perform(sessions[0], query).error[0] == "0A000", query
 
 
@@ -385,7 +382,7 @@ def test_groups_are_made_there(sessions):
     ok(sessions[0], "SET search_path = d, w, public")
     plan = "\n".join(explained(sessions[0], "SELECT customer, avg(price) FROM orders WHERE id > 3 GROUP BY customer"))
     assert "Finalize HashAggregate" in plan and "Plan Here" in plan, plan
-    assert "SELECT customer, pg_catalog.count(price), pg_catalog.sum(price) FROM d.orders" in plan and plan.count("GROUP BY 1") == 1, plan
+    assert "SELECT customer, count(price), sum(price) FROM d.orders" in plan and plan.count("GROUP BY 1") == 1, plan
 
 
 def test_how_nodes_execute(nodes, sessions):

@@ -5,15 +5,17 @@
 //!
 //! - [`map`]: nodes, and which of them holds which shards. [`definition`]: what a table says of itself.
 //! - [`part`]: how a statement says that it asks for what a node has, not for the whole table.
-//! - [`place`]: which nodes have rows that meet conditions. [`parameters`]: values for statements on other nodes.
+//! - [`shippable`]: what other nodes can evaluate. [`deparse`]: its SQL. [`shard_pruning`]: which nodes get it.
+//! - [`parameters`], [`codec`]: values between nodes.
 //! - [`read`]: what a distributed table is to a query.
 //! - [`tables`]: making tables distributed, and what is known of them.
-//! - [`write`]: statements that write. [`deparse`]: their SQL for other nodes.
+//! - [`write`]: statements that write.
 //! - [`connection`]: connections to other nodes, in the session's transaction. [`transaction`]: how that is committed on all of them.
 //! - [`snapshot`]: how queries see all of such a transaction, or nothing of it.
 //! - [`raft`]: how the nodes agree on the map, and who may ask for a change.
 //! - [`deadlock`], [`waits`]: sessions that wait for each other on different nodes.
 
+mod codec;
 pub mod connection;
 pub mod deadlock;
 pub mod definition;
@@ -24,6 +26,8 @@ pub mod part;
 mod place;
 pub mod raft;
 pub mod read;
+mod shard_pruning;
+mod shippable;
 pub mod snapshot;
 pub mod tables;
 pub mod transaction;

@@ -6,16 +6,6 @@ use crate::pg::partition::HashKey;
 use pgrx::pg_sys::*;
 use std::collections::BTreeSet;
 
-/// The value that conditions demand of the distribution column, converted to the type that is hashed; none if they leave it open.
-///
-/// # Safety
-/// `conditions` must be conditions on the relation with this range table index, which is the table.
-pub unsafe fn demanded(table: Rel, relation: Index, conditions: &[*mut RestrictInfo]) -> Option<*mut Node> {
-    let key = HashKey::of(table)?;
-    // SAFETY: the caller's promise.
-    conditions.iter().find_map(|condition| unsafe { equal_to(&key, relation, (**condition).clause.cast()) })
-}
-
 /// The other side of `column = value`, converted in the same way, if the column is the key.
 ///
 /// # Safety

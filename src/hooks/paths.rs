@@ -31,12 +31,11 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 limit_workers(root, rel);
             }
             planner::joined_subqueries::correct_groups(root, rel, entry);
-            if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && (*entry).rtekind == RTEKind::RTE_RELATION {
+            let is_partitioned =
+                (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && (*entry).rtekind == RTEKind::RTE_RELATION;
+            if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::map::is_absent() {
                 reserve::require();
-                cluster::read::set_rel_pathlist(root, rel, index, entry);
-            } else if (*entry).inh && (*entry).rtekind == RTEKind::RTE_SUBQUERY && is_dummy_rel(rel) {
-                reserve::require();
-                cluster::read::revive(root, rel, index);
+                cluster::read::set_rel_pathlist(root, rel);
             }
         }
     }
@@ -117,7 +116,7 @@ pub unsafe extern "C-unwind" fn set_join_pathlist(
         if execution::planning::has_scans() {
             execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
         }
-        if cluster::read::may_concern_join() {
+        if cluster::read::is_in_use() {
             reserve::require();
             cluster::read::add_join_paths(root, output, outer, inner, kind, extra);
         }
@@ -142,15 +141,12 @@ pub unsafe extern "C-unwind" fn create_upper_paths(
                 | UpperRelationKind::UPPERREL_DISTINCT
                 | UpperRelationKind::UPPERREL_ORDERED
         );
-        if stage == UpperRelationKind::UPPERREL_GROUP_AGG && cluster::read::may_concern_groups(input) {
-            reserve::require();
-            cluster::read::add_group_path(root, input, output, extra.cast());
-        }
-        if stage == UpperRelationKind::UPPERREL_FINAL {
-            cluster::read::allow_pruning(root);
-        }
         if ours && execution::planning::has_scans() {
             plan_upper(root, stage, input, output, extra.cast());
+        }
+        if !cluster::map::is_absent() {
+            reserve::require();
+            cluster::read::add_upper_paths(root, stage, input, output);
         }
     }
 }

@@ -59,15 +59,19 @@ unsafe fn plan_here(
     unsafe {
         let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
         reserve::hold();
-        if hypertable::now::may_concern(query) {
+        if cluster::tables::introspection::may_concern(query) {
             reserve::require();
-            hypertable::now::add_constants(query);
+            cluster::tables::introspection::hide_shards(query);
         }
         if !cluster::map::is_absent() {
-            cluster::read::note_only(query, text);
+            cluster::read::prepare(query, text, options, parameters);
             if (*query).commandType == CmdType::CMD_SELECT && !write::is_alone() {
                 setval::replace(query);
             }
+        }
+        if hypertable::now::may_concern(query) {
+            reserve::require();
+            hypertable::now::add_constants(query);
         }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
@@ -115,7 +119,7 @@ unsafe fn finish_plan(plan: *mut PlannedStmt) {
         }
         if !(*plan).rowMarks.is_null() {
             reserve::require();
-            cluster::read::place_locks(plan);
+            cluster::read::add_lock_nodes(plan);
         }
     }
 }

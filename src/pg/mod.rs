@@ -8,6 +8,7 @@ pub mod attach;
 pub mod barrier;
 pub mod block;
 pub mod build_scan;
+pub mod catalog;
 pub mod collation;
 pub mod columns;
 pub mod compat;

@@ -1,5 +1,15 @@
 //! A safe, read-only handle for the nodes of query trees, and constructors for simple expressions.
 
+mod expression;
+mod planner;
+mod query;
+mod typed;
+
+pub use expression::{bigint, limit_with_offset};
+pub use planner::{Planner, PlannerRel};
+pub use typed::{Ref, Relids};
+pub(crate) use typed::{child, children, field, items, relids};
+
 use super::compat::{list, pointers};
 use pgrx::pg_sys::{self, List, Node, NodeTag};
 use std::ffi::c_void;
@@ -9,34 +19,83 @@ use std::ptr::NonNull;
 ///
 /// # Safety
 /// Every node with one of `TAGS` must have the layout of `Self`.
-pub unsafe trait Tagged: Copy {
+pub unsafe trait Tagged {
     const TAGS: &[NodeTag];
 }
 
 macro_rules! tagged {
-    ($($node:ident: $($tag:ident)|+,)*) => {$(
+    ($($node:ident: $($tag:ident)|*,)*) => {$(
         // SAFETY: the pairs of structure and tag are those of PostgreSQL's primnodes.h and parsenodes.h.
         unsafe impl Tagged for pg_sys::$node {
-            const TAGS: &[NodeTag] = &[$(NodeTag::$tag),+];
+            const TAGS: &[NodeTag] = &[$(NodeTag::$tag),*];
         }
     )*};
 }
 
 tagged! {
+    AggPath: T_AggPath,
+    Aggref: T_Aggref,
+    Alias: T_Alias,
+    AppendRelInfo: T_AppendRelInfo,
     ArrayCoerceExpr: T_ArrayCoerceExpr,
+    ArrayExpr: T_ArrayExpr,
     BoolExpr: T_BoolExpr,
+    BooleanTest: T_BooleanTest,
     CaseExpr: T_CaseExpr,
     CaseWhen: T_CaseWhen,
+    CoalesceExpr: T_CoalesceExpr,
     CoerceToDomain: T_CoerceToDomain,
+    CoerceViaIO: T_CoerceViaIO,
+    CollateExpr: T_CollateExpr,
+    CommonTableExpr: T_CommonTableExpr,
+    Const: T_Const,
+    CustomPath: T_CustomPath,
+    CustomScan: T_CustomScan,
+    EquivalenceClass: T_EquivalenceClass,
+    EquivalenceMember: T_EquivalenceMember,
+    FieldSelect: T_FieldSelect,
     FieldStore: T_FieldStore,
+    FromExpr: T_FromExpr,
+    FuncExpr: T_FuncExpr,
+    GroupingFunc: T_GroupingFunc,
     JoinExpr: T_JoinExpr,
+    List: T_List,
+    MemoizePath: T_MemoizePath,
+    MergeAction: T_MergeAction,
+    MinMaxExpr: T_MinMaxExpr,
+    NestPath: T_NestPath,
     NullTest: T_NullTest,
+    OnConflictExpr: T_OnConflictExpr,
     OpExpr: T_OpExpr | T_DistinctExpr | T_NullIfExpr,
     Param: T_Param,
+    PlanRowMark: T_PlanRowMark,
+    ProjectionPath: T_ProjectionPath,
+    Query: T_Query,
+    RangeTblEntry: T_RangeTblEntry,
+    RangeTblRef: T_RangeTblRef,
+    RelOptInfo: T_RelOptInfo,
+    RelabelType: T_RelabelType,
+    RestrictInfo: T_RestrictInfo,
     RowCompareExpr: T_RowCompareExpr,
+    RowExpr: T_RowExpr,
+    RowMarkClause: T_RowMarkClause,
+    ScalarArrayOpExpr: T_ScalarArrayOpExpr,
+    SetOperationStmt: T_SetOperationStmt,
+    SetToDefault: T_SetToDefault,
+    SortGroupClause: T_SortGroupClause,
+    SpecialJoinInfo: T_SpecialJoinInfo,
     SubLink: T_SubLink,
+    SubPlan: T_SubPlan,
     SubscriptingRef: T_SubscriptingRef,
     TargetEntry: T_TargetEntry,
+    Var: T_Var,
+    WindowClause: T_WindowClause,
+    WindowFunc: T_WindowFunc,
+    WithCheckOption: T_WithCheckOption,
+    // Abstract types: a typed handle converts to a node, but no node converts to them.
+    Expr: ,
+    Node: ,
+    Path: ,
 }
 
 /// Invariant: points to a well-formed node, whose memory context outlives the handle and every handle derived from it.
@@ -65,13 +124,9 @@ impl NodeRef {
     ///
     /// # Safety
     /// `node` must have its tag set, and its children must meet the type's invariant.
-    pub unsafe fn alloc<T: Tagged>(node: T) -> Self {
-        // SAFETY: palloc raises an error instead of returning null, and aligns for every node.
-        unsafe {
-            let memory = pg_sys::palloc(size_of::<T>()).cast::<T>();
-            memory.write(node);
-            Self(NonNull::new_unchecked(memory.cast()))
-        }
+    pub unsafe fn alloc<T: Tagged + Copy>(node: T) -> Self {
+        // SAFETY: `Ref::alloc` has the same requirements.
+        unsafe { Ref::alloc(node) }.node()
     }
 
     pub fn raw<T>(self) -> *mut T {
@@ -84,7 +139,7 @@ impl NodeRef {
     }
 
     /// A shallow copy of the node, if it is a `T`.
-    pub fn get<T: Tagged>(self) -> Option<T> {
+    pub fn get<T: Tagged + Copy>(self) -> Option<T> {
         // SAFETY: the tag proves the layout.
         T::TAGS.contains(&self.tag()).then(|| unsafe { *self.raw::<T>() })
     }

@@ -5,13 +5,17 @@
 //!
 //! - [`assignments`] undoes what the rewriter does to SET lists.
 //! - [`operators`] makes operators explicit where the syntax cannot name their schema.
+//! - [`expression`] deparses parts of plans, and [`template`] whole queries. [`verify`] parses the results again in test builds.
 
 pub mod assignments;
+pub mod expression;
 pub mod operators;
+pub mod template;
+mod verify;
 
 use crate::pg::compat::pointers;
-use crate::pg::node::NodeRef;
-use crate::pg::server;
+use crate::pg::node::{NodeRef, Ref};
+use crate::pg::{catalog, server};
 use pgrx::pg_sys::{self, CmdType, MergeAction, Query};
 use std::ffi::CStr;
 
@@ -20,9 +24,10 @@ use std::ffi::CStr;
 /// # Safety
 /// `query` must be a rewritten, unplanned statement whose tables are locked.
 pub unsafe fn statement(query: *mut Query) -> String {
-    // SAFETY: `qualify` copies the query with its ON CONFLICT clause and MERGE actions, so the lists are replaced in the copy only.
+    // SAFETY: the lists are replaced in a deep copy, which the deparser may also modify.
     unsafe {
-        let query = &mut *NodeRef::new(query).map_or(query, |query| operators::qualify(query).raw());
+        let original = normalize(Ref::of(query).node());
+        let query = &mut *original.copy().raw::<Query>();
         if query.commandType == CmdType::CMD_UPDATE {
             query.targetList = assignments::restore(NodeRef::members(query.targetList));
         }
@@ -33,7 +38,27 @@ pub unsafe fn statement(query: *mut Query) -> String {
             (*action).targetList = assignments::restore(NodeRef::members((*action).targetList));
         }
         server::with_portable_settings(|| {
-            CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned()
+            let text = CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned();
+            if cfg!(debug_assertions) {
+                verify::statement(original, &text);
+            }
+            text
         })
     }
+}
+
+/// A copy of a tree whose text resolves to the same operators and functions on every node.
+fn normalize(tree: NodeRef) -> NodeRef {
+    let tree = operators::qualify(tree);
+    // CREATE CAST is not propagated, but its function is.
+    tree.walk(|node| {
+        if let Some(call) = node.cast::<pg_sys::FuncExpr>().filter(|call| !catalog::is_builtin(call.funcid))
+            && call.funcformat != pg_sys::CoercionForm::COERCE_EXPLICIT_CALL
+            && !catalog::is_extension_member((pg_sys::ProcedureRelationId, call.funcid))
+        {
+            // SAFETY: the node belongs to the copy, and the field only says how it is printed.
+            unsafe { (*call.raw()).funcformat = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL };
+        }
+    });
+    tree
 }

@@ -1,54 +1,110 @@
-//! Reading distributed tables: where a statement names one, it means the rows of all nodes.
+//! Reading distributed tables. docs/distributed-planner.md shows the plans.
 //!
-//! A scan of the whole table is one node of the plan. It gives the rows of the partitions that are here, by the plan that PostgreSQL made for
-//! them, and then those of the other nodes, which it asks for their part of the table: the columns that the statement uses, of the rows that
-//! meet the conditions that mean the same everywhere. What is above, PostgreSQL does. Where nodes have more to do than to send rows, this one
-//! executes the same statement as the others, at the same time: [`here`].
-//!
-//! - [`planning`]: the path, with [`estimate`], [`locks`] and [`late_locks`]. [`place`]: which nodes are asked. [`conditions`]: which conditions other nodes check, and their text.
-//!   [`functions`]: what they may call. [`lookups`]: rows for each row of a join. [`first_rows`], [`duplicates`]: how many rows are wanted. [`members`] and [`only`]: what PostgreSQL would take for empty. [`beside`]: what lies beside a shard.
-//! - [`joins`]: joins that every node executes for its own rows. [`colocation`]: which these are. [`spread`]: what is known of a relation for that. [`statement`]: their text.
-//! - [`groups`]: aggregation on every node. [`whole_groups`]: by the distribution column. [`states`]: what is asked for aggregates, and what comes.
-//! - [`node`]: the plan's node. [`request`]: what it asks. [`reach`]: which nodes a whole query reads. [`answers`]: the rows that came. [`analyzed`]: how nodes came by them.
+//! - [`query_pushdown`] runs before PostgreSQL's planner, and replaces queries that nodes can execute whole.
+//! - [`planner`] adds paths for scans, joins and aggregations to PostgreSQL's planner. It handles every query.
+//! - Both produce a [`remote_query`], which is all that the [`executor`] knows of them.
 
-pub mod analyzed;
-mod answers;
-mod beside;
-mod colocation;
-mod conditions;
-mod duplicates;
-mod estimate;
-mod explain;
-mod first_rows;
-mod functions;
-mod groups;
-mod here;
-mod joins;
-mod late_locks;
-mod locks;
-mod lookups;
-mod members;
-mod node;
-mod only;
-mod padded;
-mod planning;
-mod reach;
-mod request;
-mod spread;
-mod statement;
-mod states;
-mod whole_groups;
+mod executor;
+mod planner;
+mod query_pushdown;
+mod remote_query;
 
-pub use groups::{add_group_path, may_concern as may_concern_groups};
-pub use joins::{add_paths as add_join_paths, may_concern as may_concern_join};
-pub use late_locks::place as place_locks;
-pub use members::revive;
-pub use only::note as note_only;
-pub use planning::{allow_pruning, set_rel_pathlist};
+pub use executor::remote_explain as analyzed;
+pub use planner::row_locks::add_lock_nodes;
 
-/// Makes the nodes of plans known. Once, in `_PG_init`.
+use crate::cluster::map;
+use crate::pg::node::Ref;
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, PlannerInfo, RelOptInfo};
+use std::ffi::{CStr, c_char};
+
+/// Registers the plan nodes. Once, in `_PG_init`.
 pub fn register() {
-    crate::cluster::snapshot::register(reach::reads);
-    node::register();
-    late_locks::register();
+    crate::cluster::snapshot::register(executor::participants::reads);
+    executor::scan::register();
+    executor::row_locks::register();
+}
+
+/// Adapts a statement to the cluster before it is planned.
+///
+/// # Safety
+/// Arguments as core passes them to `planner_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn prepare(
+    query: *mut pg_sys::Query,
+    text: *const c_char,
+    options: i32,
+    parameters: pg_sys::ParamListInfo,
+) {
+    let Ok(Some(map)) = map::current() else { return };
+    // SAFETY: the planner may modify the query; the text is null or terminated, and the parameters are optional.
+    let (query, text, parameters) =
+        unsafe { (Ref::of(query), (!text.is_null()).then(|| CStr::from_ptr(text)), Ref::new(parameters)) };
+    planner::partial_aggregates::recognize(query);
+    if planner::table_scope::resolve(query, text, &map) && map.nodes.len() > 1 {
+        let is_cursor = options & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0;
+        query_pushdown::apply(query, &map, parameters, is_cursor);
+    }
+}
+
+/// Gives a distributed table, a UNION ALL of such tables or a pushed down query its paths.
+///
+/// # Safety
+/// Arguments as core passes them to `set_rel_pathlist_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: the hook's arguments are valid until planning ends.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    match root.entry(rel) {
+        entry if entry.rtekind == pg_sys::RTEKind::RTE_RELATION => planner::table_scan::set_paths(root, rel),
+        entry if entry.inh => planner::union_all::restore_members(root, rel),
+        _ => query_pushdown::placeholder::set_paths(root, rel),
+    }
+}
+
+/// Whether this process has planned a scan of other nodes. Raises nothing.
+pub fn is_in_use() -> bool {
+    planner::table_scan::is_in_use()
+}
+
+/// # Safety
+/// Arguments as core passes them to `set_join_pathlist_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn add_join_paths(
+    root: *mut PlannerInfo,
+    output: *mut RelOptInfo,
+    outer: *mut RelOptInfo,
+    inner: *mut RelOptInfo,
+    kind: pg_sys::JoinType::Type,
+    extra: *mut pg_sys::JoinPathExtraData,
+) {
+    // SAFETY: the hook's arguments are valid until it returns.
+    let (root, output, sides, extra) =
+        unsafe { (Ref::of(root), Ref::of(output), [Ref::of(outer), Ref::of(inner)], Ref::of(extra)) };
+    planner::join_pushdown::Join { root, output, kind, extra }.add_path(sides);
+}
+
+/// To be called after all other paths of the stage have been added.
+///
+/// # Safety
+/// Arguments as core passes them to `create_upper_paths_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn add_upper_paths(
+    root: *mut PlannerInfo,
+    stage: pg_sys::UpperRelationKind::Type,
+    input: *mut RelOptInfo,
+    output: *mut RelOptInfo,
+) {
+    // SAFETY: the hook's arguments are valid until planning ends. Some stages have no input.
+    let (root, input, output) = unsafe { (Ref::of(root), Ref::new(input), Ref::of(output)) };
+    match (stage, input) {
+        (pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG, Some(input))
+            if output.reloptkind == pg_sys::RelOptKind::RELOPT_UPPER_REL =>
+        {
+            planner::aggregate_pushdown::add_path(root, input, output);
+            planner::partial_aggregates::emit_states(root, input, output);
+        }
+        (pg_sys::UpperRelationKind::UPPERREL_FINAL, _) => planner::table_scan::restore_partition_pruning(root),
+        _ => {}
+    }
 }

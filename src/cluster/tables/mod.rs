@@ -28,7 +28,6 @@ mod foreign_keys;
 mod group;
 mod health;
 pub mod indexes;
-#[allow(dead_code, reason = "for the planner hook")]
 pub mod introspection;
 mod key;
 mod local_use;

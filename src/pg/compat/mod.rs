@@ -6,11 +6,13 @@
 pub mod copy;
 pub mod custom_scan;
 mod dead_rows;
+mod nodes;
 mod queries;
 pub mod table_am;
 pub mod workers;
 
 pub use dead_rows::dead_rows;
+pub use nodes::*;
 pub use queries::*;
 
 use super::relation::FileId;
@@ -56,7 +58,7 @@ pub fn may_have_own_setting(is_wanted: impl Fn(&str) -> bool) -> bool {
     #[cfg(feature = "pg15")]
     return unsafe {
         let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
-        let mut own = all.iter().map(|setting| &**setting).filter(|it| it.source >= pg_sys::GucSource::PGC_S_CLIENT);
+        let mut own = all.iter().map(|setting| &**setting).filter(|it| it.source >= pg_sys::GucSource::PGC_S_USER);
         own.any(|setting| is_wanted(&std::ffi::CStr::from_ptr(setting.name).to_string_lossy()))
     };
     #[cfg(not(feature = "pg15"))]

@@ -1,0 +1,247 @@
+//! In builds with debug assertions, every deparsed text is parsed again and compared with its tree.
+//!
+//! The trees cannot be equal: one has been rewritten or planned. So both are reduced to tokens that say what is computed: functions,
+//! operators and their collations, columns, constants and clauses. Casts, aliases and NULL constants have no token.
+
+use crate::cluster::codec::Encoder;
+use crate::pg::compat::{self, pointers};
+use crate::pg::error::OrochiError;
+use crate::pg::externs::guarded;
+use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::server;
+use pgrx::pg_sys::{self, NodeTag, Query, TargetEntry};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+
+guarded! {
+    /// Adds the items of FROM to a parse state (parser/parse_clause.h).
+    fn transformFromClause(state: *mut pg_sys::ParseState, items: *mut pg_sys::List);
+    /// Lets the parser infer the types of parameters (parser/parse_param.h).
+    fn setup_parse_variable_parameters(state: *mut pg_sys::ParseState, types: *mut *mut pg_sys::Oid, count: *mut i32);
+}
+
+/// Raises an internal error unless `text` means `original`.
+pub fn statement(original: NodeRef, text: &str) {
+    // SAFETY: the state and the raw statement come from `check`.
+    check(original, text, |state, raw| unsafe { pg_sys::transformTopLevelStmt(state, raw).cast() });
+}
+
+/// The same for an expression over items of FROM.
+pub fn expression(original: NodeRef, text: &str, from: &[String]) {
+    if from.is_empty() {
+        return;
+    }
+    // SAFETY: the raw statement is this SELECT, which has a first target.
+    check(original, &format!("SELECT {text} FROM {}", from.join(", ")), |state, raw| unsafe {
+        let select = (*raw).stmt.cast::<pg_sys::SelectStmt>();
+        transformFromClause(state, (*select).fromClause);
+        let value = (*pointers::<pg_sys::ResTarget>((*select).targetList)[0]).val;
+        let parsed = pg_sys::transformExpr(state, value, pg_sys::ParseExprKind::EXPR_KIND_SELECT_TARGET);
+        pg_sys::assign_expr_collations(state, parsed);
+        parsed
+    });
+}
+
+fn check(
+    original: NodeRef,
+    text: &str,
+    analyse: impl FnOnce(*mut pg_sys::ParseState, *mut pg_sys::RawStmt) -> *mut pg_sys::Node,
+) {
+    let source = CString::new(text).unwrap_or_default();
+    let mut known = BTreeMap::new();
+    original.walk(|node| {
+        let parameter = node.cast::<pg_sys::Param>().filter(|found| found.paramkind == pg_sys::ParamKind::PARAM_EXTERN);
+        known.extend(parameter.map(|parameter| (parameter.paramid, parameter.paramtype)));
+    });
+    // The user may lack privileges on schemas that a view refers to. Nothing is executed.
+    // SAFETY: the array has an entry for each parameter, and the locals outlive the analysis.
+    let parsed = server::as_superuser(|| unsafe {
+        let mut count = known.keys().last().copied().unwrap_or(0);
+        let mut types = pg_sys::palloc0(size_of::<pg_sys::Oid>() * count as usize).cast::<pg_sys::Oid>();
+        known.iter().for_each(|(number, kind)| types.add(*number as usize - 1).write(*kind));
+        let state = pg_sys::make_parsestate(null_mut());
+        (*state).p_sourcetext = source.as_ptr();
+        setup_parse_variable_parameters(state, &raw mut types, &raw mut count);
+        let [raw] = pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(source.as_ptr()))[..] else { return None };
+        let parsed = NodeRef::new(analyse(state, raw));
+        pg_sys::free_parsestate(state);
+        parsed
+    });
+    let [expected, found] = [Some(original), parsed].map(|tree| Tokens::of(&[], tree));
+    if expected != found {
+        let start = expected.iter().zip(&found).take_while(|(one, other)| one == other).count().saturating_sub(2);
+        let [expected, found] =
+            [expected, found].map(|tokens| tokens.into_iter().skip(start).take(8).collect::<Vec<_>>());
+        OrochiError::Internal(format!(
+            "deparsed SQL differs from its tree: expected {expected:?}, found {found:?} in {text}"
+        ))
+        .raise();
+    }
+}
+
+struct Tokens {
+    /// The queries around the current node, outermost first.
+    scope: Vec<Ref<Query>>,
+    found: Vec<String>,
+}
+
+impl Tokens {
+    fn of(scope: &[Ref<Query>], tree: Option<NodeRef>) -> Vec<String> {
+        let mut tokens = Self { scope: scope.to_vec(), found: Vec::new() };
+        tree.into_iter().for_each(|tree| tokens.add(tree));
+        tokens.found
+    }
+
+    fn add(&mut self, node: NodeRef) {
+        crate::pg::stack::check_depth();
+        if let Some(query) = node.cast() {
+            self.scope.push(query);
+            self.add_query(query);
+            self.scope.pop();
+        } else if let Some(column) = node.cast() {
+            self.add_column(column);
+        } else if let Some(reference) = node.cast::<pg_sys::RangeTblRef>() {
+            self.add_entry(reference.rtindex);
+        } else if let Some(connective) =
+            node.cast::<pg_sys::BoolExpr>().filter(|found| found.boolop != pg_sys::BoolExprType::NOT_EXPR)
+        {
+            // Between the operands, because the parser flattens nested ANDs and ORs.
+            for (index, operand) in children!(connective.args).into_iter().enumerate() {
+                self.found.extend((index > 0).then(|| format!("connective {}", connective.boolop)));
+                self.add(operand);
+            }
+        } else if let Some(input) = cast_input(node) {
+            self.add(input);
+        } else {
+            self.found.extend(token(node));
+            node.for_each_child(|child| self.add(child));
+        }
+    }
+
+    fn add_clause(&mut self, name: &str, clause: Option<NodeRef>) {
+        if let Some(clause) = clause {
+            self.found.push(name.into());
+            self.add(clause);
+        }
+    }
+
+    fn add_query(&mut self, query: Ref<Query>) {
+        self.add_clause("WITH", child!(query.cteList));
+        if query.commandType == pg_sys::CmdType::CMD_SELECT {
+            query.outputs().for_each(|output| self.add(output.value()));
+        } else {
+            self.found.push(format!(
+                "command {} {:?}",
+                query.commandType,
+                query.entry(query.resultRelation).map(|table| table.relid)
+            ));
+            self.add_assignments(children!(query.targetList));
+        }
+        child!(query.jointree).into_iter().chain(child!(query.setOperations)).for_each(|from| self.add(from));
+        let windows = items!(query.windowClause, WindowClause);
+        let mut lists =
+            vec![children!(query.groupClause), children!(query.distinctClause), children!(query.sortClause)];
+        lists.extend(windows.flat_map(|window| [children!(window.partitionClause), children!(window.orderClause)]));
+        for (number, list) in lists.into_iter().enumerate() {
+            for clause in list.into_iter().filter_map(NodeRef::cast::<pg_sys::SortGroupClause>) {
+                let order = (number >= 2).then_some((clause.sortop, clause.nulls_first));
+                self.add_clause(&format!("list {number} {order:?}"), query.target_of(clause).map(Ref::value));
+            }
+        }
+        self.add_clause("HAVING", child!(query.havingQual));
+        self.add_clause("LIMIT", child!(query.limitCount));
+        self.add_clause("OFFSET", child!(query.limitOffset));
+        self.add_clause("RETURNING", child!(query.returningList));
+        self.found.extend(
+            items!(query.rowMarks, RowMarkClause).map(|mark| format!("lock {} {}", mark.strength, mark.waitPolicy)),
+        );
+        if let Some(conflict) = field!(query.onConflict) {
+            self.add_clause("ON CONFLICT", child!(conflict.arbiterElems));
+            self.add_assignments(children!(conflict.onConflictSet));
+            self.add_clause("WHERE", child!(conflict.onConflictWhere));
+        }
+        if query.commandType == pg_sys::CmdType::CMD_MERGE {
+            // SAFETY: a field of a handle's query.
+            self.add_clause("ON", unsafe { NodeRef::new(compat::merge_condition(query.raw())) });
+        }
+        for action in items!(query.mergeActionList, MergeAction) {
+            self.add_clause("WHEN", child!(action.qual));
+            self.add_assignments(children!(action.targetList));
+        }
+    }
+
+    /// The rewriter sorts assignments and merges those to one column, so each column has a set of tokens.
+    fn add_assignments(&mut self, targets: Vec<NodeRef>) {
+        let mut columns = BTreeMap::<_, BTreeSet<_>>::new();
+        for target in targets.into_iter().filter_map(NodeRef::cast::<TargetEntry>) {
+            for token in Self::of(&self.scope, Some(target.value())) {
+                columns.entry((!target.resjunk).then_some(target.resno)).or_default().insert(token);
+            }
+        }
+        self.found.extend(columns.iter().map(|(column, tokens)| format!("SET {column:?} {tokens:?}")));
+    }
+
+    fn add_entry(&mut self, index: i32) {
+        let query = self.scope.last().filter(|query| query.resultRelation != index);
+        let Some(entry) = query.and_then(|query| query.entry(index)) else { return };
+        self.found.extend((entry.rtekind == pg_sys::RTEKind::RTE_RELATION).then(|| format!("table {:?}", entry.relid)));
+        [child!(entry.subquery), child!(entry.functions), child!(entry.values_lists)]
+            .into_iter()
+            .flatten()
+            .for_each(|part| self.add(part));
+    }
+
+    fn add_column(&mut self, column: Ref<pg_sys::Var>) {
+        let scope = &self.scope[..self.scope.len().saturating_sub(column.varlevelsup as usize)];
+        let Some(entry) = scope.last().and_then(|query| query.entry(column.varno)) else {
+            return self.found.push(format!("column {}.{}", column.varno, column.varattno));
+        };
+        if let Some(expression) = entry.aliased_expression(column.varattno) {
+            self.found.extend(Self::of(scope, Some(expression)));
+        } else if entry.rtekind == pg_sys::RTEKind::RTE_RELATION {
+            self.found.push(format!("column {:?}.{} {}", entry.relid, column.varattno, entry.relkind));
+        } else if entry.rtekind != pg_sys::RTEKind::RTE_VALUES && !field!(entry.subquery).is_some_and(is_values) {
+            self.found.push(format!("output {}", column.varattno));
+        }
+    }
+}
+
+/// The parser wraps VALUES in a subquery.
+fn is_values(query: Ref<Query>) -> bool {
+    query.entry(1).is_some_and(|entry| {
+        entry.rtekind == pg_sys::RTEKind::RTE_VALUES || field!(entry.subquery).is_some_and(is_values)
+    })
+}
+
+fn cast_input(node: NodeRef) -> Option<NodeRef> {
+    use pg_sys::CoercionForm::{COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST};
+    let call = node
+        .cast::<pg_sys::FuncExpr>()
+        .filter(|call| [COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST].contains(&call.funcformat));
+    let array = node.cast::<pg_sys::ArrayCoerceExpr>();
+    call.and_then(|call| children!(call.args).first().copied()).or_else(|| array.and_then(|array| child!(array.arg)))
+}
+
+fn token(node: NodeRef) -> Option<String> {
+    use NodeTag::*;
+    let detail = match node.tag() {
+        T_List | T_TargetEntry | T_FromExpr | T_RelabelType | T_CoerceViaIO | T_CoerceToDomain | T_CollateExpr
+        | T_ConvertRowtypeExpr | T_SetToDefault | T_CaseTestExpr | T_SortGroupClause => return None,
+        T_Const => {
+            let value = node.cast::<pg_sys::Const>().filter(|value| !value.constisnull)?;
+            // SAFETY: a constant's value has the constant's type, and the text is copied at once.
+            let text: &CStr = unsafe { Encoder::new(value.consttype).encode(value.constvalue) };
+            text.to_string_lossy().into_owned()
+        }
+        // The upper half of a multiple assignment's number counts subqueries, whose order may change.
+        T_Param => (node.cast::<pg_sys::Param>()?.paramid & 0xFFFF).to_string(),
+        T_NullTest => node.cast::<pg_sys::NullTest>()?.nulltesttype.to_string(),
+        T_BooleanTest => node.cast::<pg_sys::BooleanTest>()?.booltesttype.to_string(),
+        T_FieldSelect => node.cast::<pg_sys::FieldSelect>()?.fieldnum.to_string(),
+        T_JoinExpr => node.cast::<pg_sys::JoinExpr>()?.jointype.to_string(),
+        T_SubLink => node.cast::<pg_sys::SubLink>()?.subLinkType.to_string(),
+        _ => format!("{:?} {:?}", node.functions(), node.input_collation()),
+    };
+    Some(format!("{:?} {detail}", node.tag()))
+}

@@ -1,0 +1,180 @@
+//! One execution of a remote query, on all of its nodes at once.
+
+use super::local::{self, LocalQuery};
+use super::rows::RowBuffer;
+use super::{remote_explain, row_locks};
+use crate::cluster::codec::Encoder;
+use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
+use crate::cluster::shard_pruning::{Shards, shard_count};
+use crate::cluster::snapshot::{self, Isolation, Point};
+use crate::cluster::{connection, parameters, shippable, unseen};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{NodeRef, Ref};
+use crate::pg::statement::{CheckAs, Deparsed};
+use pgrx::pg_sys::{self, Datum, ExprState, PlanState};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// Invariant: the expressions were initialised for `node`, which lives as long as this.
+pub struct Fetcher {
+    pub query: RemoteQuery,
+    node: Ref<PlanState>,
+    executor: Ref<pg_sys::EState>,
+    is_table_scan: bool,
+    parameters: Vec<*mut ExprState>,
+    key: Option<*mut ExprState>,
+    row_limit: Option<*mut ExprState>,
+    /// The snapshots that nodes hold for the query; none if each takes its own.
+    point: Option<Rc<Point>>,
+    /// Of the last execution under EXPLAIN ANALYZE.
+    pub plans: Vec<(NodeId, String)>,
+}
+
+impl Fetcher {
+    /// # Safety
+    /// `node` must be a DistributedScan that is being initialised.
+    pub unsafe fn new(node: *mut PlanState) -> Self {
+        // SAFETY: the node has its plan and its executor state, and the expressions are the plan's.
+        unsafe {
+            let (plan, executor) = (Ref::of((*node).plan.cast::<pg_sys::CustomScan>()), Ref::of((*node).state));
+            let query = RemoteQuery::of_plan(plan);
+            let prepare = |value: NodeRef| pg_sys::ExecInitExpr(value.raw(), node);
+            Self {
+                parameters: query.parameters.iter().copied().map(prepare).collect(),
+                key: query.key_filter.map(|filter| prepare(filter.value)),
+                row_limit: query.row_limit.map(prepare),
+                point: snapshot::point(executor.es_snapshot),
+                is_table_scan: plan.scan.scanrelid > 0,
+                node: Ref::of(node),
+                plans: Vec::new(),
+                executor,
+                query,
+            }
+        }
+    }
+
+    fn evaluate(&self, expression: *mut ExprState) -> Option<Datum> {
+        // SAFETY: only called with this fetcher's expressions.
+        unsafe { parameters::evaluate(expression, self.node.ps_ExprContext) }
+    }
+
+    fn shards(&self, map: &ClusterMap) -> Shards {
+        // SAFETY: the value is that of the query's key filter.
+        self.key.map_or(Shards::All, |key| unsafe { self.query.shards(self.evaluate(key), map) })
+    }
+
+    /// For EXPLAIN, which has no values of outer rows, and with GENERIC_PLAN no parameters.
+    pub fn expected_nodes(&self, map: &ClusterMap) -> BTreeSet<NodeId> {
+        let is_known = self.query.key_filter.is_some_and(|filter| match self.executor.es_param_list_info.is_null() {
+            true => !filter.value.contains(&mut |node| node.tag() == pg_sys::NodeTag::T_Param),
+            false => executor_parameters(filter.value).is_empty(),
+        });
+        if is_known { self.shards(map) } else { Shards::All }.nodes(map, &self.query.group)
+    }
+
+    pub fn local_query(&self, map: &ClusterMap) -> LocalQuery {
+        let types = self.query.parameters.iter().map(|value| value.result_type()).collect();
+        LocalQuery {
+            text: self.query.text(map.version, false),
+            reader: self.query.reader,
+            types,
+            executor: self.executor,
+        }
+    }
+
+    /// `rows` must have been created for the same query.
+    pub fn fetch(&mut self, map: &ClusterMap, rows: &mut RowBuffer) -> Result<(), OrochiError> {
+        if let Some(fallback) = self.query.fallback.filter(|_| !shippable::has_default_output_styles()) {
+            // SAFETY: the fallback returns the columns of the remote query.
+            local::execute_unplanned(fallback, self.executor, &mut |row| unsafe { rows.add_local(row) }.or_raise());
+            return Ok(());
+        }
+        let shards = self.shards(map);
+        let mut nodes = shards.nodes(map, &self.query.group);
+        let runs_here = nodes.remove(&map.me) && self.query.includes_coordinator;
+        if nodes.is_empty() && !runs_here {
+            return Ok(());
+        }
+        let values: Vec<_> = self.parameters.iter().map(|value| self.evaluate(*value)).collect();
+        let replies = self.send(map, &shards, &nodes, &values, rows)?;
+        self.plans.clear();
+        if runs_here {
+            // SAFETY: the values are those of the parameters, and the rows those of the remote query.
+            let plan = unsafe {
+                self.local_query(map)
+                    .execute(&values, self.query.is_cached, &mut |row| rows.add_local(row).or_raise())?
+            };
+            self.plans.extend(plan.map(|plan| (map.me, plan)));
+        }
+        let row_limit = self.row_limit.and_then(|limit| self.evaluate(limit));
+        for (link, reply) in replies {
+            let mut count = 0;
+            while let Some(answer) = reply.next()? {
+                count += answer.rows();
+                rows.add_remote(&answer, link.node().id)?;
+            }
+            if row_limit.is_some_and(|limit| count >= limit.value()) {
+                row_locks::note_truncated(self.executor.raw());
+            }
+            if self.executor.es_instrument != 0 {
+                self.plans.push(remote_explain::fetch(&link)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the query on other nodes.
+    fn send(
+        &self,
+        map: &ClusterMap,
+        shards: &Shards,
+        nodes: &BTreeSet<NodeId>,
+        values: &[Option<Datum>],
+        rows: &RowBuffer,
+    ) -> Result<Vec<(Rc<connection::Link>, connection::Reply)>, OrochiError> {
+        if nodes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (query, instruments) = (&self.query, self.executor.es_instrument);
+        let is_plain = !query.may_write && self.point.is_none() && instruments == 0;
+        // A plan for one shard pays where the locks on all others would have to be prepared.
+        let text = match shards.single().filter(|_| is_plain && self.is_table_scan && connection::has_written()) {
+            Some(shard) => query.text_for_shard(map.version, shard, shard_count(map, &query.group)),
+            None => query.text(map.version, self.point.is_some()),
+        };
+        let encode = |(value, source): (&Option<Datum>, &NodeRef)| {
+            // SAFETY: each value is that of its expression, and its text is copied at once.
+            value.map(|value| unsafe { Encoder::new(source.result_type()).encode(value).to_owned() })
+        };
+        let parameters: Vec<_> = values.iter().zip(&query.parameters).map(encode).collect();
+        // SAFETY: reads a variable of this process.
+        let is_top_level = || unsafe { pg_sys::GetCurrentTransactionNestLevel() } == 1;
+        let is_autocommit =
+            is_plain && query.key_filter.is_some() && snapshot::isolation() == Isolation::Statement && is_top_level();
+        let start = |node: &NodeId| {
+            if self.is_table_scan {
+                unseen::require_seen(query.table, *node)?;
+            } else if unseen::is_any() {
+                // SAFETY: the plan of a running query.
+                unsafe { unseen::require_all_seen(self.executor.es_plannedstmt, *node)? };
+            }
+            let link = if is_autocommit { connection::to_autocommit(*node) } else { connection::to(*node) }?;
+            self.point.iter().try_for_each(|point| point.use_on(&link))?;
+            if instruments != 0 {
+                remote_explain::request(&link, instruments)?;
+            }
+            if query.may_write {
+                link.may_have_written.set(true);
+            }
+            let statement = Deparsed { text: &text, check_as: CheckAs::all(query.reader) };
+            let reply = link.query_deparsed(
+                statement,
+                (query.is_cached && instruments == 0).then(|| rows.shape()),
+                &parameters,
+            )?;
+            Ok((link, reply))
+        };
+        nodes.iter().map(start).collect()
+    }
+}

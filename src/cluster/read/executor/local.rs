@@ -1,0 +1,113 @@
+//! The coordinator runs the SQL that it has sent to the other nodes, at the same time as they do. So its shards get the same plan as theirs.
+
+use super::remote_explain;
+use crate::pg::error::OrochiError;
+use crate::pg::memory::ScratchContext;
+use crate::pg::nested_query::{NestedQuery, Run};
+use crate::pg::node::Ref;
+use crate::pg::statement::{CheckAs, Deparsed};
+use lru::LruCache;
+use pgrx::pg_sys::{self, Datum, Oid, TupleTableSlot};
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+use std::num::NonZeroUsize;
+use std::ptr::null_mut;
+use std::rc::Rc;
+
+/// Per session.
+const MAX_CACHED_PLANS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(99);
+
+/// The text, the reader and the types of the parameters.
+type CacheKey = (String, Oid, Vec<Oid>);
+
+thread_local! {
+    /// Not dropped: PostgreSQL has shut down when the thread ends.
+    static PLANS: RefCell<ManuallyDrop<LruCache<CacheKey, Rc<NestedQuery>>>> = RefCell::new(ManuallyDrop::new(LruCache::new(MAX_CACHED_PLANS)));
+}
+
+pub struct LocalQuery {
+    pub text: String,
+    pub reader: Oid,
+    pub types: Vec<Oid>,
+    /// Of the query around it.
+    pub executor: Ref<pg_sys::EState>,
+}
+
+impl LocalQuery {
+    /// Passes each row to `row`. Returns the plan under EXPLAIN ANALYZE.
+    ///
+    /// # Safety
+    /// `values` must have the types of the parameters.
+    pub unsafe fn execute(
+        &self,
+        values: &[Option<Datum>],
+        is_cached: bool,
+        row: &mut dyn FnMut(*mut TupleTableSlot),
+    ) -> Result<Option<String>, OrochiError> {
+        let run =
+            Run { values: Some(values), snapshot: self.executor.es_snapshot, instruments: self.executor.es_instrument };
+        let _scratch = ScratchContext::enter();
+        // SAFETY: an executor's snapshot is registered, and the closure gets a query that has not ended.
+        Ok(unsafe {
+            self.prepare(is_cached)?
+                .run(&run, row, |done| (run.instruments != 0).then(|| remote_explain::plan_text(done, true)))
+        })
+    }
+
+    /// The plan of a query without parameters.
+    pub fn explain(&self, costs: bool) -> Result<String, OrochiError> {
+        let run = Run { values: None, snapshot: self.executor.es_snapshot, instruments: 0 };
+        let _scratch = ScratchContext::enter();
+        // SAFETY: an executor's snapshot is registered, and the closure gets a query that has not ended.
+        Ok(unsafe { self.prepare(false)?.run(&run, &mut |_| (), |query| remote_explain::plan_text(query, costs)) })
+    }
+
+    fn prepare(&self, is_cached: bool) -> Result<Rc<NestedQuery>, OrochiError> {
+        let key = is_cached.then(|| (self.text.clone(), self.reader, self.types.clone()));
+        if let Some(cached) = key.as_ref().and_then(|key| PLANS.with_borrow_mut(|plans| plans.get(key).cloned())) {
+            return Ok(cached);
+        }
+        let query = Rc::new(NestedQuery::deparsed(
+            Deparsed { text: &self.text, check_as: CheckAs::all(self.reader) },
+            &self.types,
+        )?);
+        if let Some(key) = key {
+            PLANS.with_borrow_mut(|plans| plans.put(key, query.clone()));
+        }
+        Ok(query)
+    }
+}
+
+/// Plans and runs a rewritten query with the snapshot and parameters of the one around it.
+pub fn execute_unplanned(
+    query: Ref<pg_sys::Query>,
+    executor: Ref<pg_sys::EState>,
+    row: &mut dyn FnMut(*mut TupleTableSlot),
+) {
+    let _scratch = ScratchContext::enter();
+    let (text, parameters) = (executor.es_sourceText, executor.es_param_list_info);
+    // SAFETY: the outer plan holds locks on the query's tables, and the executor's steps are called in their order.
+    unsafe {
+        pg_sys::PushActiveSnapshot(executor.es_snapshot);
+        let plan = pg_sys::pg_plan_query(query.copy().raw(), text, 0, parameters);
+        let running = pg_sys::CreateQueryDesc(
+            plan,
+            text,
+            pg_sys::GetActiveSnapshot(),
+            null_mut(),
+            pg_sys::None_Receiver,
+            parameters,
+            null_mut(),
+            0,
+        );
+        pg_sys::ExecutorStart(running, 0);
+        let slots = std::iter::repeat_with(|| pg_sys::ExecProcNode((*running).planstate));
+        slots
+            .take_while(|slot| !slot.is_null() && u32::from((**slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0)
+            .for_each(row);
+        pg_sys::ExecutorFinish(running);
+        pg_sys::ExecutorEnd(running);
+        pg_sys::FreeQueryDesc(running);
+        pg_sys::PopActiveSnapshot();
+    }
+}

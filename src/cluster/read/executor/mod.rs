@@ -1,0 +1,14 @@
+//! The plan nodes that read and lock rows on other nodes.
+//!
+//! - [`scan`] is DistributedScan. It [`fetch`]es [`rows`] from other nodes and from [`local`] execution, with [`numeric_state`]s.
+//! - [`row_locks`] is ClusterLock.
+//! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
+
+mod fetch;
+mod local;
+mod numeric_state;
+pub mod participants;
+pub mod remote_explain;
+pub mod row_locks;
+mod rows;
+pub mod scan;

@@ -1,0 +1,117 @@
+//! EXPLAIN ANALYZE on other nodes: they instrument the remote query, and the coordinator fetches their plans after the rows.
+
+use crate::cluster::connection::Link;
+use crate::cluster::map::NodeId;
+use crate::pg::error::OrochiError;
+use crate::pg::node::Ref;
+use pgrx::pg_sys::{self, ExplainState, InstrumentOption, QueryDesc};
+use pgrx::prelude::*;
+use std::cell::{Cell, RefCell};
+use std::ffi::{CStr, CString};
+use std::ptr;
+
+thread_local! {
+    /// The instrumentation options for the next query of this session.
+    static WANTED: Cell<i32> = const { Cell::new(0) };
+    /// The instrumented query.
+    static NOTING: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
+    static NOTED: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Has a node instrument its next query.
+pub fn request(link: &Link, instruments: i32) -> Result<(), OrochiError> {
+    link.start_reading(&format!("SELECT orochi_internal.explain_next({instruments})"))?;
+    link.end().map(drop)
+}
+
+/// The node's plan, once all rows have been read.
+pub fn fetch(link: &Link) -> Result<(NodeId, String), OrochiError> {
+    link.start_reading("SELECT orochi_internal.last_explained()")?;
+    let answer = link.end()?;
+    let text = answer.as_ref().and_then(|answer| answer.value(0, 0)).unwrap_or_default();
+    Ok((link.node().id, text.to_string_lossy().into_owned()))
+}
+
+/// Writes a node's plan as an indented property.
+pub fn show(name: &str, plan: &str, out: Ref<ExplainState>) {
+    let is_text = out.format == pg_sys::ExplainFormat::EXPLAIN_FORMAT_TEXT;
+    let indent = " ".repeat(if is_text { 2 * out.indent.unsigned_abs() as usize + 4 } else { 0 });
+    property(name, &plan.lines().map(|line| format!("\n{indent}{line}")).collect::<String>(), out);
+}
+
+pub fn property(name: &str, text: &str, out: Ref<ExplainState>) {
+    if let (Ok(name), Ok(text)) = (CString::new(name), CString::new(text)) {
+        // SAFETY: both strings are terminated, and are copied.
+        unsafe { pg_sys::ExplainPropertyText(name.as_ptr(), text.as_ptr(), out.raw()) };
+    }
+}
+
+/// Whether the query that starts has to be told to [`begin`]. Raises nothing.
+pub fn is_wanted() -> bool {
+    WANTED.get() != 0
+}
+
+/// Has a query that is about to start note how it is executed. Raises nothing.
+///
+/// # Safety
+/// `query` must be valid.
+pub unsafe fn begin(query: *mut QueryDesc) {
+    // SAFETY: the executor reads the options only when it starts.
+    unsafe { (*query).instrument_options |= WANTED.take() };
+    NOTING.set(query);
+}
+
+/// Whether [`end`] has to be called for a query that is complete. Raises nothing.
+pub fn is_noting(query: *mut QueryDesc) -> bool {
+    !query.is_null() && NOTING.get() == query
+}
+
+/// Keeps what a query has noted.
+///
+/// # Safety
+/// `query` must be complete, and not have ended.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn end(query: *mut QueryDesc) {
+    NOTING.set(ptr::null_mut());
+    // SAFETY: ExecutorEnd has not run yet.
+    NOTED.set(unsafe { plan_text(query, true) });
+}
+
+/// The plan of a query, with what it has noted.
+///
+/// # Safety
+/// `query` must have started, and not have ended.
+pub unsafe fn plan_text(query: *mut QueryDesc, costs: bool) -> String {
+    // SAFETY: the same calls as in auto_explain. The text ends with a line feed and is terminated.
+    unsafe {
+        let out = pg_sys::NewExplainState();
+        let has = |option: InstrumentOption::Type| (*query).instrument_options & option as i32 != 0;
+        ((*out).analyze, (*out).costs) = ((*query).instrument_options != 0, costs);
+        (*out).timing = has(InstrumentOption::INSTRUMENT_TIMER);
+        (*out).buffers = has(InstrumentOption::INSTRUMENT_BUFFERS);
+        (*out).wal = has(InstrumentOption::INSTRUMENT_WAL);
+        pg_sys::ExplainBeginOutput(out);
+        pg_sys::ExplainPrintPlan(out, query);
+        pg_sys::ExplainEndOutput(out);
+        CStr::from_ptr((*(*out).str_).data).to_string_lossy().into_owned()
+    }
+}
+
+/// Has the next query of this session note how it is executed.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.explain_next(instruments int) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn explain_next(instruments: i32) {
+    NOTED.take();
+    WANTED.set(instruments & InstrumentOption::INSTRUMENT_ALL as i32);
+}
+
+/// What it has noted, as EXPLAIN ANALYZE says it.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.last_explained() RETURNS text
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn last_explained() -> String {
+    NOTED.take()
+}

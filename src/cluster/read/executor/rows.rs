@@ -1,0 +1,225 @@
+//! The rows that nodes have returned. They are buffered until the scan ends, beyond `work_mem` in a temporary file.
+
+use super::{numeric_state, row_locks};
+use crate::cluster::codec::{Decoder, Encoder};
+use crate::cluster::connection::Shape;
+use crate::cluster::map::NodeId;
+use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery};
+use crate::pg::error::OrochiError;
+use crate::pg::libpq::Answer;
+use crate::pg::memory::new_context;
+use crate::pg::{catalog, compat, values};
+use pgrx::IntoDatum;
+use pgrx::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
+use std::ffi::CStr;
+
+struct Column {
+    /// In the scan's rows, counted from 0.
+    position: usize,
+    format: ColumnFormat,
+    /// The type of the value, or of the sum.
+    kind: Oid,
+    decoder: Decoder,
+}
+
+/// Invariant: the descriptor, the store and the memory context live until [`RowBuffer::end`] or the end of the query.
+pub struct RowBuffer {
+    store: *mut Tuplestorestate,
+    descriptor: TupleDesc,
+    row_memory: pg_sys::MemoryContext,
+    columns: Vec<Column>,
+    values: Vec<Datum>,
+    nulls: Vec<bool>,
+    /// The table and its reader, if rows are yet to be locked.
+    locked_table: Option<(Oid, Oid)>,
+    /// Then the shard number and the ctid of each row.
+    locations: Vec<(u32, ItemPointerData)>,
+    returned: usize,
+}
+
+impl RowBuffer {
+    /// # Safety
+    /// The current memory context must be the query's, and `descriptor` that of the scan's rows.
+    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Result<Self, OrochiError> {
+        // SAFETY: the scan slot keeps its descriptor.
+        let attributes = unsafe { compat::attributes(descriptor) };
+        let columns = query.columns.iter().map(|&(number, format)| {
+            let position = number as usize - 1;
+            let attribute = &attributes[position];
+            if [pg_sys::MONEYOID, pg_sys::MONEYARRAYOID].contains(&attribute.atttypid) {
+                return Err(OrochiError::Unsupported {
+                    what: "columns of type money cannot be read from other nodes".into(),
+                    hint: Some("Their text depends on the session's locale; use numeric."),
+                });
+            }
+            let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
+            Ok(Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) })
+        });
+        let columns = columns.collect::<Result<_, _>>()?;
+        let (values, nulls) =
+            attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
+        let locked_table = query.locking.is_some_and(Locking::is_deferred).then_some((query.table, query.reader));
+        // SAFETY: both are allocated in the query's memory context.
+        let (store, row_memory) = unsafe {
+            (
+                pg_sys::tuplestore_begin_heap(true, false, pg_sys::work_mem),
+                new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
+            )
+        };
+        Ok(Self {
+            store,
+            descriptor,
+            row_memory,
+            columns,
+            values,
+            nulls,
+            locked_table,
+            locations: Vec::new(),
+            returned: 0,
+        })
+    }
+
+    /// The types of the columns that nodes send.
+    pub fn shape(&self) -> Shape {
+        // SAFETY: the type's invariant.
+        let attributes = unsafe { compat::attributes(self.descriptor) };
+        Shape::of(self.columns.iter().map(|column| &attributes[column.position]))
+    }
+
+    /// # Safety
+    /// `slot` must hold a row of the remote query.
+    pub unsafe fn add_local(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
+        // SAFETY: all values are fetched first, and each is converted unless it has the column's representation. A count is a bigint.
+        unsafe {
+            let attributes = compat::attributes((*slot).tts_tupleDescriptor);
+            values::fetch_columns(slot, attributes.len());
+            let value = |index: usize| (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index));
+            let convert = |column: &mut Column, index: usize| match attributes[index].atttypid {
+                kind if kind == column.kind || catalog::base_type(kind) == catalog::base_type(column.kind) => {
+                    value(index)
+                }
+                kind => Some(column.decoder.decode(Encoder::new(kind).encode(value(index)?))),
+            };
+            self.add(convert, |index| value(index).map(|count| count.value() as i64))
+        }
+    }
+
+    pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
+        let width = self.columns.iter().map(|column| column.format.width()).sum::<usize>();
+        let unexpected = || OrochiError::Internal(format!("node {node} has returned unexpected columns"));
+        for row in 0..answer.rows() {
+            if answer.columns() != width + if self.locked_table.is_some() { 2 } else { 0 } {
+                return Err(unexpected());
+            }
+            let text = |index| answer.value(row, index).and_then(|text: &CStr| text.to_str().ok());
+            if let Some(table) = self.locked_table {
+                let (shard, tid) = text(width)
+                    .and_then(|shard| shard.parse().ok())
+                    .zip(text(width + 1).and_then(parse_tid))
+                    .ok_or_else(unexpected)?;
+                self.locations.push((row_locks::shard_number(node, shard, table)?, tid));
+            }
+            // SAFETY: each value comes from its column's decoder.
+            unsafe {
+                self.add(
+                    |column, index| Some(column.decoder.decode(answer.value(row, index)?)),
+                    |index| text(index)?.parse().ok(),
+                )?
+            };
+        }
+        Ok(())
+    }
+
+    /// Both functions get the index of a result column.
+    ///
+    /// # Safety
+    /// `value` must return values of the column's `kind`.
+    unsafe fn add(
+        &mut self,
+        value: impl Fn(&mut Column, usize) -> Option<Datum>,
+        count: impl Fn(usize) -> Option<i64>,
+    ) -> Result<(), OrochiError> {
+        // SAFETY: a sum is a numeric, and the store copies the row before its memory is reset.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo(self.row_memory);
+            let mut end = 0;
+            for column in &mut self.columns {
+                end += column.format.width();
+                let mut found = value(column, end - 1);
+                if let Some(sum) = found.filter(|_| column.format != ColumnFormat::Value) {
+                    let sum = pgrx::varlena_to_byte_slice(
+                        pg_sys::OidSendFunctionCall(pg_sys::F_NUMERIC_SEND.into(), sum).cast(),
+                    );
+                    let state = count(end - 2).and_then(|count| numeric_state::state(column.format, count, sum));
+                    found = state
+                        .ok_or_else(|| OrochiError::Internal("a node has returned a malformed partial sum".into()))?
+                        .into_datum();
+                }
+                (self.values[column.position], self.nulls[column.position]) =
+                    (found.unwrap_or(Datum::null()), found.is_none());
+            }
+            pg_sys::tuplestore_putvalues(
+                self.store,
+                self.descriptor,
+                self.values.as_mut_ptr(),
+                self.nulls.as_mut_ptr(),
+            );
+            pg_sys::MemoryContextSwitchTo(before);
+            pg_sys::MemoryContextReset(self.row_memory);
+        }
+        Ok(())
+    }
+
+    /// Stores the next row in a slot, or clears it.
+    ///
+    /// # Safety
+    /// `slot` must be the scan's, for minimal tuples.
+    pub unsafe fn next(&mut self, slot: *mut TupleTableSlot, table: Oid) {
+        // SAFETY: the slot has the store's descriptor.
+        unsafe {
+            pg_sys::tuplestore_gettupleslot(self.store, true, false, slot);
+            (*slot).tts_tableOid = table;
+            if let Some((shard, tid)) = self.locations.get(self.returned) {
+                ((*slot).tts_tableOid, (*slot).tts_tid) = (Oid::from(*shard), *tid);
+            }
+        }
+        self.returned += 1;
+    }
+
+    pub fn rewind(&mut self) {
+        self.returned = 0;
+        // SAFETY: the type's invariant.
+        unsafe { pg_sys::tuplestore_rescan(self.store) }
+    }
+
+    /// The scan slot must have been cleared, here and in [`Self::end`].
+    pub fn clear(&mut self) {
+        (self.returned, self.locations) = (0, Vec::new());
+        // SAFETY: the type's invariant.
+        unsafe { pg_sys::tuplestore_clear(self.store) }
+    }
+
+    pub fn end(self) {
+        // SAFETY: the type's invariant, until now.
+        unsafe { pg_sys::tuplestore_end(self.store) }
+    }
+}
+
+/// The value of a NOT NULL column that is not fetched. JIT-compiled code trusts the constraint when it looks for later columns.
+fn filler(column: &pg_sys::FormData_pg_attribute) -> Option<Datum> {
+    // SAFETY: allocates in the current memory context.
+    column.attnotnull.then(|| unsafe {
+        match column.attlen {
+            _ if column.attbyval => Datum::null(),
+            -1 => Datum::from(pg_sys::cstring_to_text(c"".as_ptr())),
+            length => Datum::from(pg_sys::palloc0(length.max(1) as usize)),
+        }
+    })
+}
+
+fn parse_tid(text: &str) -> Option<ItemPointerData> {
+    let (block, offset) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
+    let mut tid = ItemPointerData::default();
+    pgrx::itemptr::item_pointer_set_all(&mut tid, block.parse().ok()?, offset.parse().ok()?);
+    Some(tid)
+}

@@ -1,0 +1,174 @@
+//! DistributedScan. It returns the rows of its child plan, which reads the coordinator's shards, and then fetches those of the other nodes.
+//! Without a child plan, all nodes run the remote query at once.
+
+use super::fetch::Fetcher;
+use super::remote_explain::{property, show};
+use super::rows::RowBuffer;
+use crate::cluster::map;
+use crate::cluster::read::remote_query::Locking;
+use crate::execution::custom_node::{self, Methods};
+use crate::pg::compat::{custom_scan, pointers};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{error_fields, unguarded};
+use pgrx::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot};
+use pgrx::{PgSqlErrorCode, pg_guard};
+
+custom_node::named_node!(c"DistributedScan", State);
+
+static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
+    CustomName: NAME.as_ptr(),
+    BeginCustomScan: Some(begin),
+    ExecCustomScan: Some(execute),
+    EndCustomScan: Some(end),
+    ReScanCustomScan: Some(rescan),
+    ExplainCustomScan: Some(explain),
+    ..custom_node::NO_METHODS
+});
+
+pub struct State {
+    fetcher: Fetcher,
+    child: Option<*mut PlanState>,
+    has_local_rows: bool,
+    is_child_done: bool,
+    /// Created by the first fetch.
+    rows: Option<RowBuffer>,
+    /// `rows` are those for the current parameters.
+    is_fetched: bool,
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
+    // SAFETY: core creates nodes in the query's memory context.
+    unsafe {
+        let node = custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast::<CustomScanState>();
+        custom_scan::set_slot_ops(node, &raw const pg_sys::TTSOpsMinimalTuple);
+        node.cast()
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
+    // SAFETY: core has initialised the node from a CustomScan, which has at most one child.
+    unsafe {
+        custom_scan::apply_slot_ops(node, estate, &raw const pg_sys::TTSOpsMinimalTuple);
+        let children = pointers::<pg_sys::Plan>((*(*node).ss.ps.plan.cast::<CustomScan>()).custom_plans);
+        let child = children.first().map(|child| pg_sys::ExecInitNode(*child, estate, flags));
+        (*node).custom_ps = crate::pg::compat::list(child);
+        // Rows come in the child's slots or in our own.
+        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
+        let fetcher = Fetcher::new(node.cast());
+        custom_node::set_state(
+            node,
+            State { fetcher, child, has_local_rows: false, is_child_done: false, rows: None, is_fetched: false },
+        );
+    }
+}
+
+/// Not guarded: errors of the child, the filter and the projection pass through this frame, which owns nothing.
+unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
+    // SAFETY: the node has begun, and its child does not use its state.
+    unsafe {
+        let Some(state) = custom_node::known_state::<State>(node) else { return std::ptr::null_mut() };
+        if let Some(child) = state.child.filter(|_| !state.is_child_done) {
+            if !(*child).chgParam.is_null() {
+                unguarded::ExecReScan(child);
+            }
+            let slot = (*child).ExecProcNode.map_or(std::ptr::null_mut(), |next| next(child));
+            if !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0 {
+                state.has_local_rows = true;
+                return slot;
+            }
+            state.is_child_done = true;
+        }
+        // EvalPlanQual rechecks one local row. In a join that may be another table's, whose partner from another node is not kept.
+        if let Some(locking) = state.fetcher.query.locking.filter(|_| !(*(*node).ss.ps.state).es_epq_active.is_null()) {
+            if locking == Locking::AfterJoin && !state.has_local_rows {
+                refuse_recheck();
+            }
+            return pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
+        }
+        custom_node::computed_row(node, next_remote_row)
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn refuse_recheck() {
+    OrochiError::NotDone {
+        what: "could not lock a row due to a concurrent update".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: "The row is joined with rows on other nodes.".into(),
+        hint: Some("Retry the transaction."),
+    }
+    .raise();
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
+    // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
+    error_fields::keep(|| unsafe {
+        let (State { fetcher, rows, is_fetched, .. }, slot) = (state(scan.cast()), (*scan).ss_ScanTupleSlot);
+        if !*is_fetched {
+            let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
+            let rows =
+                rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query).or_raise());
+            pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
+            map::current().or_raise().into_iter().for_each(|map| fetcher.fetch(&map, rows).or_raise());
+            pg_sys::MemoryContextSwitchTo(before);
+            *is_fetched = true;
+        }
+        rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table));
+        slot
+    })
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
+    // SAFETY: the node has begun, and ExecScanReScan clears the scan slot before the buffer is.
+    unsafe {
+        pg_sys::ExecScanReScan(&raw mut (*node).ss);
+        let (state, changed) = (state(node), (*node).ss.ps.chgParam);
+        (state.is_child_done, state.has_local_rows) = (false, false);
+        let is_stale = !changed.is_null()
+            && state
+                .fetcher
+                .query
+                .executor_parameters()
+                .into_iter()
+                .any(|number| pg_sys::bms_is_member(number, changed));
+        state.is_fetched &= !is_stale;
+        state.rows.iter_mut().for_each(if is_stale { RowBuffer::clear } else { RowBuffer::rewind });
+        state.child.into_iter().for_each(|child| custom_node::rescan_child(node, child));
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
+    // SAFETY: the node has begun, and its slot is cleared before the buffer is freed.
+    unsafe {
+        pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
+        custom_node::end::<State>(node, |state| state.rows.take().into_iter().for_each(RowBuffer::end));
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn explain(
+    node: *mut CustomScanState,
+    _ancestors: *mut pg_sys::List,
+    out: *mut pg_sys::ExplainState,
+) {
+    const LOCAL_PLAN: &str = "Plan Here";
+    let Some(map) = map::current().or_raise() else { return };
+    // SAFETY: the node has begun and is not running, and `out` is core's.
+    let (fetcher, out) = unsafe { (&state(node).fetcher, crate::pg::node::Ref::of(out)) };
+    let mut nodes = fetcher.expected_nodes(&map);
+    let runs_here = nodes.remove(&map.me) && fetcher.query.includes_coordinator;
+    property("Nodes", &nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), out);
+    property("Remote Statement", &fetcher.query.text(map.version, false), out);
+    for (id, plan) in &fetcher.plans {
+        show(&if *id == map.me { LOCAL_PLAN.into() } else { format!("Plan on Node {id}") }, plan, out);
+    }
+    // Otherwise the plan would depend on values that do not exist yet.
+    if !out.analyze && runs_here && fetcher.query.parameters.is_empty() {
+        show(LOCAL_PLAN, &fetcher.local_query(&map).explain(out.costs).or_raise(), out);
+    }
+}

@@ -1,0 +1,66 @@
+//! Costs of reading other nodes, and the size of a distributed table.
+
+use crate::pg::OpenRel;
+use crate::pg::node::{Planner, PlannerRel, Ref};
+use pgrx::pg_sys::{self, Cost, Path};
+
+/// Rows of a table that has no shard here and was never analysed.
+const UNKNOWN_ROWS: f64 = 1000.0;
+/// PostgreSQL assumes this size for a smaller heap that was never vacuumed or analysed, and autovacuum never visits shards of a few rows.
+const ASSUMED_PAGES: pg_sys::BlockNumber = 10;
+
+/// A cached query on one node.
+pub fn lookup_cost() -> Cost {
+    // SAFETY: reads a setting of this process.
+    10.0 * unsafe { pg_sys::seq_page_cost }
+}
+
+/// A query on all nodes, with their snapshots.
+pub fn fan_out_cost() -> Cost {
+    10.0 * lookup_cost()
+}
+
+pub fn transfer_cost(rows: f64) -> Cost {
+    // SAFETY: reads a setting of this process.
+    rows * 10.0 * unsafe { pg_sys::cpu_tuple_cost }
+}
+
+pub fn operator_cost(rows: f64) -> Cost {
+    // SAFETY: reads a setting of this process.
+    rows * unsafe { pg_sys::cpu_operator_cost }
+}
+
+/// The actual number of pages in the query's tables on this node.
+pub fn local_pages(root: Planner) -> f64 {
+    let is_assumed = |rel: &PlannerRel| {
+        rel.rtekind == pg_sys::RTEKind::RTE_RELATION && rel.pages == ASSUMED_PAGES && !rel.is_dummy()
+    };
+    let missing = root.base_rels().into_iter().filter(is_assumed).map(|rel| {
+        let table = OpenRel::table(root.entry(rel).relid, pg_sys::NoLock);
+        // SAFETY: the table is open.
+        let is_heap = unsafe { (*table.rel().raw()).rd_tableam == pg_sys::GetHeapamTableAmRoutine() };
+        if is_heap { ASSUMED_PAGES.saturating_sub(table.rel().physical_blocks()) } else { 0 }
+    });
+    root.total_table_pages - missing.map(f64::from).sum::<f64>()
+}
+
+/// Estimates a whole table as `scale` times its local shards, or from the parent's statistics if none of them is read.
+pub fn set_table_size(root: Planner, rel: PlannerRel, local: Option<Ref<Path>>, scale: f64) {
+    let (tuples, rows, width) = match local {
+        Some(local) => (rel.tuples * scale, local.rows * scale, rel.target().width),
+        None => {
+            let measured = OpenRel::table(root.entry(rel).relid, pg_sys::NoLock).rel().measured_rows();
+            let tuples = measured.map(|(_, rows)| rows).filter(|rows| *rows > 0.0).unwrap_or(UNKNOWN_ROWS);
+            // SAFETY: a catalog lookup.
+            let widths = rel
+                .target()
+                .expressions()
+                .into_iter()
+                .map(|column| unsafe { pg_sys::get_typavgwidth(column.result_type(), column.typmod()) });
+            (tuples, tuples * root.selectivity(rel.restrictions().into_iter().map(Ref::node)), widths.sum())
+        }
+    };
+    // SAFETY: estimates, which may have any value.
+    unsafe { ((*rel.raw()).tuples, (*rel.target().raw()).width) = (tuples, width) };
+    rel.set_rows(rows);
+}

@@ -1,0 +1,83 @@
+//! The base relations that nodes can join with their shards: reference tables, and subqueries grouped by the distribution column.
+
+use super::path::ScanPath;
+use super::predicate_pushdown::Deparser;
+use super::relation::{self, Annotation, Filter, KeyColumn, KeyGrouping, Sharding, ShippedRel, Source};
+use super::select;
+use crate::cluster::definition::Distribution;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, field, relids};
+use pgrx::pg_sys::{self, RTEKind, RelOptKind};
+use std::rc::Rc;
+
+/// One side of a join, if nodes can compute it.
+pub fn shipped(root: Planner, rel: PlannerRel) -> Option<Rc<ShippedRel>> {
+    if rel.fdw_private.is_null() && rel.fdwroutine.is_null() && rel.reloptkind == RelOptKind::RELOPT_BASEREL {
+        let found = relation::in_context_of(rel, || reference_table(root, rel).or_else(|| grouped_subquery(root, rel)));
+        found.map_or(Annotation::Unshippable, |found| Annotation::Shipped(Rc::new(found))).attach(rel);
+    }
+    ShippedRel::of(rel)
+}
+
+/// Whether nodes can check all conditions of a base relation.
+pub fn is_shippable(root: Planner, rel: PlannerRel) -> bool {
+    let deparser = Deparser::new(root, relids!(rel.relids));
+    root.only_reads()
+        && root.query().resultRelation != rel.index()
+        && rel.reloptkind == RelOptKind::RELOPT_BASEREL
+        && root.entry(rel).tablesample.is_null()
+        && rel.lateral_relids.is_null()
+        && rel
+            .restrictions()
+            .iter()
+            .all(|restriction| !restriction.pseudoconstant && deparser.is_shippable(restriction.condition()))
+}
+
+fn reference_table(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
+    let entry = root.entry(rel);
+    let is_table =
+        entry.rtekind == RTEKind::RTE_RELATION && entry.relkind as u8 == pg_sys::RELKIND_RELATION && !entry.inh;
+    let is_reference = is_table && Distribution::of(entry.relid) == Some(Distribution::Reference);
+    (is_reference && is_shippable(root, rel)).then(|| ShippedRel::of_base_rel(root, rel))
+}
+
+fn grouped_subquery(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
+    let grouping = sole_grouping(rel).filter(|_| !root.entry(rel).security_barrier && is_shippable(root, rel))?;
+    let (input, outputs) = (grouping.input.clone(), grouping.outputs());
+    select::of_groups(&grouping, &outputs, Vec::new())?;
+    let keys = (1..).zip(outputs).filter(|(_, output)| grouping.distribution_column.is(*output));
+    let keys =
+        keys.map(|(column, _)| KeyColumn { relation: rel.index(), column, ..grouping.distribution_column }).collect();
+    let local = relation::local_copy(rel);
+    local.set_rows(rel.rows * input.local_fraction());
+    let estimate = ScanPath::new(local, None).with_blocking_cost(grouping.cost);
+    local.set_paths([estimate.build(|_| unreachable!("a join with a subquery has no child plan"))], []);
+    local.adopt_paths();
+    Some(ShippedRel {
+        local,
+        sharding: Some(Sharding { keys, ..input.sharding.clone()? }),
+        reader: input.reader,
+        has_policies: input.has_policies,
+        source: Source::Subquery(grouping),
+        filters: rel.restrictions().into_iter().map(|restriction| Filter::Condition(restriction.condition())).collect(),
+        ..ShippedRel::of_base_rel(root, rel)
+    })
+}
+
+/// The aggregation of a planned subquery that does nothing else.
+fn sole_grouping(rel: PlannerRel) -> Option<Rc<KeyGrouping>> {
+    let root = field!(rel.subroot)?;
+    let query = root.query();
+    let does_more = query.hasWindowFuncs
+        || query.has_limit()
+        || [query.distinctClause, root.init_plans, rel.subplan_params].iter().any(|list| !list.is_null());
+    // SAFETY: a list field of a handle's planner state.
+    let [groups] =
+        unsafe { NodeRef::members(root.upper_rels[pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG as usize]) }[..]
+    else {
+        return None;
+    };
+    match Annotation::of(groups.cast()?)? {
+        Annotation::Grouped(grouping) if !does_more => Some(grouping),
+        _ => None,
+    }
+}

@@ -1,0 +1,254 @@
+//! Join pushdown: each node joins its own shards, of co-located tables by their distribution columns, and with reference tables by any column.
+//!
+//! PostgreSQL also plans the join of the coordinator's shards. That path gives the cost, and is the child plan where the local rows may be enough.
+
+use super::path::{self, Chosen, Scan, ScanPath};
+use super::predicate_pushdown::Deparser;
+use super::relation::{self, Annotation, Filter, KeyColumn, Sharding, ShippedRel, Source};
+use super::select::Select;
+use super::{deduplication, estimate, join_inputs, limit_pushdown, partial_aggregates};
+use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
+use crate::cluster::shippable;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, field, items, relids};
+use crate::pg::{catalog, compat};
+use pgrx::pg_sys::JoinType::{self, JOIN_ANTI, JOIN_INNER, JOIN_LEFT, JOIN_RIGHT, JOIN_SEMI};
+use pgrx::pg_sys::{self, Path, RestrictInfo, Var};
+use std::rc::Rc;
+
+/// One way to form a join relation from two others.
+#[derive(Clone, Copy)]
+pub struct Join {
+    pub root: Planner,
+    pub output: PlannerRel,
+    pub kind: JoinType::Type,
+    pub extra: Ref<pg_sys::JoinPathExtraData>,
+}
+
+impl Join {
+    pub fn add_path(self, sides: [PlannerRel; 2]) {
+        let Self { root, output, .. } = self;
+        let is_plain = output.reloptkind == pg_sys::RelOptKind::RELOPT_JOINREL
+            && output.fdwroutine.is_null()
+            && output.lateral_relids.is_null()
+            && !root.hasPseudoConstantQuals;
+        if !is_plain || matches!(Annotation::of(output), Some(Annotation::Unshippable)) {
+            return;
+        }
+        self.annotate(sides);
+        let Some(join) = ShippedRel::of(output).filter(|join| !join.is_replicated() && !join.has_spurious_nulls) else {
+            return;
+        };
+        let mut path = ScanPath::new(output, join.local.paths().first().copied());
+        if join.has_single_key() {
+            path.total_cost -= estimate::fan_out_cost() - estimate::lookup_cost() / 2.0;
+        }
+        let includes_coordinator =
+            !(join.has_single_key() || limit_pushdown::may_stop_early(root)) || !join.subqueries().is_empty();
+        if includes_coordinator {
+            (path.local, path.startup_cost) = (None, path.total_cost);
+        }
+        // A round trip for each row saves little if there are as few rows as estimated, and takes minutes if not.
+        output.set_paths(output.paths().into_iter().filter(|path| !is_lookup_loop(*path)), output.partial_paths());
+        let path = path.build(move |chosen| {
+            let query = remote_query(&chosen, &join)
+                .unwrap_or_else(|| OrochiError::Internal("could not deparse a pushed down join".into()).raise());
+            join.keep_privilege_checks();
+            Scan {
+                query: RemoteQuery { includes_coordinator, ..query },
+                columns: Some(chosen.outputs),
+                filter: Vec::new(),
+            }
+        });
+        // SAFETY: a new path of this relation, whose handle is not used again.
+        unsafe { pg_sys::add_path(output.raw(), path.raw()) };
+    }
+
+    /// Records that nodes can compute the join, if these two sides show it.
+    fn annotate(self, sides: [PlannerRel; 2]) -> Option<()> {
+        let [outer, inner] = [join_inputs::shipped(self.root, sides[0])?, join_inputs::shipped(self.root, sides[1])?];
+        let mut join = match self.kind {
+            JOIN_RIGHT => Self { kind: JOIN_LEFT, ..self }.combine(&inner, &outer),
+            _ => self.combine(&outer, &inner),
+        }?;
+        if Annotation::of(self.output).is_none() {
+            if !join.is_replicated() {
+                join.local = relation::local_copy(self.output);
+                join.local.set_paths([], []);
+            }
+            Annotation::Shipped(Rc::new(join)).attach(self.output);
+        }
+        let join = ShippedRel::of(self.output).filter(|join| !join.is_replicated())?;
+        self.plan_local_shards(join.local, [&outer, &inner]);
+        Some(())
+    }
+
+    fn combine(self, left: &Rc<ShippedRel>, right: &Rc<ShippedRel>) -> Option<ShippedRel> {
+        let Self { root, output, kind, extra } = self;
+        if ![JOIN_INNER, JOIN_LEFT, JOIN_SEMI, JOIN_ANTI].contains(&kind) || left.reader != right.reader {
+            return None;
+        }
+        let (visible, tables) = (left.visible.union(right.visible), left.tables.union(right.tables));
+        let deparser = Deparser::new(root, visible);
+        let is_where = |clause: &Ref<RestrictInfo>| {
+            matches!(kind, JOIN_LEFT | JOIN_ANTI)
+                && (clause.is_pushed_down || !relids!(clause.required_relids).is_subset(relids!(output.relids)))
+        };
+        let (after, on): (Vec<_>, Vec<_>) = items!(extra.restrictlist, RestrictInfo).partition(is_where);
+        let has_spurious_nulls = kind != JOIN_INNER && left.is_replicated() && !right.is_replicated();
+        let sharding = match (&left.sharding, &right.sharding) {
+            (Some(one), Some(other)) if !self.is_colocated(one, other, &on) => return None,
+            (Some(one), Some(other)) if kind == JOIN_INNER => {
+                let filtered = if left.has_single_key() || other.key_filter.is_none() { one } else { other };
+                Some(Sharding { keys: [&one.keys[..], &other.keys].concat(), ..filtered.clone() })
+            }
+            (None, Some(other)) if has_spurious_nulls => {
+                let is_harmless = kind == JOIN_LEFT
+                    && after.is_empty()
+                    && root.is_covered_by(output)
+                    && partial_aggregates::ignore_null_rows(root, right.tables);
+                Some(is_harmless.then(|| Sharding { keys: Vec::new(), key_filter: None, ..other.clone() })?)
+            }
+            (one, other) => one.clone().or_else(|| other.clone()),
+        };
+        let is_shippable =
+            |clause: &Ref<RestrictInfo>| !clause.pseudoconstant && deparser.is_shippable(clause.condition());
+        if !on.iter().chain(&after).all(is_shippable) || kind == JOIN_ANTI && !after.is_empty() {
+            return None;
+        }
+        let [after, on] = [after, on]
+            .map(|clauses| clauses.into_iter().map(|clause| Filter::Condition(clause.condition())).collect::<Vec<_>>());
+        let sides = [left.clone(), right.clone()];
+        let (source, visible, filters) = match kind {
+            JOIN_INNER => (Source::Join { sides, on, is_outer: false }, visible, right.filters.clone()),
+            JOIN_LEFT => {
+                (Source::Join { sides, on: [on, right.filters.clone()].concat(), is_outer: true }, visible, after)
+            }
+            _ => (
+                left.source.clone(),
+                left.visible,
+                vec![Filter::Exists { rows: right.clone(), on, is_negated: kind == JOIN_ANTI }],
+            ),
+        };
+        let is_column = |value: NodeRef| {
+            value.cast::<Var>().is_some_and(|column| {
+                column.varattno > 0 && visible.contains(column.varno) && shippable::is_transferable(column.vartype)
+            })
+        };
+        output.target().expressions().into_iter().all(is_column).then(|| ShippedRel {
+            rel: output,
+            local: output,
+            sharding,
+            reader: left.reader,
+            has_policies: left.has_policies || right.has_policies,
+            tables,
+            visible,
+            source,
+            filters: [left.filters.clone(), filters].concat(),
+            has_spurious_nulls,
+        })
+    }
+
+    /// Whether rows that match are on the same node.
+    fn is_colocated(self, left: &Sharding, right: &Sharding, on: &[Ref<RestrictInfo>]) -> bool {
+        let are_equal = |one: &KeyColumn, other: &KeyColumn| {
+            let mut equated = on.iter().filter_map(|clause| one.key.equated(clause.condition()));
+            one.key.family == other.key.family
+                && (equated.any(|[a, b]| one.is(a) && other.is(b) || one.is(b) && other.is(a))
+                    || self.kind == JOIN_INNER && are_equivalent(self.root, one, other))
+        };
+        left.group == right.group && left.keys.iter().any(|one| right.keys.iter().any(|other| are_equal(one, other)))
+    }
+
+    /// Has PostgreSQL join the coordinator's rows of both sides, and keeps the result in `best` if it is cheaper than what that has.
+    fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) {
+        let Self { root, output, kind, extra } = self;
+        let preserved = match kind {
+            JOIN_LEFT | JOIN_ANTI => &sides[..1],
+            JOIN_RIGHT => &sides[1..],
+            _ => &sides,
+        };
+        if preserved.iter().any(|side| side.is_empty_locally()) {
+            return;
+        }
+        // `add_path` frees paths that it rejects, and those of `best` are in use.
+        let candidate = relation::local_copy(output);
+        candidate.set_paths([], []);
+        candidate.set_rows(
+            output.rows
+                * sides
+                    .iter()
+                    .filter(|side| !side.is_replicated())
+                    .map(|side| side.local_fraction())
+                    .fold(1.0, f64::min),
+        );
+        let [outer, inner] = sides.map(|side| side.local);
+        // SAFETY: the arguments of the hook's caller, with copies of its three relations. Both inputs have paths.
+        unsafe {
+            [outer, inner]
+                .into_iter()
+                .filter(|side| side.pathlist.is_null())
+                .for_each(|side| pg_sys::mark_dummy_rel(side.raw()));
+            (*candidate.raw()).ppilist = std::ptr::null_mut();
+            (*candidate.raw()).consider_parallel = outer.consider_parallel
+                && inner.consider_parallel
+                && [extra.restrictlist, output.target().exprs]
+                    .iter()
+                    .all(|list| pg_sys::is_parallel_safe(root.raw(), list.cast()));
+            pg_sys::add_paths_to_joinrel(
+                root.raw(),
+                candidate.raw(),
+                outer.raw(),
+                inner.raw(),
+                kind,
+                extra.sjinfo,
+                extra.restrictlist,
+            );
+            pg_sys::generate_gather_paths(root.raw(), candidate.raw(), false);
+        }
+        let Some(cheapest) = candidate.paths().into_iter().find(|path| path.param_info.is_null()) else { return };
+        if best.paths().first().is_none_or(|known| cheapest.total_cost < known.total_cost) {
+            best.set_rows(candidate.rows);
+            // SAFETY: the flag goes with the paths that are taken over.
+            unsafe { (*best.raw()).consider_parallel = candidate.consider_parallel };
+            best.set_paths([cheapest], candidate.partial_paths().into_iter().take(1));
+            best.adopt_paths();
+        }
+    }
+}
+
+/// Whether the query makes two keys equal through a third column or a constant, by operators that agree with their hash.
+fn are_equivalent(root: Planner, one: &KeyColumn, other: &KeyColumn) -> bool {
+    items!(root.eq_classes, EquivalenceClass).any(|class| {
+        let has = |key: &KeyColumn| {
+            let members = items!(class.ec_members, EquivalenceMember).filter(|member| !member.em_is_child);
+            members
+                .filter_map(|member| child!(member.em_expr))
+                .any(|member| key.is(member) && !compat::is_nullable_by_join(member.without_relabeling()))
+        };
+        // SAFETY: catalog lookups, and `ec_opfamilies` is a list of OIDs.
+        let agrees_with_hash = || unsafe {
+            let strategy = pg_sys::HTEqualStrategyNumber as i16;
+            let equality =
+                pg_sys::get_opfamily_member(one.key.family, one.key.hashed_type, other.key.hashed_type, strategy);
+            compat::oid_list(class.ec_opfamilies).into_iter().any(|family| pg_sys::op_in_opfamily(equality, family))
+        };
+        !class.ec_has_volatile
+            && has(one)
+            && has(other)
+            && catalog::is_deterministic(class.ec_collation)
+            && agrees_with_hash()
+    })
+}
+
+fn is_lookup_loop(path: Ref<Path>) -> bool {
+    let inner = path.node().cast::<pg_sys::NestPath>().and_then(|join| field!(join.jpath.innerjoinpath));
+    inner.is_some_and(|inner| path::is_distributed(inner) && !inner.param_info.is_null())
+}
+
+fn remote_query(&Chosen { root, rel, ref outputs, .. }: &Chosen, join: &ShippedRel) -> Option<RemoteQuery> {
+    let mut select = Select::new(root, join);
+    let items = select.deparser.deparse_all(outputs)?.into_iter().map(|item| (item, ColumnFormat::Value)).collect();
+    let limit = limit_pushdown::of_rows(root, rel, &mut select.deparser).map(|(clauses, _)| clauses);
+    select.finish(items, &limit.or_else(|| deduplication::clause(root, rel, outputs)).unwrap_or_default())
+}

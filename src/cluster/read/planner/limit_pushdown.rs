@@ -1,0 +1,78 @@
+//! Limit pushdown: with `ORDER BY ... LIMIT`, no node sends more rows than the query can use. The coordinator sorts and limits again.
+
+use super::predicate_pushdown::Deparser;
+use crate::cluster::shippable;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, bigint, child, items, limit_with_offset};
+use pgrx::pg_sys::{self, NodeTag, RelOptKind};
+
+/// With SKIP LOCKED, nodes send so many more rows, to replace those that others have locked.
+const SPARE_ROWS: i64 = 1000;
+
+/// ORDER BY and LIMIT for a relation whose conditions are all shipped. With SKIP LOCKED, also the number of rows in that LIMIT.
+pub fn of_rows(root: Planner, rel: PlannerRel, deparser: &mut Deparser) -> Option<(String, Option<NodeRef>)> {
+    let is_top =
+        matches!(rel.reloptkind, RelOptKind::RELOPT_BASEREL | RelOptKind::RELOPT_JOINREL) && root.is_covered_by(rel);
+    if !is_top || !rel.lateral_relids.is_null() || is_grouped(root) {
+        return None;
+    }
+    let skips_locked = root.row_mark(rel).is_some_and(|mark| mark.waitPolicy == pg_sys::LockWaitPolicy::LockWaitSkip);
+    let count = root.fold(limit_with_offset(needed_rows(root)?, skips_locked.then(|| bigint(SPARE_ROWS))));
+    Some((clauses(root, count, deparser)?, skips_locked.then_some(count)))
+}
+
+/// ORDER BY and LIMIT for groups that are complete on their nodes.
+pub fn of_groups(root: Planner, deparser: &mut Deparser) -> Option<String> {
+    clauses(root, root.fold(needed_rows(root)?), deparser)
+}
+
+/// Whether a query may be satisfied by the first rows that it finds, as with EXISTS and cursors.
+pub fn may_stop_early(root: Planner) -> bool {
+    root.tuple_fraction > 0.0 && root.query().sortClause.is_null() && !is_grouped(root)
+}
+
+fn is_grouped(root: Planner) -> bool {
+    root.hasHavingQual || root.query().is_grouped()
+}
+
+fn needed_rows(root: Planner) -> Option<NodeRef> {
+    let query = root.query();
+    let is_plain = query.commandType == pg_sys::CmdType::CMD_SELECT
+        && query.limitOption == pg_sys::LimitOption::LIMIT_OPTION_COUNT
+        && !query.hasWindowFuncs
+        && !query.hasTargetSRFs
+        && query.distinctClause.is_null()
+        && query.setOperations.is_null();
+    child!(query.limitCount).filter(|_| is_plain).map(|count| limit_with_offset(count, child!(query.limitOffset)))
+}
+
+fn clauses(root: Planner, count: NodeRef, deparser: &mut Deparser) -> Option<String> {
+    let query = root.query();
+    let mut keys = Vec::new();
+    for clause in items!(query.sortClause, SortGroupClause) {
+        let key = query.target_of(clause)?.value();
+        // A constant does not affect the order, and would be read as a column number.
+        if key.tag() == NodeTag::T_Const {
+            continue;
+        }
+        // SAFETY: type cache entries live as long as the process.
+        let operators = unsafe {
+            &*pg_sys::lookup_type_cache(key.result_type(), (pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR) as i32)
+        };
+        let (_, direction) = [(operators.lt_opr, "ASC"), (operators.gt_opr, "DESC")]
+            .into_iter()
+            .find(|(operator, _)| *operator == clause.sortop)?;
+        keys.push((key, direction, if clause.nulls_first { "FIRST" } else { "LAST" }));
+    }
+    // Checked first, so that a failure leaves no unused parameter behind.
+    let is_shippable =
+        |value: NodeRef| deparser.is_shippable(value) && !shippable::contains_oid_alias(value.result_type());
+    if !keys.iter().map(|(key, ..)| *key).chain([count]).all(is_shippable) {
+        return None;
+    }
+    let keys = keys
+        .into_iter()
+        .map(|(key, direction, nulls)| Some(format!("({}) {direction} NULLS {nulls}", deparser.deparse(key)?)));
+    let keys = keys.collect::<Option<Vec<_>>>()?;
+    let order = if keys.is_empty() { String::new() } else { format!(" ORDER BY {}", keys.join(", ")) };
+    Some(format!("{order} LIMIT {}", deparser.deparse(count)?))
+}

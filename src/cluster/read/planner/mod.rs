@@ -1,0 +1,25 @@
+//! Paths that read other nodes. PostgreSQL's executor does whatever they leave, so every query has a plan.
+//!
+//! Each layer uses only those below it:
+//!
+//! 1. [`table_scan`], [`union_all`], [`join_pushdown`] and [`aggregate_pushdown`] add paths.
+//! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`] and [`partial_aggregates`] extend.
+//! 3. [`predicate_pushdown`] deparses expressions. [`path`] builds nodes, and [`estimate`] has their costs.
+//!
+//! [`table_scope`] runs before planning, and [`row_locks`] after it.
+
+pub mod aggregate_pushdown;
+mod deduplication;
+pub mod estimate;
+mod join_inputs;
+pub mod join_pushdown;
+mod limit_pushdown;
+pub mod partial_aggregates;
+pub mod path;
+pub mod predicate_pushdown;
+mod relation;
+pub mod row_locks;
+pub mod select;
+pub mod table_scan;
+pub mod table_scope;
+pub mod union_all;

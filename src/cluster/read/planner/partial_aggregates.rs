@@ -1,0 +1,256 @@
+//! How a node is asked for the transition states of aggregates, and how it plans that.
+//!
+//! Plain SQL is enough if every aggregate of a query has no final function, so that its result is its state, or is a `sum` or `avg` whose
+//! state follows from a count and a sum. Such queries stay vectorised. SQL has no syntax for other states, so the coordinator sends
+//!
+//! ```sql
+//! SELECT k, CASE WHEN stddev(v) IS NULL THEN NULL::bytea END FROM ... GROUP BY 1 HAVING current_setting('partial aggregation') IS NULL
+//! ```
+//!
+//! The CASE gives the column the type of the state. The node's planner recognises the HAVING clause, which would raise an error if it
+//! were executed, and returns the states in these columns.
+
+use super::predicate_pushdown::Deparser;
+use crate::cluster::read::remote_query::ColumnFormat;
+use crate::cluster::shippable;
+use crate::pg::catalog::{self, Aggregate, Function};
+use crate::pg::compat;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, child, children, field, items, null_test};
+use pgrx::FromDatum;
+use pgrx::pg_sys::{self, AggSplit, Aggref, NodeTag, Path, Query, TargetEntry};
+use std::ptr::null_mut;
+
+const MARKER: &str = "partial aggregation";
+
+/// A call that returns its serialised state.
+pub fn state_of(call: Ref<Aggref>) -> NodeRef {
+    let partial = call.copy();
+    // SAFETY: modifies the copy of a call whose transition type the planner has resolved.
+    unsafe { pg_sys::mark_partial_aggref(partial.raw(), AggSplit::AGGSPLIT_INITIAL_SERIAL) };
+    partial.node()
+}
+
+/// The select list for the states of combinable aggregates, and what has to follow GROUP BY.
+pub(super) fn deparse(calls: &[Ref<Aggref>], deparser: &mut Deparser) -> Option<(Vec<(String, ColumnFormat)>, String)> {
+    if !calls.iter().all(|call| has_portable_state(*call)) {
+        return None;
+    }
+    if calls.iter().all(|call| is_own_state(*call) || is_count_and_sum(*call)) {
+        return Some((calls.iter().map(|call| in_plain_sql(*call, deparser)).collect::<Option<_>>()?, String::new()));
+    }
+    let states = calls.iter().map(|call| {
+        let (text, state) =
+            (deparser.deparse(call.node())?, catalog::type_name(catalog::base_type(state_of(*call).result_type())));
+        Some((format!("CASE WHEN {text} IS NULL THEN NULL::{state} END"), ColumnFormat::Value))
+    });
+    Some((states.collect::<Option<_>>()?, format!(" HAVING current_setting('{MARKER}') IS NULL")))
+}
+
+/// The internal state of a polymorphic aggregate may contain the OIDs of its argument types, their collation or enum values.
+fn has_portable_state(call: Ref<Aggref>) -> bool {
+    if call.aggtranstype != pg_sys::INTERNALOID {
+        return shippable::is_transferable(call.aggtranstype);
+    }
+    let is_polymorphic = |kind: &pg_sys::Oid| catalog::type_kind(*kind) == pg_sys::TYPTYPE_PSEUDO;
+    let definition = Function::get(call.aggfnoid);
+    // Sketches hash the labels of enums.
+    let is_sketch = Aggregate::get(call.aggfnoid)
+        .serialize
+        .is_some_and(|function| Function::get(function).name == "hyperloglog_serialize");
+    let is_scalar = |kind| {
+        catalog::type_kind(kind) != pg_sys::TYPTYPE_COMPOSITE && catalog::element_type(kind) == pg_sys::InvalidOid
+    };
+    let is_stable = |kind| {
+        !is_polymorphic(&kind) && (catalog::is_builtin(kind) || is_sketch && is_scalar(catalog::base_type(kind)))
+    };
+    !definition.arguments.iter().any(is_polymorphic)
+        || (is_sketch || catalog::is_builtin(call.inputcollid))
+            && items!(call.args, TargetEntry).all(|argument| is_stable(argument.value().result_type()))
+}
+
+fn is_own_state(call: Ref<Aggref>) -> bool {
+    Aggregate::get(call.aggfnoid).finalize.is_none()
+}
+
+fn is_count_and_sum(call: Ref<Aggref>) -> bool {
+    use pg_sys::*;
+    [F_AVG_INT2, F_AVG_INT4, F_AVG_INT8, F_AVG_FLOAT4, F_AVG_FLOAT8, F_AVG_NUMERIC, F_SUM_INT8, F_SUM_NUMERIC]
+        .contains(&call.aggfnoid.to_u32())
+}
+
+fn in_plain_sql(call: Ref<Aggref>, deparser: &mut Deparser) -> Option<(String, ColumnFormat)> {
+    let whole = deparser.deparse(call.node())?;
+    if is_own_state(call) {
+        return Some((whole, ColumnFormat::Value));
+    }
+    let argument = deparser.deparse(items!(call.args, TargetEntry).next()?.value())?;
+    let filter = match child!(call.aggfilter) {
+        Some(condition) => format!(" FILTER (WHERE {})", deparser.deparse(condition)?),
+        None => String::new(),
+    };
+    let (count, sum) = (format!("count({argument}){filter}"), format!("sum({argument}){filter}"));
+    Some(match call.aggfnoid.to_u32() {
+        pg_sys::F_AVG_INT2 | pg_sys::F_AVG_INT4 => (format!("ARRAY[{count}, COALESCE({sum}, 0)]"), ColumnFormat::Value),
+        // The third element is a sum of squares, which avg does not use.
+        pg_sys::F_AVG_FLOAT4 | pg_sys::F_AVG_FLOAT8 => {
+            (format!("ARRAY[{count}, COALESCE(sum(({argument})::float8){filter}, 0), 0]"), ColumnFormat::Value)
+        }
+        pg_sys::F_AVG_INT8 | pg_sys::F_SUM_INT8 => (format!("{count}, {sum}"), ColumnFormat::IntegerSum),
+        _ => (format!("{count}, {sum}"), ColumnFormat::NumericSum),
+    })
+}
+
+/// Whether a row in which all columns of the `nullable` tables are null adds nothing to a query's aggregation but its group.
+pub(super) fn ignore_null_rows(root: Planner, nullable: Relids) -> bool {
+    fn is_affected(node: NodeRef, nullable: Relids) -> bool {
+        let Some(call) = node.cast::<Aggref>() else {
+            return node.cast::<pg_sys::Var>().is_some_and(|column| nullable.contains(column.varno))
+                || matches!(node.tag(), NodeTag::T_PlaceHolderVar | NodeTag::T_GroupingFunc)
+                || node.any_child(&mut |child| is_affected(child, nullable));
+        };
+        let skips_nulls = Aggregate::get(call.aggfnoid).transition.is_some_and(catalog::is_strict)
+            || is_count_and_sum(call)
+            || [pg_sys::F_SUM_INT2, pg_sys::F_SUM_INT4].contains(&call.aggfnoid.to_u32());
+        // Below IS NOT NULL, PostgreSQL tells false from null.
+        let mut tests = items!(call.args, TargetEntry)
+            .map(|argument| null_test(argument.value(), pg_sys::NullTestType::IS_NOT_NULL));
+        // SAFETY: only reads an expression and a set.
+        !(skips_nulls
+            && tests
+                .any(|test| unsafe { pg_sys::bms_overlap(pg_sys::find_nonnullable_rels(test.raw()), nullable.raw()) }))
+    }
+    let query = root.query();
+    query.hasAggs
+        && !child!(root.processed_tlist)
+            .into_iter()
+            .chain(child!(query.havingQual))
+            .any(|clause| is_affected(clause, nullable))
+}
+
+fn has_marker(query: Ref<Query>) -> Option<bool> {
+    let test = child!(query.havingQual)?.cast::<pg_sys::NullTest>()?;
+    let call = child!(test.arg)?.cast::<pg_sys::FuncExpr>()?;
+    let name =
+        children!(call.args).first()?.cast::<pg_sys::Const>().filter(|name| name.consttype == pg_sys::TEXTOID)?;
+    // SAFETY: the constant is a text, which is a varlena of bytes.
+    Some(unsafe { <&[u8]>::from_datum(name.constvalue, name.constisnull) }? == MARKER.as_bytes())
+}
+
+/// On the node, before planning: replaces each CASE by its aggregate, relabelled as the state's type. Its column gets the empty name, which
+/// no SQL text can give it.
+pub fn recognize(query: Ref<Query>) {
+    if has_marker(query) != Some(true) {
+        return;
+    }
+    let lists = [query.sortClause, query.distinctClause, query.groupingSets];
+    if lists.iter().any(|list| !list.is_null()) || query.hasWindowFuncs || query.hasTargetSRFs {
+        malformed();
+    }
+    for target in items!(query.targetList, TargetEntry).filter(|target| target.ressortgroupref == 0) {
+        let call = || {
+            let case = target.value().cast::<pg_sys::CaseExpr>()?;
+            let when = items!(case.args, CaseWhen).next()?;
+            let test = child!(when.expr)?.cast::<pg_sys::NullTest>()?;
+            child!(test.arg)?.cast::<Aggref>()
+        };
+        // A key that is selected twice is grouped by once.
+        if !target.value().contains(&mut |node| matches!(node.tag(), NodeTag::T_Aggref | NodeTag::T_SubLink)) {
+            continue;
+        }
+        let (call, state) = (call().unwrap_or_else(|| malformed()), target.value());
+        let form = pg_sys::CoercionForm::COERCE_IMPLICIT_CAST;
+        // SAFETY: `emit_states` either gives the call this type or raises an error, before anything is executed.
+        unsafe {
+            (*target.raw()).expr =
+                pg_sys::makeRelabelType(call.raw().cast(), state.result_type(), -1, state.collation(), form).cast();
+            (*target.raw()).resname = pg_sys::pstrdup(c"".as_ptr());
+        }
+    }
+    // SAFETY: the planner may modify its query.
+    unsafe { (*query.raw()).havingQual = null_mut() };
+}
+
+/// On the node: turns the aggregation of a recognised query into a partial one.
+pub fn emit_states(root: Planner, input: PlannerRel, output: PlannerRel) {
+    // SAFETY: a name that is not null is terminated.
+    let is_state = |target: &Ref<TargetEntry>| !target.resname.is_null() && unsafe { *target.resname } == 0;
+    let states: Vec<_> = items!(root.processed_tlist, TargetEntry).filter(is_state).map(Ref::value).collect();
+    if states.is_empty() {
+        return;
+    }
+    if root.hasNonPartialAggs || root.hasNonSerialAggs || !root.group_keys().iter().all(|(clause, _)| clause.hashable) {
+        malformed();
+    }
+    for state in states {
+        let call = state.without_relabeling().cast::<Aggref>().unwrap_or_else(|| malformed());
+        let declared = catalog::base_type(state.result_type());
+        // SAFETY: the target list and the relation's target share this node, and all paths that finalise it are replaced below.
+        unsafe { pg_sys::mark_partial_aggref(call.raw(), AggSplit::AGGSPLIT_INITIAL_SERIAL) };
+        if catalog::base_type(call.aggtype) != declared {
+            malformed();
+        }
+    }
+    let cheapest = output.paths().first().and_then(|path| path.node().cast::<pg_sys::AggPath>());
+    let rows = field!(input.cheapest_total_path).unwrap_or_else(|| malformed());
+    // SAFETY: a finalising path's input returns the keys and all states, and `rows` is the input of this aggregation.
+    let path = unsafe {
+        match cheapest.filter(|path| path.aggsplit == AggSplit::AGGSPLIT_FINAL_DESERIAL) {
+            // The coordinator combines the states of parallel workers too.
+            Some(path) => {
+                Ref::of(pg_sys::create_projection_path(root.raw(), output.raw(), path.subpath, output.reltarget).cast())
+            }
+            None => hash_path(
+                root,
+                output,
+                rows,
+                AggSplit::AGGSPLIT_INITIAL_SERIAL,
+                null_mut(),
+                output.paths().first().map_or(1.0, |path| path.rows),
+            ),
+        }
+    };
+    output.set_paths([path], []);
+}
+
+/// A hashed aggregation, or a plain one without GROUP BY.
+///
+/// # Safety
+/// `input` must return what this step of the query's aggregation needs, and `having` must be a list of conditions on the groups.
+pub(super) unsafe fn hash_path(
+    root: Planner,
+    output: PlannerRel,
+    input: Ref<Path>,
+    split: AggSplit::Type,
+    having: *mut pg_sys::List,
+    groups: f64,
+) -> Ref<Path> {
+    use pg_sys::AggStrategy::{AGG_HASHED, AGG_PLAIN, AGG_SORTED};
+    // With only constant keys, no input gives no group.
+    let without_keys = if root.query().groupClause.is_null() { AGG_PLAIN } else { AGG_SORTED };
+    let (strategy, costs) =
+        (if root.group_keys().is_empty() { without_keys } else { AGG_HASHED }, pg_sys::AggClauseCosts::default());
+    // SAFETY: the clauses and the target are those of this query's aggregation.
+    unsafe {
+        let clauses = compat::group_clauses(root.raw());
+        Ref::of(
+            pg_sys::create_agg_path(
+                root.raw(),
+                output.raw(),
+                input.raw(),
+                output.reltarget,
+                strategy,
+                split,
+                clauses,
+                having,
+                &costs,
+                groups,
+            )
+            .cast(),
+        )
+    }
+}
+
+fn malformed() -> ! {
+    OrochiError::Unsupported { what: "cannot return the partial aggregates of this query".into(), hint: None }.raise()
+}

@@ -1,0 +1,123 @@
+//! Predicate pushdown: decides which planned expressions are shippable, and deparses them.
+//!
+//! In `at > now() AND my_check(v)`, `now()` is evaluated once on the coordinator, so all nodes use the same cutoff: `at > $1`.
+//! A stable `my_check(v)` stays a local filter. Nodes apply row security themselves, before any condition that could leak a row.
+
+use super::estimate;
+use crate::cluster::deparse::expression::Namespace;
+use crate::cluster::read::remote_query::executor_parameters;
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
+use crate::cluster::shippable::hoisting::{Hoisting, Origin};
+use crate::cluster::shippable::{self, Shippability};
+use crate::pg::node::{NodeRef, Planner, Relids};
+use pgrx::pg_sys::{Param, ParamKind, Var};
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+/// With fewer pages on this node, fetching a subquery's tables once is faster than a round trip for each outer row.
+const FEW_PAGES: f64 = 16.0;
+
+/// Deparses expressions over one table or a join.
+pub struct Deparser {
+    root: Planner,
+    relations: Relids,
+    /// The outer side of a nested loop, whose columns become parameters.
+    outer: Relids,
+    runs_per_outer_row: OnceCell<bool>,
+    /// The values of `$1` and the following.
+    pub parameters: Vec<NodeRef>,
+    /// The columns used so far, as range table index and attribute number.
+    pub columns: BTreeSet<(i32, i16)>,
+}
+
+impl Deparser {
+    pub fn new(root: Planner, relations: Relids) -> Self {
+        Self {
+            root,
+            relations,
+            outer: Relids::default(),
+            runs_per_outer_row: OnceCell::new(),
+            parameters: Vec::new(),
+            columns: BTreeSet::new(),
+        }
+    }
+
+    pub fn with_outer(self, outer: Relids) -> Self {
+        Self { outer, ..self }
+    }
+
+    /// Continues the parameter numbers of a statement.
+    pub fn with_parameters(self, parameters: Vec<NodeRef>) -> Self {
+        Self { parameters, ..self }
+    }
+
+    fn origin(&self, leaf: NodeRef) -> Origin {
+        let pays_per_row = || self.root.only_reads() && !(1.0..FEW_PAGES).contains(&estimate::local_pages(self.root));
+        match (leaf.cast::<Var>().filter(|column| column.varlevelsup == 0), leaf.cast::<Param>()) {
+            (Some(column), _) if self.outer.contains(column.varno) => Origin::Given,
+            (Some(column), _) if self.relations.contains(column.varno) && column.varattno > 0 => Origin::Remote,
+            (_, Some(parameter)) => match parameter.paramkind {
+                ParamKind::PARAM_EXTERN => Origin::Given,
+                ParamKind::PARAM_EXEC if self.root.is_subquery_result(parameter.paramid) => Origin::Subquery,
+                ParamKind::PARAM_EXEC if *self.runs_per_outer_row.get_or_init(pays_per_row) => Origin::Given,
+                _ => Origin::Unavailable,
+            },
+            _ => Origin::Unavailable,
+        }
+    }
+
+    pub fn is_shippable(&self, expression: NodeRef) -> bool {
+        Hoisting(&|leaf| self.origin(leaf)).classify(expression, &shippable::keeps_collation) == Shippability::Portable
+    }
+
+    /// `None` unless the expression is shippable.
+    pub fn deparse(&mut self, expression: NodeRef) -> Option<String> {
+        if !self.is_shippable(expression) {
+            return None;
+        }
+        let mut parameters = std::mem::take(&mut self.parameters);
+        let shipped = Hoisting(&|leaf| self.origin(leaf)).replace(expression, &mut parameters);
+        self.parameters = parameters;
+        shipped.walk(|node| self.columns.extend(node.cast::<Var>().map(|column| (column.varno, column.varattno))));
+        let entries = self.relations.iter().filter_map(|index| Some((index, self.root.query().entry(index)?)));
+        Some(Namespace(entries.collect()).deparse(shipped))
+    }
+
+    pub fn deparse_all(&mut self, expressions: &[NodeRef]) -> Option<Vec<String>> {
+        expressions.iter().map(|expression| self.deparse(*expression)).collect()
+    }
+
+    /// The same for expressions whose values come back to the coordinator.
+    pub fn deparse_outputs(&mut self, outputs: &[NodeRef]) -> Option<Vec<String>> {
+        outputs
+            .iter()
+            .all(|output| shippable::is_transferable(output.result_type()))
+            .then(|| self.deparse_all(outputs))?
+    }
+
+    /// The SQL of the shippable conditions, and the other conditions.
+    pub fn split(&mut self, conditions: &[NodeRef]) -> (Vec<String>, Vec<NodeRef>) {
+        let (mut remote, mut local) = (Vec::new(), Vec::new());
+        for condition in conditions {
+            match self.deparse(*condition) {
+                Some(text) => remote.push(text),
+                None => local.push(*condition),
+            }
+        }
+        (remote, local)
+    }
+
+    /// The condition that prunes the shards of a table.
+    pub fn key_filter(&self, key: &DistributionKey, relation: i32, conditions: &[NodeRef]) -> Option<KeyFilter> {
+        key.filter(relation, conditions, |value| Hoisting(&|leaf| self.origin(leaf)).is_invariant(value))
+    }
+
+    /// Whether the statement is sent again for each row of a join or an outer query.
+    pub fn is_repeated(&self) -> bool {
+        self.parameters.iter().any(|value| value.has_columns() || self.varies_per_outer_row(*value))
+    }
+
+    pub fn varies_per_outer_row(&self, expression: NodeRef) -> bool {
+        executor_parameters(expression).into_iter().any(|number| !self.root.is_subquery_result(number))
+    }
+}

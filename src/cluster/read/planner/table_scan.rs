@@ -1,0 +1,333 @@
+//! The paths of a distributed table: a scan of all nodes, and lookups for each row of a join.
+
+use super::path::{Chosen, Scan, ScanPath};
+use super::predicate_pushdown::Deparser;
+use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
+use super::{deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
+use crate::cluster::definition::Distribution;
+use crate::cluster::deparse::template;
+use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, locking_clause};
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
+use crate::cluster::{map, part, snapshot};
+use crate::pg::catalog::{self, Function};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::ContextOwned;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field, items, relids};
+use crate::pg::{OpenRel, compat};
+use pgrx::pg_sys::{self, Path, RelOptKind, RestrictInfo, Var};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ptr::null_mut;
+use std::rc::Rc;
+
+/// Above this, the coordinator's own rows are streamed from a child plan instead of being buffered while the other nodes search.
+const MAX_BUFFERED_ROWS: f64 = 100_000.0;
+
+thread_local! {
+    static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
+    /// Partition schemes that are hidden from the planner, with their relations.
+    static HIDDEN: RefCell<Vec<(Planner, PlannerRel, pg_sys::PartitionScheme)>> = const { RefCell::new(Vec::new()) };
+}
+
+pub fn is_in_use() -> bool {
+    IS_IN_USE.get()
+}
+
+/// A distributed table in a query.
+#[derive(Clone)]
+struct Table {
+    root: Planner,
+    rel: PlannerRel,
+    group: String,
+    key: DistributionKey,
+}
+
+/// Replaces PostgreSQL's paths for the local shards of a partitioned table, unless the query asks for this node's part.
+pub fn set_paths(root: Planner, rel: PlannerRel) {
+    let (map, entry) = (map::current(), root.entry(rel));
+    if matches!(map, Ok(None)) {
+        return;
+    }
+    // A damaged map is an error for distributed tables only.
+    let Some(Distribution::Hash { group, .. }) = Distribution::of(entry.relid) else { return };
+    let (Some(map), Some(key)) = (map.or_raise(), DistributionKey::of(entry.relid)) else { return };
+    if let Some(version) = part::version(&entry.name()) {
+        snapshot::note_plan_of_part();
+        return map.check_version(version).or_raise();
+    }
+    if root.query().resultRelation == rel.index() || table_scope::is_local(entry) || is_excluded(root, rel) {
+        return;
+    }
+    let placements = map.groups.get(&group).map_or(&[][..], Vec::as_slice);
+    let table = Table { root, rel, group, key };
+    table.check().or_raise();
+    let key_filter = table.deparser().key_filter(&key, rel.index(), &conditions(rel.restrictions()));
+    let shards = key_filter.map_or(Shards::All, |filter| key.constant_shards(filter, placements.len()));
+    if shards.nodes(&map, &table.group).iter().all(|node| *node == map.me) {
+        return;
+    }
+    IS_IN_USE.set(true);
+    let local_shards = placements.iter().filter(|node| **node == map.me).count() as f64;
+    let scale = if local_shards > 0.0 { placements.len() as f64 / local_shards } else { map.nodes.len() as f64 };
+    let scan = table.scan_path(key_filter, placements.len() as f64, local_shards, scale);
+    let lookups = rel.paths().into_iter().filter_map(|local| table.lookup_path(local, local_shards, scale));
+    rel.set_paths([scan].into_iter().chain(lookups), []);
+    rel.forbid_parallelism();
+    hide_partitioning(root, rel);
+}
+
+fn conditions(restrictions: impl IntoIterator<Item = Ref<RestrictInfo>>) -> Vec<NodeRef> {
+    restrictions.into_iter().filter(|restriction| !restriction.pseudoconstant).map(Ref::condition).collect()
+}
+
+/// The attribute numbers that expressions use of a relation.
+pub fn used_columns<'a>(rel: PlannerRel, expressions: impl IntoIterator<Item = &'a NodeRef>) -> BTreeSet<i16> {
+    let mut used = BTreeSet::new();
+    for expression in expressions {
+        expression.walk(|node| {
+            used.extend(node.cast::<Var>().filter(|column| column.varno == rel.index()).map(|column| column.varattno))
+        });
+    }
+    used
+}
+
+impl Table {
+    fn deparser(&self) -> Deparser {
+        let rel = self.rel;
+        Deparser::new(self.root, relids!(rel.relids))
+    }
+
+    fn open(&self) -> OpenRel {
+        OpenRel::table(self.root.entry(self.rel).relid, pg_sys::NoLock)
+    }
+
+    /// `scale` is the number of all shards for each local one.
+    fn scan_path(&self, key_filter: Option<KeyFilter>, shards: f64, local_shards: f64, scale: f64) -> Ref<Path> {
+        let Self { root, rel, key, .. } = *self;
+        let (deparser, has_single_key) = (self.deparser(), key_filter.is_some_and(|filter| !filter.is_array));
+        let mut unshipped = conditions(rel.restrictions());
+        unshipped.retain(|condition| !deparser.is_shippable(*condition));
+        let locking = row_locks::prepare(root, rel, has_single_key, !unshipped.is_empty());
+        // SAFETY: core would make this call right after the hook.
+        unsafe { pg_sys::generate_gather_paths(root.raw(), rel.raw(), false) };
+        if (!root.is_covered_by(rel) || root.query().is_grouped()) && join_inputs::is_shippable(root, rel) {
+            let local = relation::local_copy(rel);
+            local.adopt_paths();
+            let keys = vec![KeyColumn { relation: rel.index(), column: key.column, key }];
+            let sharding = Some(Sharding { group: self.group.clone(), table: root.entry(rel).relid, keys, key_filter });
+            Annotation::Shipped(Rc::new(ShippedRel { local, sharding, ..ShippedRel::of_base_rel(root, rel) }))
+                .attach(rel);
+        }
+        let usable = rel
+            .paths()
+            .into_iter()
+            .filter(|path| !rel.is_dummy() && path.required_outer().is_subset(relids!(rel.lateral_relids)));
+        let local = usable.min_by(|one, other| one.total_cost.total_cmp(&other.total_cost));
+        estimate::set_table_size(root, rel, local, if has_single_key { 1.0 } else { scale });
+        let mut path = ScanPath::new(rel, local);
+        if has_single_key && shards > 0.0 {
+            path.total_cost = (local.map_or(0.0, |local| local.total_cost)
+                + (shards - local_shards) * estimate::lookup_cost())
+                / shards;
+        } else {
+            let fetched = (rel.rows / root.selectivity(unshipped).max(1e-9)).min(rel.tuples);
+            path.total_cost += estimate::transfer_cost((fetched - rel.rows).max(0.0));
+        }
+        // SAFETY: every path of a base relation needs at least its lateral references.
+        path.parameterization =
+            unsafe { Ref::new(pg_sys::get_baserel_parampathinfo(root.raw(), rel.raw(), rel.lateral_relids)) };
+        let table = self.clone();
+        path.build(move |chosen| table.plan(chosen, locking))
+    }
+
+    /// Looks up rows on all nodes as a parameterised path does here, so that a join with few rows does not fetch the table.
+    fn lookup_path(&self, local: Ref<Path>, local_shards: f64, scale: f64) -> Option<Ref<Path>> {
+        let Self { root, rel, .. } = *self;
+        let needs = field!(local.param_info)?;
+        let deparser = self.deparser().with_outer(local.required_outer());
+        let join_conditions = conditions(items!(needs.ppi_clauses, RestrictInfo));
+        let is_plain = rel.reloptkind == RelOptKind::RELOPT_BASEREL
+            && rel.lateral_relids.is_null()
+            && root.entry(rel).tablesample.is_null();
+        if !is_plain
+            || join_conditions.is_empty()
+            || !join_conditions.iter().all(|condition| deparser.is_shippable(*condition))
+        {
+            return None;
+        }
+        let (rows, startup_cost) = match deparser.key_filter(&self.key, rel.index(), &join_conditions) {
+            Some(filter) if !filter.is_array => {
+                (needs.ppi_rows, local.total_cost / local_shards.max(1.0) + estimate::lookup_cost())
+            }
+            _ => (needs.ppi_rows * scale, local.total_cost + scale * estimate::lookup_cost()),
+        };
+        let (total_cost, parameterization) = (startup_cost + estimate::transfer_cost(rows), Some(needs));
+        let path = ScanPath {
+            rows: rows.min(rel.rows),
+            startup_cost,
+            total_cost,
+            parameterization,
+            ..ScanPath::new(rel, Some(local))
+        };
+        let (table, locking) = (self.clone(), row_locks::lock_mark(root, rel).map(|_| Locking::AfterJoin));
+        Some(path.build(move |chosen| table.plan(chosen, locking)))
+    }
+
+    fn plan(&self, Chosen { root, rel, path, outputs, conditions }: Chosen, locking: Option<Locking>) -> Scan {
+        let table = self.open();
+        let mut deparser = self.deparser().with_outer(if rel.lateral_relids.is_null() {
+            path.required_outer()
+        } else {
+            Default::default()
+        });
+        let sample = self.sample(&mut deparser).unwrap_or_default();
+        let (shipped, filter) = deparser.split(&conditions);
+        let key_filter = deparser.key_filter(&self.key, rel.index(), &conditions);
+        let (mut tail, row_limit) = match root.row_mark(rel) {
+            Some(mark) if locking == Some(Locking::Immediate) => (locking_clause(mark), None),
+            _ if filter.is_empty() => limit_pushdown::of_rows(root, rel, &mut deparser).unwrap_or_default(),
+            _ => Default::default(),
+        };
+        let used = used_columns(rel, outputs.iter().chain(&filter));
+        // SAFETY: the descriptor is valid while the table is open.
+        let columns = unsafe { compat::attributes(table.rel().desc()) }.iter();
+        let columns: Vec<_> = columns
+            .filter(|column| !column.attisdropped && (used.contains(&0) || used.contains(&column.attnum)))
+            .collect();
+        let mut names: Vec<_> = columns.iter().map(|column| table.rel().sql_column(column.attnum)).collect();
+        if locking.is_some_and(Locking::is_deferred) {
+            names.extend(["tableoid".into(), "ctid".into()]);
+        }
+        let is_cached = key_filter.is_some_and(|filter| !filter.is_array) || deparser.is_repeated();
+        let is_plain =
+            root.only_reads() && filter.is_empty() && sample.is_empty() && !limit_pushdown::may_stop_early(root);
+        if is_plain && !is_cached && tail.is_empty() {
+            // SAFETY: makeVar takes numbers only, and returns a new node.
+            let columns = columns.iter().map(|column| unsafe {
+                Ref::of(pg_sys::makeVar(
+                    rel.index(),
+                    column.attnum,
+                    column.atttypid,
+                    column.atttypmod,
+                    column.attcollation,
+                    0,
+                ))
+                .node()
+            });
+            tail = deduplication::clause(root, rel, &columns.collect::<Vec<_>>()).unwrap_or_default();
+        }
+        let is_search = !is_cached && !shipped.is_empty() && rel.rows < MAX_BUFFERED_ROWS;
+        let from = format!("{} AS {}{sample}", table.rel().sql_name(), template::alias(1));
+        let query = RemoteQuery {
+            template: format!(
+                "SELECT {} FROM {from}{}{tail}",
+                names.join(", "),
+                select::conjunction("WHERE", &shipped)
+            ),
+            columns: columns.iter().map(|column| (column.attnum, ColumnFormat::Value)).collect(),
+            table: table.rel().oid(),
+            group: self.group.clone(),
+            reader: root.reader(rel),
+            includes_coordinator: is_plain && (is_search || !tail.is_empty()),
+            is_cached,
+            may_write: locking.is_some() || table.rel().has_policies(),
+            locking,
+            parameters: deparser.parameters,
+            key_filter,
+            row_limit,
+            ..RemoteQuery::default()
+        };
+        Scan { query, columns: None, filter }
+    }
+
+    /// The TABLESAMPLE clause, which may be empty; `None` if it is not shippable.
+    fn sample(&self, deparser: &mut Deparser) -> Option<String> {
+        let entry = self.root.entry(self.rel);
+        let Some(sample) = field!(entry.tablesample) else { return Some(String::new()) };
+        let method = catalog::is_builtin(sample.tsmhandler).then(|| Function::get(sample.tsmhandler).name)?;
+        let mut clause =
+            format!(" TABLESAMPLE pg_catalog.{method} ({})", deparser.deparse_all(&children!(sample.args))?.join(", "));
+        if let Some(seed) = child!(sample.repeatable) {
+            clause += &format!(" REPEATABLE ({})", deparser.deparse(seed)?);
+        }
+        Some(clause)
+    }
+
+    fn check(&self) -> Result<(), OrochiError> {
+        let refuse = |what: &str, hint| {
+            Err(OrochiError::Unsupported {
+                what: format!("cannot read {what} of distributed table \"{}\"", self.open().rel().name()),
+                hint: Some(hint),
+            })
+        };
+        if !table_scope::is_encoding_supported() {
+            return refuse("rows", "Create the database with ENCODING 'UTF8' on every node.");
+        }
+        if self.sample(&mut self.deparser()).is_none() {
+            return refuse(
+                "this kind of sample",
+                "Use TABLESAMPLE SYSTEM or BERNOULLI, with arguments that do not depend on other rows.",
+            );
+        }
+        let mut expressions = conditions(self.rel.restrictions());
+        let query = self.root.query();
+        // A row mark adds ctid and tableoid to the relation's target, for the local shards.
+        match self.root.row_mark(self.rel) {
+            Some(_) => expressions.extend(query.outputs().map(Ref::value).chain(child!(query.returningList))),
+            None => expressions.extend(self.rel.target().expressions()),
+        }
+        match used_columns(self.rel, &expressions).first() {
+            Some(..0) => {
+                refuse("system columns", "Rows on different nodes may have the same ctid. Use the table's key.")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the conditions contradict each other. A relation is also a dummy if no matching shard is local.
+fn is_excluded(root: Planner, rel: PlannerRel) -> bool {
+    let member = || items!(root.append_rel_list, AppendRelInfo).find(|member| member.child_relid == rel.relid);
+    // SAFETY: the entry and the AppendRelInfo are those of the relation.
+    rel.is_dummy()
+        && unsafe {
+            // A member of a UNION ALL does not keep the conditions that excluded it.
+            let is_false = |member: Ref<pg_sys::AppendRelInfo>| {
+                let parent = pg_sys::find_base_rel(root.raw(), member.parent_relid.cast_signed());
+                !crate::pg::externs::apply_child_basequals(
+                    root.raw(),
+                    parent,
+                    rel.raw(),
+                    root.entry(rel).raw(),
+                    member.raw(),
+                )
+            };
+            member().is_some_and(is_false)
+                || pg_sys::relation_excluded_by_constraints(root.raw(), rel.raw(), root.entry(rel).raw())
+        }
+}
+
+/// PostgreSQL would join and aggregate partition by partition, and would miss those on other nodes.
+fn hide_partitioning(root: Planner, rel: PlannerRel) {
+    /// Removes the entry when the planner's memory is freed after an error.
+    struct Registered(PlannerRel);
+    impl Drop for Registered {
+        fn drop(&mut self) {
+            HIDDEN.with_borrow_mut(|hidden| hidden.retain(|(_, rel, _)| *rel != self.0));
+        }
+    }
+    ContextOwned::bind(Registered(rel));
+    HIDDEN.with_borrow_mut(|hidden| hidden.push((root, rel, rel.part_scheme)));
+    // SAFETY: without a scheme the planner treats the relation as not partitioned.
+    unsafe { ((*rel.raw()).consider_partitionwise_join, (*rel.raw()).part_scheme) = (false, null_mut()) };
+}
+
+/// Lets parameters prune the local shards at run time. To be called when all paths of a query level exist.
+pub fn restore_partition_pruning(root: Planner) {
+    HIDDEN.with_borrow_mut(|hidden| {
+        for (_, rel, scheme) in hidden.extract_if(.., |(owner, ..)| *owner == root) {
+            // SAFETY: puts back the relation's own scheme.
+            unsafe { (*rel.raw()).part_scheme = scheme };
+        }
+    });
+}

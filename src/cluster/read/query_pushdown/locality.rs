@@ -1,0 +1,409 @@
+//! Proves that a node has every row that a query needs.
+//!
+//! A column is *local* if, in every row that can affect the result, its value hashes to a shard of the executing node. The proof starts from
+//! one value (a router query) or from the distribution column of one *driving* table, whose rows each node has its share of. Equalities
+//! make further columns local. Every other distributed table must then be filtered by a local distribution column.
+
+use crate::cluster::shard_pruning::DistributionKey;
+use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::stack;
+use pgrx::pg_sys::{
+    self, FromExpr, JoinExpr, JoinType, Oid, Query, RTEKind, RangeTblEntry, RangeTblRef, SetOperationStmt, SubLink, Var,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::CStr;
+
+/// The search backtracks. It gives up after visiting this many items of FROM.
+const MAX_STEPS: u32 = 5_000;
+
+/// Query level from the top, range table index and attribute number.
+type Column = (usize, i32, i16);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Locality {
+    /// An outer join may have made it null. That is enough to compare with, but every node would have a group of nulls.
+    LocalOrNull,
+    Local,
+}
+
+/// The local output columns of a query.
+type Outputs = BTreeMap<i16, Locality>;
+
+#[derive(Clone, Default)]
+struct Facts {
+    /// The current query and those around it, outermost first.
+    levels: Vec<Ref<Query>>,
+    columns: BTreeMap<Column, Locality>,
+}
+
+impl Facts {
+    fn level(&self) -> usize {
+        self.levels.len() - 1
+    }
+
+    fn column(&self, mut value: NodeRef) -> Option<Column> {
+        let mut level = self.level();
+        loop {
+            let column = value.without_relabeling().cast::<Var>()?;
+            level = level.checked_sub(column.varlevelsup as usize)?;
+            match self.levels[level].entry(column.varno)?.aliased_expression(column.varattno) {
+                Some(aliased) => value = aliased,
+                None => return Some((level, column.varno, column.varattno)),
+            }
+        }
+    }
+
+    fn locality(&self, value: NodeRef) -> Option<Locality> {
+        self.columns.get(&self.column(value)?).copied()
+    }
+
+    /// Records that only local values of a column of this level matter. Returns whether that is new.
+    fn restrict(&mut self, value: NodeRef) -> bool {
+        let column = self.column(value).filter(|(level, ..)| *level == self.level());
+        column.is_some_and(|column| self.columns.insert(column, Locality::Local) != Some(Locality::Local))
+    }
+}
+
+/// How much of a query every node can compute for its share of the rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// FROM and WHERE.
+    Joins,
+    /// All but ORDER BY and LIMIT.
+    BelowSort,
+}
+
+pub struct Analysis {
+    /// Any of `keys`, for its operator family.
+    key: DistributionKey,
+    keys: HashMap<Oid, DistributionKey>,
+    folding: Planner,
+    router_value: Cell<Option<NodeRef>>,
+    /// The recursive CTEs being visited, each with what is assumed of its own rows.
+    recursion: RefCell<Vec<(Ref<Query>, Outputs)>>,
+    steps: Cell<u32>,
+}
+
+impl Analysis {
+    pub fn new(key: DistributionKey, keys: HashMap<Oid, DistributionKey>, folding: Planner) -> Self {
+        Self { key, keys, folding, router_value: Cell::new(None), recursion: RefCell::default(), steps: Cell::new(0) }
+    }
+
+    /// The value of the distribution column that a query is confined to.
+    pub fn single_key_value(&self, query: Ref<Query>) -> Option<NodeRef> {
+        let mut candidates = Vec::new();
+        query.node().walk(|node| {
+            if node.cast::<pg_sys::OpExpr>().is_some() {
+                candidates.extend(
+                    self.key
+                        .equated(node)
+                        .into_iter()
+                        .flatten()
+                        .filter(|side| Hoisting(&in_whole_query).is_invariant(*side)),
+                );
+            }
+        });
+        let found = candidates.into_iter().find(|value| {
+            self.router_value.set(Some(*value));
+            self.subquery(query, &Facts::default(), &[], false).is_some()
+        });
+        self.router_value.set(None);
+        found.map(|value| self.folding.fold(value))
+    }
+
+    /// `None` unless the rows of FROM are partitioned among the nodes.
+    pub fn partitioned_scope(&self, query: Ref<Query>) -> Option<Scope> {
+        self.steps.set(0);
+        let facts = self.rows(query, &Facts::default(), &[], true)?;
+        Some(if self.keeps_partitioning(query, &facts) { Scope::BelowSort } else { Scope::Joins })
+    }
+
+    fn is_router_value(&self, value: NodeRef) -> bool {
+        // Drivers send equal values as different parameters. Nothing else is folded, since it may be in a branch that is never taken.
+        let known = |value: NodeRef| match value.without_relabeling() {
+            parameter if parameter.tag() == pg_sys::NodeTag::T_Param => self.folding.fold(parameter),
+            other => other,
+        };
+        self.router_value.get().is_some_and(|router_value| known(router_value).equals(known(value)))
+    }
+
+    /// `filtered` are the outputs of which the parent uses local values only.
+    fn subquery(&self, query: Ref<Query>, outer: &Facts, filtered: &[i16], drives: bool) -> Option<Outputs> {
+        let filtered = if query.has_limit() { &[] } else { filtered };
+        let facts = self.rows(query, outer, filtered, drives)?;
+        // Nodes might choose different rows among ties, unless only one of them uses each choice.
+        let chooses_rows = query.has_limit() || query.hasWindowFuncs || query.hasDistinctOn;
+        let is_partitioned = !query.has_limit() && self.keeps_partitioning(query, &facts);
+        if !is_partitioned && (drives || chooses_rows && self.router_value.get().is_none() && !query.is_correlated()) {
+            return None;
+        }
+        if let Some(operation) = child!(query.setOperations) {
+            return self.set_operation(operation, &facts, filtered);
+        }
+        let strength = |found| if drives { found } else { Locality::LocalOrNull };
+        Some(
+            query
+                .outputs()
+                .filter_map(|output| Some((output.resno, strength(facts.locality(output.value())?))))
+                .collect(),
+        )
+    }
+
+    /// The facts about the rows of FROM and WHERE, if these and all subqueries in expressions are complete.
+    fn rows(&self, query: Ref<Query>, outer: &Facts, filtered: &[i16], drives: bool) -> Option<Facts> {
+        let mut facts = outer.clone();
+        facts.levels.push(query);
+        for output in query.outputs().filter(|output| filtered.contains(&output.resno) && query.setOperations.is_null())
+        {
+            let column = facts.column(output.value());
+            if self.is_partitioned_by(query, |key| facts.column(key) == column) {
+                facts.restrict(output.value());
+            }
+        }
+        let facts = self.inner_joins(child!(query.jointree)?, facts, drives)?;
+        // Nodes evaluate policies on whole tables.
+        let mut skipped: Vec<_> = items!(query.rtable, RangeTblEntry)
+            .flat_map(|entry| [entry.securityQuals.cast(), entry.subquery.cast()])
+            .collect();
+        skipped.extend([query.jointree.cast::<()>(), query.cteList.cast()]);
+        let is_incomplete = query
+            .node()
+            .any_child(&mut |clause| !skipped.contains(&clause.raw()) && !self.has_complete_subqueries(clause, &facts));
+        (!is_incomplete).then_some(facts)
+    }
+
+    fn keeps_partitioning(&self, query: Ref<Query>, facts: &Facts) -> bool {
+        self.is_partitioned_by(query, |key| facts.locality(key) == Some(Locality::Local))
+    }
+
+    /// Whether GROUP BY, DISTINCT and every window have such a key.
+    fn is_partitioned_by(&self, query: Ref<Query>, is_key: impl Fn(NodeRef) -> bool) -> bool {
+        let has_key = |clauses: Vec<NodeRef>| {
+            clauses.into_iter().filter_map(NodeRef::cast::<pg_sys::SortGroupClause>).any(|clause| {
+                query
+                    .target_of(clause)
+                    .map(Ref::value)
+                    .is_some_and(|key| is_key(key) && self.key.is_equality(clause.eqop, key.collation()))
+            })
+        };
+        (!query.is_grouped() || query.groupingSets.is_null() && has_key(children!(query.groupClause)))
+            && (query.distinctClause.is_null() || has_key(children!(query.distinctClause)))
+            && items!(query.windowClause, WindowClause).all(|window| has_key(children!(window.partitionClause)))
+    }
+
+    fn set_operation(&self, node: NodeRef, facts: &Facts, filtered: &[i16]) -> Option<Outputs> {
+        stack::check_depth();
+        let parent = *facts.levels.last()?;
+        if let Some(operation) = node.cast::<SetOperationStmt>() {
+            let mut left = self.set_operation(child!(operation.larg)?, facts, filtered)?;
+            let right = self.set_operation(child!(operation.rarg)?, facts, filtered)?;
+            left.retain(|number, _| right.contains_key(number));
+            return Some(left);
+        }
+        let entry = parent.entry(node.cast::<RangeTblRef>()?.rtindex)?;
+        let branch = field!(entry.subquery)?;
+        let is_same = |one: NodeRef, other: NodeRef| {
+            (one.result_type(), one.collation()) == (other.result_type(), other.collation())
+        };
+        let pairs = branch.outputs().zip(parent.outputs());
+        let uncast: Vec<_> =
+            pairs.filter(|(own, common)| is_same(own.value(), common.value())).map(|(own, _)| own.resno).collect();
+        let filtered: Vec<_> = filtered.iter().copied().filter(|number| uncast.contains(number)).collect();
+        let mut outputs = self.subquery(branch, facts, &filtered, false)?;
+        outputs.retain(|number, _| uncast.contains(number));
+        Some(outputs)
+    }
+
+    /// Visits the items of nested inner joins in any order that proves them all.
+    fn inner_joins(&self, tree: NodeRef, facts: Facts, drives: bool) -> Option<Facts> {
+        let (mut items, mut conditions) = (Vec::new(), Vec::new());
+        flatten(tree, &mut items, &mut conditions);
+        let query = *facts.levels.last()?;
+        let entries = items.iter().filter_map(|item| query.entry(item.cast::<RangeTblRef>()?.rtindex));
+        let policies = entries.filter_map(|entry| child!(entry.securityQuals)).flat_map(NodeRef::conjuncts);
+        let equalities: Vec<_> =
+            conditions.iter().copied().chain(policies).filter_map(|condition| self.key.equated(condition)).collect();
+        let prove = |mut pending: Vec<NodeRef>, mut facts: Facts| loop {
+            self.propagate(&equalities, &mut facts);
+            if pending.is_empty() {
+                return conditions
+                    .iter()
+                    .all(|condition| self.is_complete_condition(*condition, &facts))
+                    .then_some(facts);
+            }
+            let (index, more) =
+                pending.iter().enumerate().find_map(|(index, item)| Some((index, self.item(*item, &facts, false)?)))?;
+            pending.remove(index);
+            facts = more;
+        };
+        if !drives {
+            return prove(items, facts);
+        }
+        (0..items.len()).find_map(|index| {
+            let mut others = items.clone();
+            let facts = self.item(others.remove(index), &facts, true)?;
+            prove(others, facts)
+        })
+    }
+
+    fn propagate(&self, equalities: &[[NodeRef; 2]], facts: &mut Facts) {
+        let mut apply = |sides: &[NodeRef; 2]| {
+            sides.iter().any(|side| facts.locality(*side).is_some() || self.is_router_value(*side))
+                && sides.iter().any(|side| facts.restrict(*side))
+        };
+        while equalities.iter().any(&mut apply) {}
+    }
+
+    /// A range table entry or an outer join.
+    fn item(&self, item: NodeRef, facts: &Facts, drives: bool) -> Option<Facts> {
+        stack::check_depth();
+        if self.steps.replace(self.steps.get().saturating_add(1)) > MAX_STEPS {
+            return None;
+        }
+        if let Some(join) = item.cast() {
+            return self.outer_join(join, facts, drives);
+        }
+        let (level, index) = (facts.level(), item.cast::<RangeTblRef>()?.rtindex);
+        let entry = facts.levels[level].entry(index)?;
+        let filtered: Vec<_> = facts
+            .columns
+            .range((level, index, 1)..=(level, index, i16::MAX))
+            .map(|((.., number), _)| *number)
+            .collect();
+        let outputs = match (entry.rtekind, self.keys.get(&entry.relid)) {
+            (RTEKind::RTE_RELATION, Some(key)) => {
+                let is_proven = key.family == self.key.family && (drives || filtered.contains(&key.column));
+                is_proven.then(|| [(key.column, Locality::Local)].into())?
+            }
+            (RTEKind::RTE_SUBQUERY, _) if drives && entry.lateral => return None,
+            (RTEKind::RTE_SUBQUERY, _) => self.subquery(field!(entry.subquery)?, facts, &filtered, drives)?,
+            (RTEKind::RTE_CTE, _) => self.common_table(entry, facts, &filtered, drives)?,
+            // The same on every node.
+            _ => (!drives).then(Outputs::new)?,
+        };
+        let mut facts = facts.clone();
+        outputs
+            .into_iter()
+            .for_each(|(number, locality)| _ = facts.columns.entry((level, index, number)).or_insert(locality));
+        Some(facts)
+    }
+
+    /// Strict conditions above the join filter both sides. ON filters only the nullable side of a left or right join.
+    fn outer_join(&self, join: Ref<JoinExpr>, facts: &Facts, drives: bool) -> Option<Facts> {
+        let mut sides = [child!(join.larg)?, child!(join.rarg)?];
+        let conditions = child!(join.quals).map_or_else(Vec::new, NodeRef::conjuncts);
+        let are_complete =
+            |facts: &Facts| conditions.iter().all(|condition| self.is_complete_condition(*condition, facts));
+        if join.jointype == JoinType::JOIN_FULL {
+            let is_proven = !drives
+                && sides.iter().all(|side| self.inner_joins(*side, facts.clone(), false).is_some())
+                && are_complete(facts);
+            return is_proven.then(|| facts.clone());
+        }
+        if join.jointype == JoinType::JOIN_RIGHT {
+            sides.reverse();
+        }
+        let [preserved, nullable] = sides;
+        let mut result = self.inner_joins(preserved, facts.clone(), drives)?;
+        let mut matched = result.clone();
+        self.propagate(
+            &conditions.iter().filter_map(|condition| self.key.equated(*condition)).collect::<Vec<_>>(),
+            &mut matched,
+        );
+        let matched = self.inner_joins(nullable, matched, false).filter(are_complete)?;
+        for column in matched.columns.into_keys().filter(|(_, index, _)| includes(nullable, *index)) {
+            result.columns.entry(column).or_insert(Locality::LocalOrNull);
+        }
+        Some(result)
+    }
+
+    fn common_table(
+        &self,
+        entry: Ref<RangeTblEntry>,
+        facts: &Facts,
+        filtered: &[i16],
+        drives: bool,
+    ) -> Option<Outputs> {
+        let level = facts.level().checked_sub(entry.ctelevelsup as usize)?;
+        let owner = facts.levels[level];
+        // SAFETY: a CTE and a reference to one have terminated names.
+        let definition = items!(owner.cteList, CommonTableExpr)
+            .find(|cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) })?;
+        let query = child!(definition.ctequery)?.cast::<Query>()?;
+        let mut outer = facts.clone();
+        outer.levels.truncate(level + 1);
+        outer.columns.retain(|column, _| column.0 < level);
+        if !definition.cterecursive {
+            return self.subquery(query, &outer, filtered, drives);
+        }
+        if drives || entry.self_reference {
+            return self
+                .recursion
+                .borrow()
+                .iter()
+                .rfind(|(other, _)| !drives && *other == query)
+                .map(|(_, assumed)| assumed.clone());
+        }
+        // By induction: assume that all outputs are local, and drop those that the query does not keep so.
+        let mut assumed: Outputs = query.outputs().map(|output| (output.resno, Locality::LocalOrNull)).collect();
+        loop {
+            self.recursion.borrow_mut().push((query, assumed.clone()));
+            let found = self.subquery(query, &outer, &[], false);
+            self.recursion.borrow_mut().pop();
+            if found.as_ref() == Some(&assumed) {
+                return found;
+            }
+            assumed = found?;
+        }
+    }
+
+    /// For a conjunct of WHERE or ON. There null counts as false, so `local IN (SELECT ...)` needs only the subquery's local values.
+    fn is_complete_condition(&self, condition: NodeRef, facts: &Facts) -> bool {
+        let semijoin = || {
+            let link =
+                condition.cast::<SubLink>().filter(|link| link.subLinkType == pg_sys::SubLinkType::ANY_SUBLINK)?;
+            let test = child!(link.testexpr).filter(|test| self.has_complete_subqueries(*test, facts))?;
+            let filtered = test.conjuncts().into_iter().filter_map(|comparison| {
+                let [value, output] = self.key.equated(comparison)?;
+                facts
+                    .locality(value)
+                    .and(output.without_relabeling().cast::<pg_sys::Param>())
+                    .map(|output| output.paramid as i16)
+            });
+            Some(self.subquery(child!(link.subselect)?.cast()?, facts, &filtered.collect::<Vec<_>>(), false).is_some())
+        };
+        semijoin().unwrap_or_else(|| self.has_complete_subqueries(condition, facts))
+    }
+
+    fn has_complete_subqueries(&self, node: NodeRef, facts: &Facts) -> bool {
+        match node.cast() {
+            Some(query) => self.subquery(query, facts, &[], false).is_some(),
+            None => !node.any_child(&mut |child| !self.has_complete_subqueries(child, facts)),
+        }
+    }
+}
+
+/// Collects the items and the conditions of nested inner joins.
+fn flatten(tree: NodeRef, items: &mut Vec<NodeRef>, conditions: &mut Vec<NodeRef>) {
+    stack::check_depth();
+    let (members, condition) = match (tree.cast::<FromExpr>(), tree.cast::<JoinExpr>()) {
+        (Some(from), _) => (children!(from.fromlist), child!(from.quals)),
+        (_, Some(join)) if join.jointype == JoinType::JOIN_INNER => {
+            (child!(join.larg).into_iter().chain(child!(join.rarg)).collect(), child!(join.quals))
+        }
+        _ => return items.push(tree),
+    };
+    conditions.extend(condition.into_iter().flat_map(NodeRef::conjuncts));
+    members.into_iter().for_each(|member| flatten(member, items, conditions));
+}
+
+/// Whether a side of a join has a range table entry.
+fn includes(tree: NodeRef, index: i32) -> bool {
+    stack::check_depth();
+    match tree.cast::<JoinExpr>() {
+        Some(join) => child!(join.larg).into_iter().chain(child!(join.rarg)).any(|side| includes(side, index)),
+        None => tree.cast::<RangeTblRef>().is_some_and(|reference| reference.rtindex == index),
+    }
+}

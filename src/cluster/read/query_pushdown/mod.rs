@@ -1,0 +1,215 @@
+//! Query pushdown: nodes execute a query or subquery whole, and the coordinator does not plan it.
+//!
+//! - A *router query* is confined to one value of the distribution column, and goes to that value's node whatever its shape.
+//! - Windows, DISTINCT ON, LATERAL and scalar subqueries on the distribution column run on all nodes. The coordinator keeps the clauses
+//!   that need rows of several nodes ([`split`]).
+//!
+//! [`locality`] proves that a node has all rows that it needs, and a [`placeholder`] takes the query's place.
+
+mod locality;
+pub mod placeholder;
+mod split;
+mod union_limit;
+
+use super::remote_query::RemoteQuery;
+use crate::cluster::definition::Distribution;
+use crate::cluster::deparse::expression::column_name;
+use crate::cluster::deparse::template;
+use crate::cluster::map::ClusterMap;
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, shard_count};
+use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::cluster::shippable::{self, Shippability};
+use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::{OpenRel, compat, server, stack};
+use locality::{Analysis, Scope};
+use pgrx::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
+use std::collections::HashMap;
+
+/// Replaces the largest queries of a statement that gain from running on the nodes.
+pub fn apply(
+    statement: Ref<Query>,
+    map: &ClusterMap,
+    parameters: Option<Ref<pg_sys::ParamListInfoData>>,
+    is_cursor: bool,
+) {
+    // WHERE CURRENT OF needs the cursor's row marks.
+    if !is_table_scan(statement) && !statement.hasModifyingCTE && (!is_cursor || statement.rowMarks.is_null()) {
+        Pushdown { map, folding: Planner::for_folding(parameters) }.visit(statement.node(), true);
+    }
+}
+
+/// The path planner ships these as well, and reads local shards without a nested query.
+fn is_table_scan(query: Ref<Query>) -> bool {
+    matches!(items!(query.rtable, RangeTblEntry).collect::<Vec<_>>()[..], [entry] if entry.rtekind == RTEKind::RTE_RELATION)
+        && !query.hasSubLinks
+        && !condenses_rows(query)
+        && (query.rowMarks.is_null() || !query.has_limit())
+}
+
+/// Whether an output row depends on several rows of FROM.
+fn condenses_rows(query: Ref<Query>) -> bool {
+    query.is_grouped() || query.hasWindowFuncs || !query.distinctClause.is_null()
+}
+
+fn tables(query: Ref<Query>) -> impl Iterator<Item = (Ref<Query>, Ref<RangeTblEntry>)> {
+    let entries = query
+        .levels()
+        .into_iter()
+        .flat_map(|level| items!(level.rtable, RangeTblEntry).map(move |entry| (level, entry)));
+    entries.filter(|(_, entry)| entry.rtekind == RTEKind::RTE_RELATION && entry.relkind as u8 != pg_sys::RELKIND_VIEW)
+}
+
+fn reads_distributed_table(query: Ref<Query>) -> bool {
+    tables(query).any(|(_, entry)| {
+        entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && Distribution::of(entry.relid).is_some()
+    })
+}
+
+/// Whether a query does something to a distributed table that the path planner cannot push down.
+fn needs_query_pushdown(query: Ref<Query>) -> bool {
+    let runs_per_row = |subquery: Ref<Query>| subquery.is_correlated() && reads_distributed_table(subquery);
+    query.node().contains(&mut |node| {
+        if let Some(link) = node.cast::<SubLink>() {
+            return matches!(link.subLinkType, SubLinkType::EXPR_SUBLINK | SubLinkType::ARRAY_SUBLINK)
+                && child!(link.subselect).and_then(NodeRef::cast).is_some_and(runs_per_row);
+        }
+        node.cast::<Query>().is_some_and(|level| {
+            let mut lateral = items!(level.rtable, RangeTblEntry)
+                .filter(|entry| entry.lateral)
+                .filter_map(|entry| field!(entry.subquery));
+            level.hasWindowFuncs
+                || level.hasDistinctOn
+                || lateral.any(|subquery| (condenses_rows(subquery) || subquery.has_limit()) && runs_per_row(subquery))
+        })
+    })
+}
+
+struct Pushdown<'a> {
+    map: &'a ClusterMap,
+    folding: Planner,
+}
+
+impl Pushdown<'_> {
+    fn visit(&self, node: NodeRef, is_top: bool) {
+        stack::check_depth();
+        if let Some(query) = node.cast::<Query>() {
+            if query.commandType == CmdType::CMD_SELECT && self.replace(query, is_top).is_some() {
+                return;
+            }
+            // Rechecking a modified or locked row needs whole rows of the other tables.
+            if !matches!(query.commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT) || !query.rowMarks.is_null() {
+                return;
+            }
+            union_limit::push_into_branches(query, reads_distributed_table);
+        }
+        node.for_each_child(|child| self.visit(child, false));
+    }
+
+    fn replace(&self, query: Ref<Query>, is_top: bool) -> Option<()> {
+        let is_needed = needs_query_pushdown(query);
+        if !is_top && (!is_needed || query.is_correlated()) {
+            return None;
+        }
+        let (base, keys) = common_placement(query)?;
+        let key = *keys.get(&base.table)?;
+        let analysis = Analysis::new(key, keys, self.folding);
+        if let Some(value) = analysis.single_key_value(query) {
+            let key_filter = KeyFilter { value, is_array: false };
+            let nodes =
+                key.constant_shards(key_filter, shard_count(self.map, &base.group)).nodes(self.map, &base.group);
+            // PostgreSQL's own plan reads the local shard.
+            if nodes.iter().all(|node| *node == self.map.me) && query.levels().len() == 1 {
+                return None;
+            }
+            let base = RemoteQuery { key_filter: Some(key_filter), is_cached: true, is_router: true, ..base };
+            return ship(query, split::nothing(query), base, is_top);
+        }
+        if !is_needed || query.levels().iter().any(|level| !level.rowMarks.is_null()) {
+            return None;
+        }
+        let scope = analysis.partitioned_scope(query)?;
+        let below_sort = (scope == Scope::BelowSort).then(|| split::sort_and_limit(query)).flatten();
+        below_sort.and_then(|parts| ship(query, parts, base.clone(), is_top)).or_else(|| {
+            ship(query, split::above_joins(query).filter(|parts| needs_query_pushdown(parts.remote))?, base, is_top)
+        })
+    }
+}
+
+/// If all tables are co-located or reference tables, read as one role: what a remote query says of them, and the distribution keys.
+fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, DistributionKey>)> {
+    let (mut base, mut keys) = (RemoteQuery { includes_coordinator: true, ..RemoteQuery::default() }, HashMap::new());
+    let mut common_reader = None;
+    for (level, entry) in tables(query) {
+        // SAFETY: the entry belongs to this level.
+        let owner = unsafe { compat::rights_of(level.raw(), entry.raw()) };
+        base.reader = if owner == server::current_user() { pg_sys::InvalidOid } else { owner };
+        let is_locked =
+            items!(level.rowMarks, RowMarkClause).any(|mark| level.entry(mark.rti.cast_signed()) == Some(entry));
+        if *common_reader.get_or_insert(base.reader) != base.reader || !entry.tablesample.is_null() {
+            return None;
+        }
+        match Distribution::of(entry.relid)? {
+            Distribution::Reference if !is_locked => {}
+            Distribution::Hash { group, .. } if keys.is_empty() || group == base.group => {
+                (base.table, base.group) = (entry.relid, group);
+                keys.insert(entry.relid, DistributionKey::of(entry.relid)?);
+            }
+            _ => return None,
+        }
+        base.may_write |= is_locked || OpenRel::table(entry.relid, pg_sys::NoLock).rel().has_policies();
+    }
+    Some((base, keys))
+}
+
+/// Replaces a query by the coordinator's part, if the other part is shippable.
+fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top: bool) -> Option<()> {
+    let shipped = parts.remote.copy();
+    // SAFETY: modifies the copy. Nodes add the policies themselves.
+    unsafe {
+        tables(shipped).for_each(|(_, entry)| (*entry.raw()).securityQuals = std::ptr::null_mut());
+        for (output, number) in shipped.outputs().zip(1..) {
+            (*output.raw()).resname = output.value().as_target(0, &column_name(number)).resname;
+        }
+    }
+    let accepted = match is_top && shippable::has_default_output_styles() {
+        true if remote.is_router => Shippability::Random,
+        true => Shippability::Formatting,
+        false => Shippability::Portable,
+    };
+    let hoisting = Hoisting(&in_whole_query);
+    let class = hoisting.classify(shipped.node(), &|_| true);
+    if class > accepted
+        || !shipped.outputs().all(|output| shippable::is_transferable(output.value().result_type()))
+        || !survives_deparsing(shipped)
+    {
+        return None;
+    }
+    remote.template = template::of_query(hoisting.replace(shipped.node(), &mut remote.parameters).cast()?);
+    remote.fallback = (class > Shippability::Portable).then(|| parts.remote.copy());
+    placeholder::install(query, parts, &remote);
+    Some(())
+}
+
+/// Whether the SQL of a rewritten query says all that its tree does.
+fn survives_deparsing(query: Ref<Query>) -> bool {
+    let has_whole_rows = query.node().contains(&mut |node| {
+        node.cast::<pg_sys::Var>().is_some_and(|row| row.varattno == 0 && row.vartype == pg_sys::RECORDOID)
+    });
+    // The deparser makes column names unique, which `to_json(row)` would show.
+    let has_duplicate_names = |entry: Ref<RangeTblEntry>| {
+        let (names, mut unique) =
+            (field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames)), Vec::new());
+        let is_visible =
+            entry.rtekind != RTEKind::RTE_RELATION && (entry.rtekind != RTEKind::RTE_JOIN || !entry.alias.is_null());
+        is_visible && names.iter().enumerate().any(|(index, name)| name.intern(&mut unique) != index)
+    };
+    query.levels().into_iter().all(|level| {
+        level.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES
+            && items!(level.rowMarks, RowMarkClause).all(|mark| !mark.pushedDown)
+            && items!(level.rtable, RangeTblEntry).all(|entry| {
+                !entry.security_barrier
+                    && entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE
+                    && !(has_whole_rows && has_duplicate_names(entry))
+            })
+    })
+}

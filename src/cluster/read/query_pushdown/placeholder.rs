@@ -1,0 +1,137 @@
+//! The subquery that stands for a pushed down query while the rest is planned: `SELECT NULL, ... OFFSET 0`.
+//!
+//! Its range table has one entry that FROM does not use, with the original query. PostgreSQL does not plan that, but adds its tables and
+//! views to the plan, so they are locked and their privileges checked as usual.
+
+use super::split::{Parts, empty_select};
+use crate::cluster::deparse::expression::column_name;
+use crate::cluster::read::planner::path::{Chosen, Scan, ScanPath};
+use crate::cluster::read::planner::predicate_pushdown::Deparser;
+use crate::cluster::read::planner::{estimate, select, table_scan};
+use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, bigint, children, field, list_of, relids};
+use crate::pg::{compat, plan_tree};
+use pgrx::pg_sys::{self, NodeTag, Query, RangeTblEntry};
+use std::ffi::CStr;
+use std::ptr::null_mut;
+
+fn subquery_entry(query: Ref<Query>) -> RangeTblEntry {
+    // SAFETY: a name that is not null is terminated, and makeAlias gets a list of strings.
+    let eref = unsafe {
+        let names = query
+            .outputs()
+            .map(|output| if output.resname.is_null() { c"sort_key" } else { CStr::from_ptr(output.resname) });
+        pg_sys::makeAlias(
+            c"remote".as_ptr(),
+            compat::list(names.map(|name| plan_tree::string(&name.to_string_lossy()))),
+        )
+    };
+    RangeTblEntry {
+        type_: NodeTag::T_RangeTblEntry,
+        rtekind: pg_sys::RTEKind::RTE_SUBQUERY,
+        subquery: query.raw(),
+        eref,
+        ..Default::default()
+    }
+}
+
+/// Overwrites a query with its local part, which reads a placeholder for the remote one.
+pub(super) fn install(query: Ref<Query>, Parts { remote, local }: Parts, remote_query: &RemoteQuery) {
+    // SAFETY: every node gets its tag. A subquery entry does not use `values_lists`: it is copied with the tree, and walkers skip it.
+    unsafe {
+        let placeholder = Ref::alloc(Query {
+            rtable: list_of([NodeRef::alloc(RangeTblEntry {
+                values_lists: remote_query.pack(),
+                ..subquery_entry(remote)
+            })]),
+            jointree: pg_sys::makeFromExpr(null_mut(), null_mut()),
+            targetList: list_of(
+                remote.outputs().map(|output| output.value().as_null().as_target(output.resno, "column").node()),
+            ),
+            limitOffset: bigint(0).raw(),
+            ..empty_select()
+        });
+        let entry =
+            NodeRef::alloc(RangeTblEntry { subquery: placeholder.raw(), inFromCl: true, ..subquery_entry(remote) });
+        let rtable = pg_sys::lappend(local.rtable, entry.raw());
+        let from = NodeRef::alloc(pg_sys::RangeTblRef { type_: NodeTag::T_RangeTblRef, rtindex: (*rtable).length });
+        *query.raw() = Query {
+            rtable,
+            jointree: pg_sys::makeFromExpr(list_of([from]), null_mut()),
+            queryId: query.queryId,
+            querySource: query.querySource,
+            canSetTag: query.canSetTag,
+            stmt_location: query.stmt_location,
+            stmt_len: query.stmt_len,
+            ..local
+        };
+    }
+}
+
+/// Replaces the paths of a subquery if it is a placeholder.
+pub fn set_paths(root: Planner, rel: PlannerRel) {
+    let entry = root.entry(rel);
+    let Some(carrier) = field!(entry.subquery).and_then(|placeholder| placeholder.entry(1)) else { return };
+    let (Some(original), Some(packed), Some(global)) =
+        (field!(carrier.subquery), field!(carrier.values_lists), field!(root.glob))
+    else {
+        return;
+    };
+    let mut query = RemoteQuery::unpack(Some(packed));
+    query.parameters = query.parameters.iter().map(|value| root.fold(*value)).collect();
+    // SAFETY: without a subroot, `set_plan_references` takes the subquery's tables from its parse tree. The reader depends on the role.
+    unsafe { ((*rel.raw()).subroot, (*global.raw()).dependsOnRole) = (null_mut(), true) };
+    if rel.is_dummy() {
+        return;
+    }
+    let mut cost = estimate::lookup_cost();
+    // Nothing depends on the size of a router query's result unless it is joined.
+    if !query.is_router || root.query_level > 1 || !root.is_covered_by(rel) {
+        // SAFETY: plans a copy of an uncorrelated query with the statement's parameters.
+        let plan = unsafe {
+            Ref::of((*pg_sys::standard_planner(original.copy().raw(), c"".as_ptr(), 0, global.boundParams)).planTree)
+        };
+        // SAFETY: an estimate, which may have any value.
+        unsafe { (*rel.raw()).tuples = plan.plan_rows };
+        rel.set_rows(plan.plan_rows * root.selectivity(children!(rel.baserestrictinfo)));
+        cost = if query.is_router { cost } else { estimate::fan_out_cost() } + estimate::transfer_cost(plan.plan_rows);
+    }
+    let columns: Vec<_> =
+        original.outputs().map(|output| output.value().as_column(rel.index(), output.resno)).collect();
+    let mut path = ScanPath::new(rel, None).with_blocking_cost(cost);
+    // SAFETY: every path of a base relation needs at least its lateral references.
+    path.parameterization =
+        unsafe { Ref::new(pg_sys::get_baserel_parampathinfo(root.raw(), rel.raw(), rel.lateral_relids)) };
+    rel.set_paths([path.build(move |chosen| plan(chosen, query.clone(), &columns))], []);
+    rel.forbid_parallelism();
+}
+
+/// Adds the outer query's conditions to the SQL, and leaves out columns that it does not use.
+fn plan(Chosen { root, rel, outputs, conditions, .. }: Chosen, mut query: RemoteQuery, all: &[NodeRef]) -> Scan {
+    let (mut columns, mut filter) = (all.to_vec(), conditions);
+    // A fallback returns the original rows and columns.
+    if query.fallback.is_none() {
+        let mut deparser = Deparser::new(root, relids!(rel.relids)).with_parameters(query.parameters);
+        // Values of outer rows would run the whole query again for each of them.
+        let (fixed, correlated): (Vec<_>, Vec<_>) =
+            filter.into_iter().partition(|condition| !deparser.varies_per_outer_row(*condition));
+        let (shipped, unshipped) = deparser.split(&fixed);
+        (filter, query.parameters) = ([unshipped, correlated].concat(), deparser.parameters);
+        let used: Vec<_> = table_scan::used_columns(rel, outputs.iter().chain(&filter))
+            .into_iter()
+            .map(|number| number as usize)
+            .collect();
+        if !shipped.is_empty() || used.len() < all.len() {
+            let [selected, declared] = [used.clone(), (1..=all.len()).collect()]
+                .map(|numbers| numbers.into_iter().map(column_name).collect::<Vec<_>>().join(", "));
+            query.template = format!(
+                "SELECT {selected} FROM ({}) AS remote ({declared}){}",
+                query.template,
+                select::conjunction("WHERE", &shipped)
+            );
+            columns = used.iter().map(|number| all[number - 1]).collect();
+        }
+    }
+    query.columns = (1..=columns.len() as i16).map(|number| (number, ColumnFormat::Value)).collect();
+    Scan { query, columns: Some(columns), filter }
+}

@@ -1,0 +1,223 @@
+//! What the planner tells the executor about a query for other nodes.
+
+use crate::cluster::deparse::template;
+use crate::cluster::map::ClusterMap;
+use crate::cluster::part;
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards, shard_count};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, children, field, list_of};
+use pgrx::IntoDatum;
+use pgrx::pg_sys::{self, AttrNumber, Const, CustomScan, List, Oid, PlanRowMark, Query, TargetEntry, Var};
+use serde::{Deserialize, Serialize};
+
+/// How a node sends a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ColumnFormat {
+    /// As the text of its type.
+    Value,
+    /// The state of `sum` or `avg` of bigint, as a count and a sum.
+    IntegerSum,
+    /// The same for numeric.
+    NumericSum,
+}
+
+impl ColumnFormat {
+    /// The number of result columns that it takes.
+    pub fn width(self) -> usize {
+        if self == Self::Value { 1 } else { 2 }
+    }
+}
+
+/// When rows are locked on other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Locking {
+    /// By the query that fetches them, because all of them are in the result.
+    Immediate,
+    /// One by one, after a LIMIT or a filter on the coordinator has selected them.
+    AfterFilter,
+    /// One by one, after a join has selected them.
+    AfterJoin,
+}
+
+impl Locking {
+    pub fn is_deferred(self) -> bool {
+        self != Self::Immediate
+    }
+}
+
+/// `FOR UPDATE` and its variants, with a leading space.
+pub fn locking_clause(mark: Ref<PlanRowMark>) -> String {
+    let strength = match mark.strength {
+        pg_sys::LockClauseStrength::LCS_FORKEYSHARE => "KEY SHARE",
+        pg_sys::LockClauseStrength::LCS_FORSHARE => "SHARE",
+        pg_sys::LockClauseStrength::LCS_FORNOKEYUPDATE => "NO KEY UPDATE",
+        _ => "UPDATE",
+    };
+    let wait_policy = match mark.waitPolicy {
+        pg_sys::LockWaitPolicy::LockWaitSkip => " SKIP LOCKED",
+        pg_sys::LockWaitPolicy::LockWaitError => " NOWAIT",
+        _ => "",
+    };
+    format!(" FOR {strength}{wait_policy}")
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct RemoteQuery {
+    /// The SELECT, as a [`template`].
+    pub template: String,
+    /// The scan column that each result column goes to.
+    pub columns: Vec<(AttrNumber, ColumnFormat)>,
+    /// One of its distributed tables, and their co-location group.
+    pub table: Oid,
+    pub group: String,
+    /// The owner of the view through which the tables are read; invalid for the current user.
+    pub reader: Oid,
+    /// The coordinator runs the same SQL for its own shards, instead of a child plan.
+    pub includes_coordinator: bool,
+    /// It is a whole query for one node, and has a result even if its key is null.
+    pub is_router: bool,
+    /// It is short and runs often, so nodes cache its plan.
+    pub is_cached: bool,
+    /// It locks rows, or row security may call user functions.
+    pub may_write: bool,
+    pub locking: Option<Locking>,
+    /// The values of `$1` and the following.
+    #[serde(skip)]
+    pub parameters: Vec<NodeRef>,
+    #[serde(skip)]
+    pub key_filter: Option<KeyFilter>,
+    /// With SKIP LOCKED: the number of rows after which a node stops, although more may be needed.
+    #[serde(skip)]
+    pub row_limit: Option<NodeRef>,
+    /// Set if the SQL formats dates or floats. The coordinator plans this query instead when the session has changed its output styles.
+    #[serde(skip)]
+    pub fallback: Option<Ref<Query>>,
+}
+
+/// Which expressions follow the parameters.
+#[derive(Serialize, Deserialize)]
+struct Layout {
+    has_row_limit: bool,
+    key_is_array: Option<bool>,
+}
+
+impl RemoteQuery {
+    /// Nodes run it with the snapshot that they hold for the coordinator's query, or else with a new one.
+    pub fn text(&self, version: u64, by_snapshot: bool) -> String {
+        let alias = if by_snapshot { part::alias_by_snapshot } else { part::alias };
+        template::render(&self.template, |number| alias(version, number))
+    }
+
+    /// The scan of a single table, restricted to one of its shards.
+    pub fn text_for_shard(&self, version: u64, shard: u32, shards: usize) -> String {
+        template::render(&self.template, |_| part::alias_of_shard(version, shard, shards))
+    }
+
+    pub fn has_single_key(&self) -> bool {
+        self.key_filter.is_some_and(|filter| !filter.is_array)
+    }
+
+    /// # Safety
+    /// `value` must be that of the key filter.
+    pub unsafe fn shards(&self, value: Option<pg_sys::Datum>, map: &ClusterMap) -> Shards {
+        let (Some(key), Some(filter)) = (DistributionKey::of(self.table), self.key_filter) else { return Shards::All };
+        // SAFETY: the planner has found the filter for this table's key.
+        match unsafe { key.shards(filter, value, shard_count(map, &self.group)) } {
+            _ if self.is_router && value.is_none() => Shards::Only([0].into()),
+            Shards::All if self.is_router => {
+                OrochiError::Internal(format!("could not route a query in group {}", self.group)).raise()
+            }
+            shards => shards,
+        }
+    }
+
+    /// Everything that the coordinator evaluates.
+    pub fn expressions(&self) -> Vec<NodeRef> {
+        self.parameters
+            .iter()
+            .copied()
+            .chain(self.row_limit)
+            .chain(self.key_filter.map(|filter| filter.value))
+            .collect()
+    }
+
+    /// The parameters that other plan nodes set, and on which the result depends.
+    pub fn executor_parameters(&self) -> Vec<i32> {
+        self.expressions().into_iter().flat_map(executor_parameters).collect()
+    }
+
+    /// For `custom_private` and `custom_exprs`, in the current memory context.
+    pub fn encode(&self) -> [*mut List; 2] {
+        let layout = Layout {
+            has_row_limit: self.row_limit.is_some(),
+            key_is_array: self.key_filter.map(|filter| filter.is_array),
+        };
+        let bytes = postcard::to_allocvec(&(self, layout)).ok().into_datum().unwrap_or_else(|| malformed());
+        // SAFETY: the datum is a bytea in the current memory context.
+        let bytes =
+            unsafe { Ref::of(pg_sys::makeConst(pg_sys::BYTEAOID, -1, pg_sys::InvalidOid, -1, bytes, false, false)) };
+        [list_of([bytes.node()].into_iter().chain(self.fallback.map(Ref::node))), list_of(self.expressions())]
+    }
+
+    fn decode(private: &[NodeRef], mut expressions: Vec<NodeRef>) -> Self {
+        let bytes = private
+            .first()
+            .and_then(|node| node.cast::<Const>())
+            .filter(|value| value.consttype == pg_sys::BYTEAOID && !value.constisnull);
+        // SAFETY: the constant is a bytea that `encode` made, so it is not toasted.
+        let bytes = bytes.map(|bytes| unsafe { pgrx::varlena_to_byte_slice(bytes.constvalue.cast_mut_ptr()) });
+        let (query, layout): (Self, Layout) =
+            bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| malformed());
+        let key_filter =
+            layout.key_is_array.and_then(|is_array| Some(KeyFilter { value: expressions.pop()?, is_array }));
+        let row_limit = expressions.pop_if(|_| layout.has_row_limit);
+        Self {
+            parameters: expressions,
+            key_filter,
+            row_limit,
+            fallback: private.get(1).and_then(|node| node.cast()),
+            ..query
+        }
+    }
+
+    /// As one list, for a path or a placeholder.
+    pub fn pack(&self) -> *mut List {
+        // SAFETY: both are new lists; the second may be null.
+        unsafe { crate::pg::compat::list(self.encode()) }
+    }
+
+    pub fn unpack(packed: Option<Ref<List>>) -> Self {
+        let part =
+            |number| packed.and_then(|packed| packed.member(number)).map_or_else(Vec::new, NodeRef::list_members);
+        Self::decode(&part(1), part(2))
+    }
+
+    /// That of a finished plan.
+    pub fn of_plan(scan: Ref<CustomScan>) -> Self {
+        let restore = |value: NodeRef| match field!(scan.custom_scan_tlist) {
+            Some(columns) if value.has_columns() => restore_expressions(value, columns),
+            _ => value,
+        };
+        Self::decode(&children!(scan.custom_private), children!(scan.custom_exprs).into_iter().map(restore).collect())
+    }
+}
+
+/// PostgreSQL replaces an expression that is also a scan column, such as `$1` in GROUP BY, by that column. It has no value before the query is sent.
+fn restore_expressions(node: NodeRef, columns: Ref<List>) -> NodeRef {
+    let column = node.cast::<Var>().and_then(|column| columns.member(column.varattno.into())?.cast::<TargetEntry>());
+    column.map_or_else(|| node.map_children(&mut |child| restore_expressions(child, columns)), Ref::value)
+}
+
+pub fn executor_parameters(expression: NodeRef) -> Vec<i32> {
+    let mut found = Vec::new();
+    expression.walk(|node| {
+        let parameter =
+            node.cast::<pg_sys::Param>().filter(|parameter| parameter.paramkind == pg_sys::ParamKind::PARAM_EXEC);
+        found.extend(parameter.map(|parameter| parameter.paramid));
+    });
+    found
+}
+
+fn malformed() -> ! {
+    OrochiError::Internal("a DistributedScan has a malformed remote query".into()).raise()
+}

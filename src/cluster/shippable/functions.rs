@@ -1,0 +1,79 @@
+//! The shippability of functions and aggregates.
+
+use super::Shippability::{self, *};
+use super::objects;
+use crate::pg::catalog::{self, Aggregate, Function};
+use pgrx::pg_sys::{self, Oid};
+
+const TIMES: [Oid; 6] = [
+    pg_sys::DATEOID,
+    pg_sys::TIMEOID,
+    pg_sys::TIMETZOID,
+    pg_sys::TIMESTAMPOID,
+    pg_sys::TIMESTAMPTZOID,
+    pg_sys::INTERVALOID,
+];
+
+/// Stable only because of enum labels, the encoding, or settings that follow the session: the time zone, date order and locale.
+const PORTABLE: &str = "date_trunc date_part extract make_timestamptz timezone to_char to_date to_number to_timestamp date_in time_in \
+    timetz_in timestamp_in timestamptz_in enum_in enum_out enum_first enum_last enum_range convert convert_from convert_to";
+const FORMATTING: &str = "concat concat_ws format array_to_string textanycat anytextcat quote_literal quote_nullable";
+const RANDOM: &str = "random random_normal gen_random_uuid uuidv4 uuidv7 clock_timestamp";
+/// Immutable, but computed from OIDs.
+const BY_OID: &str = "hashenum hashenumextended satisfies_hash_partition";
+
+pub fn of_function(function: Oid) -> Shippability {
+    let definition = Function::get(function);
+    if !objects::is_on_all_nodes((pg_sys::ProcedureRelationId, function)) {
+        return CoordinatorOnly;
+    }
+    // Every aggregate is declared immutable.
+    if definition.is_aggregate {
+        let Aggregate { transition, finalize, .. } = Aggregate::get(function);
+        return transition.into_iter().chain(finalize).map(of_function).fold(Portable, Ord::max);
+    }
+    match catalog::volatility(function) {
+        volatility if catalog::is_builtin(function) => of_builtin(&definition, volatility),
+        pg_sys::PROVOLATILE_IMMUTABLE if !reads_tables(&definition.source) => Portable,
+        _ => NodeDependent,
+    }
+}
+
+fn of_builtin(function: &Function, volatility: u8) -> Shippability {
+    let name = function.name.as_str();
+    let is_among = |names: &str| names.split(' ').any(|other| other == name);
+    match volatility {
+        pg_sys::PROVOLATILE_IMMUTABLE if is_among(BY_OID) => NodeDependent,
+        pg_sys::PROVOLATILE_IMMUTABLE if is_among("float4out float8out interval_out") => Formatting,
+        pg_sys::PROVOLATILE_IMMUTABLE => Portable,
+        pg_sys::PROVOLATILE_VOLATILE if is_among(RANDOM) => Random,
+        pg_sys::PROVOLATILE_VOLATILE => CoordinatorOnly,
+        _ if is_among(PORTABLE) || is_time_arithmetic(function) && !function.arguments.is_empty() && name != "age" => {
+            Portable
+        }
+        _ if is_among(FORMATTING) || name.contains("json") || name.ends_with("_in") || name.ends_with("_out") => {
+            Formatting
+        }
+        _ => NodeDependent,
+    }
+}
+
+/// `now()`, and casts, comparisons and sums of times.
+pub fn is_time_arithmetic(function: &Function) -> bool {
+    function.arguments.iter().all(|kind| TIMES.contains(kind))
+        && (TIMES.contains(&function.result) || function.result == pg_sys::BOOLOID)
+}
+
+/// Lookup functions are often declared immutable although they read a table, which other nodes may not have.
+fn reads_tables(source: &str) -> bool {
+    let words = source
+        .split(|letter: char| !letter.is_alphanumeric() && !"_.\"".contains(letter))
+        .filter(|word| !word.is_empty());
+    let identifier = |name: &str| if name.contains('"') { name.replace('"', "") } else { name.to_ascii_lowercase() };
+    words.clone().zip(words.skip(1)).any(|(keyword, name)| {
+        let (schema, name) =
+            name.split_once('.').map_or((None, name), |(schema, name)| (Some(identifier(schema)), name));
+        ["from", "join", "only", "table"].iter().any(|known| keyword.eq_ignore_ascii_case(known))
+            && catalog::relation_exists(schema.as_deref(), &identifier(name))
+    })
+}

@@ -1,0 +1,161 @@
+//! Expressions that the coordinator evaluates once and sends as parameters.
+//!
+//! In `at > now() - $1` the right side becomes one parameter, so all nodes use the same cutoff. Parameters are evaluated before the
+//! statement is sent. So an expression that might raise an error is not shippable in a branch that may never be taken.
+
+use super::{Shippability, functions, is_structure, of_node, types};
+use crate::cluster::deparse::operators;
+use crate::pg::catalog::{self, Function};
+use crate::pg::node::{NodeRef, child, children, items};
+use pgrx::pg_sys::{self, Aggref, CaseExpr, CoalesceExpr, NodeTag, Param, ParamKind};
+
+/// Where the value of a Var or Param comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The shipped statement computes it.
+    Remote,
+    /// The coordinator has it: a statement parameter, or a column of an outer row.
+    Given,
+    /// The coordinator runs a subquery when the value is first needed.
+    Subquery,
+    Unavailable,
+}
+
+/// The origins in a query that has not been planned and is shipped whole.
+pub fn in_whole_query(leaf: NodeRef) -> Origin {
+    match leaf.cast::<Param>().map(|parameter| parameter.paramkind) {
+        Some(ParamKind::PARAM_EXTERN) => Origin::Given,
+        Some(ParamKind::PARAM_EXEC) => Origin::Unavailable,
+        _ => Origin::Remote,
+    }
+}
+
+/// Splits expressions between the coordinator and the other nodes, by the origins of their Vars and Params.
+#[derive(Clone, Copy)]
+pub struct Hoisting<'a>(pub &'a dyn Fn(NodeRef) -> Origin);
+
+impl Hoisting<'_> {
+    /// Whether an expression has one value for a whole execution of the shipped statement.
+    pub fn is_invariant(self, node: NodeRef) -> bool {
+        !is_structure(node) && node.tag() != NodeTag::T_NamedArgExpr && !self.varies(node, false) && !node.is_volatile()
+    }
+
+    /// `is_bound` says that a CASE or array cast within the expression provides the value of a CaseTestExpr.
+    fn varies(self, node: NodeRef, is_bound: bool) -> bool {
+        use NodeTag::*;
+        let input = node.cast::<CaseExpr>().and_then(|case| child!(case.arg));
+        let input = input.or_else(|| node.cast::<pg_sys::ArrayCoerceExpr>().and_then(|cast| child!(cast.arg)));
+        match node.tag() {
+            T_Var | T_Param => !matches!(self.0(node), Origin::Given | Origin::Subquery),
+            T_CaseTestExpr => !is_bound,
+            T_FuncExpr if node.cast::<pg_sys::FuncExpr>().is_some_and(|call| call.funcretset) => true,
+            T_OpExpr if node.cast::<pg_sys::OpExpr>().is_some_and(|call| call.opretset) => true,
+            T_List | T_Const | T_SQLValueFunction | T_FuncExpr | T_NamedArgExpr | T_OpExpr | T_DistinctExpr
+            | T_NullIfExpr | T_ScalarArrayOpExpr | T_BoolExpr | T_RelabelType | T_CoerceViaIO | T_ArrayCoerceExpr
+            | T_CoerceToDomain | T_CaseExpr | T_CaseWhen | T_ArrayExpr | T_RowExpr | T_CoalesceExpr | T_MinMaxExpr
+            | T_NullTest | T_BooleanTest | T_FieldSelect | T_SubscriptingRef => node.any_child(&mut |child| {
+                self.varies(child, is_bound || input.is_some_and(|input| input.raw::<()>() != child.raw()))
+            }),
+            _ => true,
+        }
+    }
+
+    /// Whether an expression is sent as a parameter.
+    pub fn is_hoisted(self, node: NodeRef) -> bool {
+        let is_leaf = |node: NodeRef| matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Param);
+        self.is_invariant(node)
+            && node.contains(&mut |part| is_leaf(part) || of_node(part) != Shippability::Portable || is_stable_call(part))
+            && types::is_transferable(node.result_type())
+            && !types::contains_oid_alias(node.result_type())
+            // A parameter has the collation of its type.
+            && node.collation() == catalog::type_collation(node.result_type())
+    }
+
+    /// The class of what is left of a query or expression after hoisting. `is_accepted` can reject further nodes of it.
+    pub fn classify(self, tree: NodeRef, is_accepted: &dyn Fn(NodeRef) -> bool) -> Shippability {
+        match self.classify_branch(tree, false, is_accepted) {
+            class if class < Shippability::CoordinatorOnly && operators::unshippable(tree).is_none() => class,
+            _ => Shippability::CoordinatorOnly,
+        }
+    }
+
+    fn classify_branch(
+        self,
+        node: NodeRef,
+        is_conditional: bool,
+        is_accepted: &dyn Fn(NodeRef) -> bool,
+    ) -> Shippability {
+        if self.is_hoisted(node) {
+            return if is_conditional && self.may_fail(node) {
+                Shippability::CoordinatorOnly
+            } else {
+                Shippability::Portable
+            };
+        }
+        let mut class = of_node(node);
+        let is_missing = matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Param) && self.0(node) != Origin::Remote;
+        if class == Shippability::CoordinatorOnly || is_missing || !is_accepted(node) {
+            return Shippability::CoordinatorOnly;
+        }
+        let (always, sometimes) = self.branches(node);
+        let children = always.into_iter().map(|child| (child, is_conditional));
+        for (child, is_conditional) in children.chain(sometimes.into_iter().map(|child| (child, true))) {
+            class = class.max(self.classify_branch(child, is_conditional, is_accepted));
+        }
+        class
+    }
+
+    /// The children that are evaluated whenever the node is, and those that depend on a condition.
+    fn branches(self, node: NodeRef) -> (Vec<NodeRef>, Vec<NodeRef>) {
+        crate::pg::stack::check_depth();
+        let mut all = Vec::new();
+        let unconditional = if let Some(case) = node.cast::<CaseExpr>() {
+            all.extend(child!(case.arg));
+            all.extend(items!(case.args, CaseWhen).flat_map(|when| [child!(when.expr), child!(when.result)]).flatten());
+            all.extend(child!(case.defresult));
+            1 + usize::from(!case.arg.is_null())
+        } else if let Some(first_present) = node.cast::<CoalesceExpr>() {
+            all = children!(first_present.args);
+            1
+        } else if let Some(call) = node.cast::<Aggref>().filter(|call| !call.aggfilter.is_null()) {
+            all.extend([child!(call.aggfilter), child!(call.args), child!(call.aggdirectargs)].into_iter().flatten());
+            1
+        } else if let Some(any) =
+            node.cast::<pg_sys::BoolExpr>().filter(|any| any.boolop == pg_sys::BoolExprType::OR_EXPR)
+        {
+            // `$1 = 0 OR x > 100 / $1` is a guard in practice, although SQL promises no order of evaluation.
+            all = children!(any.args);
+            all.iter().position(|arm| self.is_invariant(*arm)).map_or(all.len(), |guard| guard + 1)
+        } else {
+            node.for_each_child(|child| all.push(child));
+            all.len()
+        };
+        let conditional = all.split_off(unconditional.min(all.len()));
+        (all, conditional)
+    }
+
+    fn may_fail(self, node: NodeRef) -> bool {
+        let is_total = |function| {
+            catalog::is_leakproof(function)
+                || catalog::is_builtin(function) && functions::is_time_arithmetic(&Function::get(function))
+        };
+        node.contains(&mut |part| match part.tag() {
+            NodeTag::T_Param => self.0(part) == Origin::Subquery,
+            NodeTag::T_CoerceToDomain => true,
+            _ => !part.functions().into_iter().all(is_total),
+        })
+    }
+
+    /// A copy of a query or expression with `$n` in the place of each hoisted expression, which is added to `values`. Equal expressions
+    /// share a number, as GROUP BY requires.
+    pub fn replace(self, node: NodeRef, values: &mut Vec<NodeRef>) -> NodeRef {
+        match self.is_hoisted(node) {
+            true => crate::cluster::parameters::placeholder(node.intern(values) as i32 + 1, node),
+            false => node.map_children(&mut |child| self.replace(child, values)),
+        }
+    }
+}
+
+fn is_stable_call(node: NodeRef) -> bool {
+    node.functions().into_iter().any(|function| catalog::volatility(function) == pg_sys::PROVOLATILE_STABLE)
+}
