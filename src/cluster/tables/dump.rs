@@ -3,7 +3,7 @@
 use super::named;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
-use crate::cluster::place::{self, Wanted};
+use crate::cluster::shard_pruning::Shards;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::{partition, session_settings};
@@ -69,7 +69,7 @@ fn refuse(table: Oid) -> Result<(), OrochiError> {
 fn is_spread(table: Oid) -> bool {
     let Ok(Some(map)) = map::current() else { return false };
     let Some(Distribution::Hash { group, .. }) = Distribution::of(table) else { return false };
-    place::holders(&map, &group, Wanted::All).iter().any(|node| *node != map.me)
+    Shards::All.nodes(&map, &group).iter().any(|node| *node != map.me)
 }
 
 fn name(table: Oid) -> String {
