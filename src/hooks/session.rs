@@ -2,8 +2,8 @@
 
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
+use crate::cluster::connection::serializable;
 use crate::cluster::map;
-use crate::cluster::transaction::serializable;
 use crate::pg::reserve;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;

@@ -280,6 +280,22 @@ def test_password_per_role(cluster):
         second.restart()
 
 
+def test_replacing_the_secret(cluster):
+    for server in cluster.servers:
+        file = server.data / "orochi_cluster/secret"
+        file.write_text("a new secret of sufficient length\n")
+        process.give_away(file)
+        assert sqlstate(cluster.connect(), "TABLE notes") == (None if server is cluster.servers[-1] else "28000")
+    cluster.query("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC", node=2)
+    process.wait_until(lambda: not sqlstate(cluster.connect(user="gateway"), "TABLE notes"), 30, "the cluster role can log in again", 0.2)
+    cluster.query("GRANT CONNECT ON DATABASE postgres TO PUBLIC", node=2)
+
+
+def test_parallel_workers_have_the_clients_identity(cluster):
+    force = "force_parallel_mode" if cluster.servers[0].installation.major == 15 else "debug_parallel_query"
+    compare(cluster, "SET ROLE clerk", as_keeper(probe(f"SET LOCAL {force} = on; {WHO}", keys=key_on(cluster, 2))))
+
+
 def serializable(cluster, *nodes):
     sessions = [cluster.connect(node) for node in nodes]
     for session in sessions:

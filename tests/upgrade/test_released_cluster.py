@@ -55,6 +55,8 @@ def test_upgrade_in_place(installation, copies):
     fresh.start().servers[0].create_database("single")
     with release.restored(installation, "0.2.0-dev") as (cluster, store):
         process.wait_until(lambda: cluster.scalar("SELECT bool_and(quorum) FROM orochi.cluster_health()") == "t", 60, "the cluster has a quorum", 0.1)
+        login = "SELECT result[1] FROM orochi.run_on_nodes('SELECT usename FROM pg_stat_activity WHERE pid = pg_backend_pid()')"
+        process.wait_until(lambda: cluster.scalar(login) == "orochi_node", 60, "sessions log in as the cluster role", 0.1)
         sessions = [cluster.servers[0].connect(database) for database in release.DATABASES]
         for turn, version in ((2, "0.2.0-dev"), (3, fresh.scalar(VERSION))):
             store.put(f"in/{turn}.json", f'{{"id": {turn}}}\n')

@@ -1,10 +1,10 @@
 //! Opening a connection to a node, and proving cluster membership on it.
 
+use super::credentials;
 use super::link::Link;
 use super::protocol::{CHALLENGE, Message};
 use super::wait::{self, Patience, Stopped};
 use crate::cluster::map::{self, Node, NodeId};
-use crate::cluster::raft::credentials;
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::Connection;
 use crate::pg::server::identity::{Identity, role_name};

@@ -1,15 +1,16 @@
 //! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
 //!
-//! - [`link`]: a connection. [`login`]: opening it. [`budget`]: how many there are in all.
+//! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`]: how many there are in all.
 //! - [`planned`]: deparsed statements. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
 //! - [`protocol`]: control messages. [`context`]: the session that they describe. [`participant`]: the backend that receives them.
-//! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. `cluster::transaction` ends transactions.
+//! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit. `cluster::transaction` ends transactions.
 
 pub mod budget;
 pub mod constraints;
 mod context;
 mod control;
 mod copy;
+pub mod credentials;
 mod events;
 mod link;
 mod login;
@@ -19,6 +20,7 @@ pub mod participant;
 mod planned;
 mod protocol;
 mod reply;
+pub mod serializable;
 mod sql;
 pub mod wait;
 

@@ -17,9 +17,6 @@ use std::time::UNIX_EPOCH;
 /// Where it all is, seen from the data directory.
 pub const DIRECTORY: &str = "orochi_cluster";
 const IDENTITY: &str = "member.json";
-/// An optional file with which the operator replaces the cluster secret.
-const SECRET: &str = "secret";
-const MIN_SECRET_LENGTH: usize = 32;
 const LOG: &str = "raft.redb";
 /// pg_basebackup passes over names that begin like this.
 const SOCKET: &str = "pgsql_tmp.socket";
@@ -35,7 +32,7 @@ pub struct Identity {
     pub user: String,
     /// For the first member: how others reach it.
     pub founder: Option<(String, u16)>,
-    /// The cluster secret. Clusters that were created before version 0.3.0 have none.
+    /// The cluster secret, which `connection::credentials` reads from the file. Clusters that were created before version 0.3.0 have none.
     #[serde(default)]
     pub secret: Option<String>,
 }
@@ -110,19 +107,6 @@ impl Directory {
             return Err(io::Error::other(what));
         }
         Ok(note.identity)
-    }
-
-    /// The cluster secret. Older clusters use their random name, which only superusers can read as well.
-    pub fn secret(&self) -> io::Result<String> {
-        match fs::read_to_string(self.0.join(SECRET)) {
-            Ok(secret) if secret.trim().len() >= MIN_SECRET_LENGTH => Ok(secret.trim().into()),
-            Ok(_) => Err(io::Error::other(format!("File \"{SECRET}\" has fewer than {MIN_SECRET_LENGTH} characters"))),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let Note { identity, .. } = serde_json::from_slice(&fs::read(self.0.join(IDENTITY))?)?;
-                Ok(identity.secret.unwrap_or(identity.cluster))
-            }
-            Err(error) => Err(error),
-        }
     }
 
     /// Who this server was before it lost its log, if that is what has happened.

@@ -1,13 +1,13 @@
 //! Servers come and go: what `add_node` and `remove_node` do in the session that calls them, and what the other server does for it.
 
 use super::client;
-use super::credentials;
 use super::directory::{Directory, Identity};
 use super::groups;
 use super::link;
 use super::state::{Command, Outcome, Refusal};
 use super::types::Address;
 use super::worker;
+use crate::cluster::connection::credentials;
 use crate::cluster::{definition, map, map::NodeId};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::remote::{Failure, Remote};

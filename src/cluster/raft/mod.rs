@@ -1,12 +1,11 @@
 //! The consensus of the nodes: which there are, and which of them holds which shards.
 //!
 //! - [`state`]: what is agreed on, and the commands that change it; free of PostgreSQL.
-//! - [`log`], [`machine`], [`network`], [`types`]: what openraft needs. [`runtime`]: what it runs on. [`directory`]: the files of a member. [`credentials`]: the cluster secret and role.
+//! - [`log`], [`machine`], [`network`], [`types`]: what openraft needs. [`runtime`]: what it runs on. [`directory`]: the files of a member.
 //! - [`member`]: a member at work. [`worker`]: its process. [`link`]: its connections to others, which carry each [`message`].
 //! - [`client`]: how sessions ask the worker. [`membership`], [`groups`]: what they want of it. [`view`], [`sql`], [`health`]: what it tells.
 
 mod client;
-pub mod credentials;
 mod directory;
 mod groups;
 mod health;

@@ -11,10 +11,9 @@ mod decision;
 mod health;
 mod name;
 mod recovery;
-pub mod serializable;
 
 use super::connection::wait::{Patience, Stopped};
-use super::connection::{self, Link};
+use super::connection::{self, Link, serializable};
 use super::{map, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};

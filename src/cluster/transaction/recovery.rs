@@ -5,9 +5,8 @@
 
 use super::decision::done;
 use super::name;
-use crate::cluster::connection::{self, Link};
+use crate::cluster::connection::{self, Link, credentials};
 use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::raft::credentials;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};

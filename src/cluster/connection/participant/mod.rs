@@ -9,9 +9,8 @@ pub mod notify;
 mod session;
 
 use super::protocol::{CHALLENGE, Message, Origin, PREFIX};
+use super::{credentials, serializable};
 use crate::cluster::map;
-use crate::cluster::raft::credentials;
-use crate::cluster::transaction::serializable;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::identity::role_oid;

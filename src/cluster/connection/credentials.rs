@@ -2,16 +2,30 @@
 //!
 //! The role has no privileges, and its password is derived from the secret. Logging in is not enough to act for other roles: that takes the answer to a challenge.
 
-use super::directory::Directory;
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::random;
 use crate::pg::server::{self, authentication, database};
 use pgrx::{PgSqlErrorCode, Spi, pg_sys, spi};
+use serde::Deserialize;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString};
+use std::{fs, io};
 
 pub const ROLE: &CStr = c"orochi_node";
+
+/// Written when the server joins its cluster.
+const MEMBER_FILE: &str = "orochi_cluster/member.json";
+/// Optional: the operator's replacement for the secret.
+const SECRET_FILE: &str = "orochi_cluster/secret";
+const MIN_SECRET_LENGTH: usize = 32;
+
+#[derive(Deserialize)]
+struct Member {
+    secret: Option<String>,
+    /// The cluster's random name, which only superusers can read. It is the secret of clusters created before version 0.3.0.
+    cluster: String,
+}
 
 thread_local! {
     /// The role and password that this process has verified, which takes milliseconds.
@@ -23,8 +37,20 @@ pub fn random_token() -> String {
     (0..4).map(|_| format!("{:016x}", random::number())).collect()
 }
 
-pub(super) fn secret() -> Result<String, OrochiError> {
-    Directory::default().secret().map_err(|error| OrochiError::NotDone {
+fn read_secret() -> io::Result<String> {
+    match fs::read_to_string(SECRET_FILE) {
+        Ok(secret) if secret.trim().len() >= MIN_SECRET_LENGTH => Ok(secret.trim().into()),
+        Ok(_) => Err(io::Error::other(format!("{SECRET_FILE} has fewer than {MIN_SECRET_LENGTH} characters"))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let member: Member = serde_json::from_slice(&fs::read(MEMBER_FILE)?)?;
+            Ok(member.secret.unwrap_or(member.cluster))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+pub fn secret() -> Result<String, OrochiError> {
+    read_secret().map_err(|error| OrochiError::NotDone {
         what: "could not read the cluster secret".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: format!("{error}."),

@@ -12,7 +12,6 @@
 
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, NodeId};
-use crate::cluster::snapshot::{self, Isolation};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::Area;
@@ -45,7 +44,8 @@ thread_local! {
 
 /// Raises nothing.
 pub fn is_active() -> bool {
-    snapshot::isolation() == Isolation::Serializable
+    // SAFETY: only the main thread changes settings.
+    unsafe { pg_sys::XactIsoLevel as u32 == pg_sys::XACT_SERIALIZABLE }
 }
 
 /// Raises nothing.
