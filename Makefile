@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -129,6 +129,9 @@ change-speed: ## measure large changes, hot rows, spills and new chunks beside a
 
 cluster-speed: ## measure a cluster of three beside one plain server: fails below the bars
 	@scripts/gauge cluster_speed $(ARGS)
+
+cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
+	@scripts/gauge cluster_tpcds $(ARGS)
 
 size: ## measure bytes of columnar tables beside DuckDB's file: fails above the bars
 	@scripts/gauge size

@@ -170,14 +170,14 @@ impl RowBuffer {
         Ok(())
     }
 
-    /// Stores the next row in a slot, or clears it.
+    /// Stores the next row in a slot, or clears it. Rows that are to be locked are never read backward.
     ///
     /// # Safety
     /// `slot` must be the scan's, for minimal tuples.
-    pub unsafe fn next(&mut self, slot: *mut TupleTableSlot, table: Oid) {
+    pub unsafe fn next(&mut self, slot: *mut TupleTableSlot, table: Oid, is_forward: bool) {
         // SAFETY: the slot has the store's descriptor.
         unsafe {
-            pg_sys::tuplestore_gettupleslot(self.store, true, false, slot);
+            pg_sys::tuplestore_gettupleslot(self.store, is_forward, false, slot);
             (*slot).tts_tableOid = table;
             if let Some((shard, tid)) = self.locations.get(self.returned) {
                 ((*slot).tts_tableOid, (*slot).tts_tid) = (Oid::from(*shard), *tid);

@@ -69,12 +69,22 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
     // SAFETY: the node has begun, and its child does not use its state.
     unsafe {
         let Some(state) = custom_node::known_state::<State>(node) else { return std::ptr::null_mut() };
+        let is_forward = (*(*node).ss.ps.state).es_direction >= 0;
+        let has_row =
+            |slot: *mut TupleTableSlot| !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0;
+        if !is_forward && state.is_child_done {
+            let slot = custom_node::computed_row(node, next_remote_row);
+            if has_row(slot) {
+                return slot;
+            }
+            state.is_child_done = false;
+        }
         if let Some(child) = state.child.filter(|_| !state.is_child_done) {
             if !(*child).chgParam.is_null() {
                 unguarded::ExecReScan(child);
             }
             let slot = (*child).ExecProcNode.map_or(std::ptr::null_mut(), |next| next(child));
-            if !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0 {
+            if has_row(slot) || !is_forward {
                 state.has_local_rows = true;
                 return slot;
             }
@@ -116,7 +126,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
             pg_sys::MemoryContextSwitchTo(before);
             *is_fetched = true;
         }
-        rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table));
+        rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table, (*(*scan).ps.state).es_direction >= 0));
         slot
     })
 }

@@ -136,9 +136,14 @@ unsafe extern "C-unwind" fn create_plan(
     let [custom_private, custom_exprs] = query.encode();
     let plan =
         pg_sys::Plan { type_: NodeTag::T_CustomScan, targetlist: targets, qual: list_of(filter), ..Default::default() };
+    let custom_plans = if query.includes_coordinator { null_mut() } else { children };
+    // SAFETY: the list holds the plans of the path's children.
+    let is_scrollable =
+        unsafe { NodeRef::members(custom_plans).iter().all(|child| pg_sys::ExecSupportsBackwardScan(child.raw())) };
     let scan = CustomScan {
         scan: pg_sys::Scan { plan, scanrelid: if columns.is_some() { 0 } else { relation } },
-        custom_plans: if query.includes_coordinator { null_mut() } else { children },
+        flags: if is_scrollable { pg_sys::CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 },
+        custom_plans,
         custom_scan_tlist: list_of(
             columns
                 .into_iter()
