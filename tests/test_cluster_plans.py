@@ -230,3 +230,15 @@ def test_literals_mean_the_same_on_all_nodes(sessions, setting):
         found.append([sorted(ok(session, statement) or []) for statement in statements])
         ok(session, "ROLLBACK")
     assert found[0] == found[1] and found[0][3] == [("40",)]
+
+
+@pytest.mark.parametrize("work_mem, is_hashed", [("4MB", True), ("64kB", False)])
+@pytest.mark.parametrize("query", [
+    "SELECT count(*), sum(length(name)) FROM generate_series(1, 400) n LEFT JOIN customers ON id = nullif(n, 350)::bigint AND region < n % 7 WHERE n + 0 = n",
+    "SELECT count(*), sum(id) FROM generate_series(1, 400) n JOIN orders ON customer = n AND sum = n % 3 AND weight > (SELECT 0.5) WHERE n + 0 = n",
+])
+def test_underestimated_lookups_switch_to_a_hash_table(sessions, query, work_mem, is_hashed):
+    ok(sessions[1], f"SET work_mem = '{work_mem}'")
+    assert "$1" in asked(sessions[1], query)
+    assert ok(sessions[1], query) == ok(sessions[0], query)
+    assert ("Hashed After Lookups" in str(ok(sessions[1], f"EXPLAIN ANALYZE {query}"))) == is_hashed

@@ -11,6 +11,7 @@ mod remote_query;
 
 pub use executor::remote_explain as analyzed;
 pub use planner::row_locks::add_lock_nodes;
+pub use planner::statistics::describe_key;
 
 use crate::cluster::map;
 use crate::pg::node::Ref;

@@ -61,6 +61,28 @@ pub fn locking_clause(mark: Ref<PlanRowMark>) -> String {
     format!(" FOR {strength}{wait_policy}")
 }
 
+/// `column = $parameter`, with the hash function of each side. Parameters are counted from 0.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct LookupKey {
+    pub column: AttrNumber,
+    pub column_hash: Oid,
+    pub parameter: usize,
+    pub parameter_hash: Oid,
+    pub collation: Oid,
+}
+
+/// A table scan without the conditions that depend on the outer row.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct BulkFetch {
+    pub template: String,
+    /// It uses so many of the scan's parameters.
+    pub parameters: usize,
+    pub keys: Vec<LookupKey>,
+    /// Its LIMIT. A result of this size is incomplete.
+    pub max_rows: usize,
+    pub after_lookups: u64,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct RemoteQuery {
     /// The SELECT, as a [`template`].
@@ -81,6 +103,7 @@ pub struct RemoteQuery {
     /// It locks rows, or row security may call user functions.
     pub may_write: bool,
     pub locking: Option<Locking>,
+    pub bulk: Option<BulkFetch>,
     /// The values of `$1` and the following.
     #[serde(skip)]
     pub parameters: Vec<NodeRef>,

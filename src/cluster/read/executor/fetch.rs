@@ -97,7 +97,7 @@ impl Fetcher {
             return Ok(());
         }
         let values: Vec<_> = self.parameters.iter().map(|value| self.evaluate(*value)).collect();
-        let replies = self.send(map, &shards, &nodes, &values, rows)?;
+        let replies = self.send(&self.query, map, &shards, &values, rows)?;
         self.plans.clear();
         if runs_here {
             // SAFETY: the values are those of the parameters, and the rows those of the remote query.
@@ -124,19 +124,42 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Starts the query on other nodes.
+    /// Runs the query's bulk fetch on the other nodes. Returns whether `rows` are complete.
+    pub fn fetch_bulk(&self, map: &ClusterMap, rows: &mut RowBuffer) -> Result<bool, OrochiError> {
+        let Some(bulk) = &self.query.bulk else { return Ok(false) };
+        let query = RemoteQuery { template: bulk.template.clone(), is_cached: false, ..self.query.clone() };
+        let has_fixed_key = query.key_filter.is_some_and(|filter| executor_parameters(filter.value).is_empty());
+        let shards = if has_fixed_key { self.shards(map) } else { Shards::All };
+        let values: Vec<_> = (0..bulk.parameters).map(|index| self.parameter(index)).collect();
+        let mut count = 0;
+        for (link, reply) in self.send(&query, map, &shards, &values, rows)? {
+            while let Some(answer) = reply.next()? {
+                count += answer.rows();
+                rows.add_remote(&answer, link.node().id)?;
+            }
+        }
+        Ok(count < bulk.max_rows)
+    }
+
+    pub fn parameter(&self, index: usize) -> Option<Datum> {
+        self.evaluate(self.parameters[index])
+    }
+
+    /// Starts a query on the other nodes that hold these shards.
     fn send(
         &self,
+        query: &RemoteQuery,
         map: &ClusterMap,
         shards: &Shards,
-        nodes: &BTreeSet<NodeId>,
         values: &[Option<Datum>],
         rows: &RowBuffer,
     ) -> Result<Vec<(Rc<connection::Link>, connection::Reply)>, OrochiError> {
+        let mut nodes = shards.nodes(map, &query.group);
+        nodes.remove(&map.me);
         if nodes.is_empty() {
             return Ok(Vec::new());
         }
-        let (query, instruments) = (&self.query, self.executor.es_instrument);
+        let instruments = self.executor.es_instrument;
         let is_plain = !query.may_write && self.point.is_none() && instruments == 0;
         // A plan for one shard pays where the locks on all others would have to be prepared.
         let text = match shards.single().filter(|_| is_plain && self.is_table_scan && connection::has_written()) {

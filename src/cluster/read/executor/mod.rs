@@ -1,11 +1,13 @@
 //! The plan nodes that read and lock rows on other nodes.
 //!
 //! - [`scan`] is DistributedScan. It [`fetch`]es [`rows`] from other nodes and from [`local`] execution, with [`numeric_state`]s.
+//!   A [`lookup_cache`] replaces repeated fetches.
 //! - [`row_locks`] is ClusterLock.
 //! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
 
 mod fetch;
 mod local;
+pub mod lookup_cache;
 mod numeric_state;
 pub mod participants;
 pub mod remote_explain;

@@ -104,6 +104,13 @@ impl RowBuffer {
         }
     }
 
+    /// # Safety
+    /// `slot` must hold a row with the scan's descriptor.
+    pub unsafe fn add_scan_row(&mut self, slot: *mut TupleTableSlot) {
+        // SAFETY: the store copies the row.
+        unsafe { pg_sys::tuplestore_puttupleslot(self.store, slot) }
+    }
+
     pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
         let width = self.columns.iter().map(|column| column.format.width()).sum::<usize>();
         let unexpected = || OrochiError::Internal(format!("node {node} has returned unexpected columns"));

@@ -2,10 +2,11 @@
 //! Without a child plan, all nodes run the remote query at once.
 
 use super::fetch::Fetcher;
+use super::lookup_cache::LookupCache;
 use super::remote_explain::{property, show};
 use super::rows::RowBuffer;
 use crate::cluster::map;
-use crate::cluster::read::remote_query::Locking;
+use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -34,6 +35,7 @@ pub struct State {
     rows: Option<RowBuffer>,
     /// `rows` are those for the current parameters.
     is_fetched: bool,
+    cache: LookupCache,
 }
 
 #[pg_guard]
@@ -59,7 +61,15 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         let fetcher = Fetcher::new(node.cast());
         custom_node::set_state(
             node,
-            State { fetcher, child, has_local_rows: false, is_child_done: false, rows: None, is_fetched: false },
+            State {
+                fetcher,
+                child,
+                has_local_rows: false,
+                is_child_done: false,
+                rows: None,
+                is_fetched: false,
+                cache: LookupCache::default(),
+            },
         );
     }
 }
@@ -116,13 +126,17 @@ extern "C-unwind" fn refuse_recheck() {
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, rows, is_fetched, .. }, slot) = (state(scan.cast()), (*scan).ss_ScanTupleSlot);
+        let (State { fetcher, rows, is_fetched, cache, .. }, slot) = (state(scan.cast()), (*scan).ss_ScanTupleSlot);
         if !*is_fetched {
             let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
             let rows =
                 rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query).or_raise());
             pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
-            map::current().or_raise().into_iter().for_each(|map| fetcher.fetch(&map, rows).or_raise());
+            if let Some(map) = map::current().or_raise()
+                && !cache.serve(fetcher, &map, rows, slot).or_raise()
+            {
+                fetcher.fetch(&map, rows).or_raise();
+            }
             pg_sys::MemoryContextSwitchTo(before);
             *is_fetched = true;
         }
@@ -138,13 +152,15 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
         pg_sys::ExecScanReScan(&raw mut (*node).ss);
         let (state, changed) = (state(node), (*node).ss.ps.chgParam);
         (state.is_child_done, state.has_local_rows) = (false, false);
-        let is_stale = !changed.is_null()
-            && state
-                .fetcher
-                .query
-                .executor_parameters()
-                .into_iter()
-                .any(|number| pg_sys::bms_is_member(number, changed));
+        let query = &state.fetcher.query;
+        let has_changed = |value: &_| {
+            !changed.is_null()
+                && executor_parameters(*value).into_iter().any(|number| pg_sys::bms_is_member(number, changed))
+        };
+        let is_stale = query.expressions().iter().any(has_changed);
+        if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
+            state.cache.reset();
+        }
         state.is_fetched &= !is_stale;
         state.rows.iter_mut().for_each(if is_stale { RowBuffer::clear } else { RowBuffer::rewind });
         state.child.into_iter().for_each(|child| custom_node::rescan_child(node, child));
@@ -169,11 +185,14 @@ unsafe extern "C-unwind" fn explain(
     const LOCAL_PLAN: &str = "Plan Here";
     let Some(map) = map::current().or_raise() else { return };
     // SAFETY: the node has begun and is not running, and `out` is core's.
-    let (fetcher, out) = unsafe { (&state(node).fetcher, crate::pg::node::Ref::of(out)) };
+    let (State { fetcher, cache, .. }, out) = unsafe { (state(node), crate::pg::node::Ref::of(out)) };
     let mut nodes = fetcher.expected_nodes(&map);
     let runs_here = nodes.remove(&map.me) && fetcher.query.includes_coordinator;
     property("Nodes", &nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), out);
     property("Remote Statement", &fetcher.query.text(map.version, false), out);
+    if let Some(bulk) = fetcher.query.bulk.as_ref().filter(|_| cache.is_filled()) {
+        property("Hashed After Lookups", &bulk.after_lookups.to_string(), out);
+    }
     for (id, plan) in &fetcher.plans {
         show(&if *id == map.me { LOCAL_PLAN.into() } else { format!("Plan on Node {id}") }, plan, out);
     }

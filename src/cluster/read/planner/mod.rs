@@ -3,12 +3,13 @@
 //! Each layer uses only those below it:
 //!
 //! 1. [`table_scan`], [`union_all`], [`join_pushdown`] and [`aggregate_pushdown`] add paths.
-//! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`] and [`partial_aggregates`] extend.
-//! 3. [`predicate_pushdown`] deparses expressions. [`path`] builds nodes, and [`estimate`] has their costs.
+//! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`], [`bulk_fetch`] and [`partial_aggregates`] extend.
+//! 3. [`predicate_pushdown`] deparses expressions. [`path`] builds nodes, and [`estimate`] and [`statistics`] give their costs.
 //!
 //! [`table_scope`] runs before planning, and [`row_locks`] after it.
 
 pub mod aggregate_pushdown;
+mod bulk_fetch;
 mod deduplication;
 pub mod estimate;
 mod join_inputs;
@@ -20,6 +21,7 @@ pub mod predicate_pushdown;
 mod relation;
 pub mod row_locks;
 pub mod select;
+pub mod statistics;
 pub mod table_scan;
 pub mod table_scope;
 pub mod union_all;

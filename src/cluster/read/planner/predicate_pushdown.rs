@@ -114,10 +114,11 @@ impl Deparser {
 
     /// Whether the statement is sent again for each row of a join or an outer query.
     pub fn is_repeated(&self) -> bool {
-        self.parameters.iter().any(|value| value.has_columns() || self.varies_per_outer_row(*value))
+        self.parameters.iter().any(|value| self.varies_per_outer_row(*value))
     }
 
     pub fn varies_per_outer_row(&self, expression: NodeRef) -> bool {
-        executor_parameters(expression).into_iter().any(|number| !self.root.is_subquery_result(number))
+        expression.contains(&mut |node| node.cast::<Var>().is_some_and(|column| self.outer.contains(column.varno)))
+            || executor_parameters(expression).into_iter().any(|number| !self.root.is_subquery_result(number))
     }
 }

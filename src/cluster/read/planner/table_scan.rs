@@ -3,7 +3,7 @@
 use super::path::{Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
-use super::{deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
+use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, locking_clause};
@@ -181,13 +181,24 @@ impl Table {
             Default::default()
         });
         let sample = self.sample(&mut deparser).unwrap_or_default();
-        let (shipped, filter) = deparser.split(&conditions);
+        let (shippable, mut filter): (Vec<_>, Vec<_>) =
+            conditions.iter().copied().partition(|condition| deparser.is_shippable(*condition));
+        let (per_row, fixed): (Vec<_>, Vec<_>) =
+            shippable.into_iter().partition(|condition| deparser.varies_per_outer_row(*condition));
+        let (mut shipped, fixed_parameters) = (deparser.split(&fixed).0, deparser.parameters.len());
+        shipped.extend(deparser.split(&per_row).0);
         let key_filter = deparser.key_filter(&self.key, rel.index(), &conditions);
         let (mut tail, row_limit) = match root.row_mark(rel) {
             Some(mark) if locking == Some(Locking::Immediate) => (locking_clause(mark), None),
             _ if filter.is_empty() => limit_pushdown::of_rows(root, rel, &mut deparser).unwrap_or_default(),
             _ => Default::default(),
         };
+        let may_switch = tail.is_empty() && sample.is_empty() && locking.is_none();
+        let lookup_keys = bulk_fetch::keys(rel, if may_switch { &per_row } else { &[] }, &deparser.parameters);
+        if !lookup_keys.is_empty() {
+            // First, because the other conditions may have side effects.
+            filter.splice(..0, per_row);
+        }
         let used = used_columns(rel, outputs.iter().chain(&filter));
         // SAFETY: the descriptor is valid while the table is open.
         let columns = unsafe { compat::attributes(table.rel().desc()) }.iter();
@@ -218,12 +229,15 @@ impl Table {
         }
         let is_search = !is_cached && !shipped.is_empty() && rel.rows < MAX_BUFFERED_ROWS;
         let from = format!("{} AS {}{sample}", table.rel().sql_name(), template::alias(1));
+        let select =
+            |conditions| format!("SELECT {} FROM {from}{}", names.join(", "), select::conjunction("WHERE", conditions));
+        let bulk = (!lookup_keys.is_empty()).then(|| {
+            let rows = if path.param_info.is_null() { rel.tuples * root.selectivity(fixed.clone()) } else { rel.rows };
+            bulk_fetch::plan(rel, select(&shipped[..fixed.len()]), fixed_parameters, lookup_keys, rows)
+        });
         let query = RemoteQuery {
-            template: format!(
-                "SELECT {} FROM {from}{}{tail}",
-                names.join(", "),
-                select::conjunction("WHERE", &shipped)
-            ),
+            template: select(&shipped) + &tail,
+            bulk: bulk.flatten(),
             columns: columns.iter().map(|column| (column.attnum, ColumnFormat::Value)).collect(),
             table: table.rel().oid(),
             group: self.group.clone(),
