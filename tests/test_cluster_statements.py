@@ -304,7 +304,8 @@ def test_where_current_of(pair, making):
                 IF r.v = {node} THEN DELETE FROM t WHERE CURRENT OF c; ELSE UPDATE t SET s = r.v::text || s WHERE CURRENT OF c; END IF;
             END LOOP; END $$""", node)
     assert pair.are_equal()
-    assert perform(pair.nodes[0], "DECLARE c CURSOR FOR TABLE t; MOVE c; DELETE FROM t WHERE CURRENT OF c").error[0] == "0A000"
+    unlocked = perform(pair.nodes[0], "DECLARE c CURSOR FOR TABLE t; MOVE c; DELETE FROM t WHERE CURRENT OF c")
+    assert unlocked.status == "DELETE 1" if making == REFERENCE else unlocked.error[0] == "0A000"
 
 
 def test_whether_a_row_was_inserted(pair):

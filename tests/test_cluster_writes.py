@@ -1,6 +1,7 @@
 """Writing to distributed and reference tables from any node does what one server does."""
 
 import io
+import re
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
@@ -65,6 +66,9 @@ class Tables:
     def both(self, sql, node=0, parameters=None, is_ordered=True):
         """Executes a statement on a node and on the plain database; both have to do the same."""
         outcome, expected = perform(self.sessions[node], sql, parameters), perform(self.plain, sql, parameters)
+        if expected.error:
+            # The plain database has partitions, whose names a cluster does not show.
+            expected.error = tuple(part and re.sub(r"(?<=[a-z])_[0-7](?=_|\b)", "", part) for part in expected.error)
         if not is_ordered:
             outcome.rows, expected.rows = (sorted(found.rows or [], key=str) for found in (outcome, expected))
         assert outcome == expected, f"{sql}\n{outcome}\nexpected:\n{expected}"
@@ -326,19 +330,19 @@ def test_refused(cluster):
     """What is not done on all nodes is refused, and changes nothing."""
     cluster.everywhere("CREATE TABLE whole (id int, v int) PARTITION BY HASH (id)")
     cluster.distribute("whole")
-    cluster.everywhere("CREATE TABLE here (id int, v int)")
+    cluster.everywhere("CREATE TABLE here AS SELECT 1 AS id, 1 AS v")
     cluster.everywhere("CREATE SEQUENCE numbers")
     cluster.both("INSERT INTO whole SELECT i, i FROM generate_series(1, 30) i")
     for statement in (
             "UPDATE whole SET id = whole.id + 1 FROM here WHERE here.id = whole.id RETURNING here.v",
             "DELETE FROM whole WHERE ctid = '(0,1)'",
-            "UPDATE whole SET v = 1 RETURNING nextval('numbers')",
-            "WITH gone AS (DELETE FROM whole RETURNING *) SELECT count(*) FROM gone, whole",
             "INSERT INTO whole VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET id = 2",
     ):
         outcome = perform(cluster.sessions[0], statement)
         assert outcome.error and outcome.error[0] in ("0A000", "42P10"), f"{statement}: {outcome}"
     assert len(cluster.same("whole")) == 30
+    assert cluster.both("UPDATE whole SET v = 1 RETURNING nextval('numbers')").rows
+    assert cluster.both("WITH gone AS (DELETE FROM whole RETURNING *) SELECT count(*) FROM gone, whole").rows == [("900",)]
 
 
 def test_transactions(cluster):
@@ -618,14 +622,15 @@ def test_merge(cluster):
             "MERGE INTO goods g USING (VALUES (7), (7)) n(id) ON n.id = g.id WHEN MATCHED THEN UPDATE SET v = 1")):
         cluster.both(statement, node % NODES)
     cluster.same("goods")
-    for statement in ("MERGE INTO goods g USING near n ON n.v = g.v WHEN NOT MATCHED THEN INSERT VALUES (n.id)",
-                      "MERGE INTO goods g USING near n ON n.id = g.id WHEN NOT MATCHED THEN INSERT VALUES (n.id + 1)",
-                      "MERGE INTO goods g USING near n ON n.id = g.id WHEN MATCHED THEN UPDATE SET id = g.id + 1"):
-        assert perform(cluster.sessions[0], statement).error[0] == "0A000"
+    for statement in ("MERGE INTO goods g USING near n ON n.v = g.v WHEN NOT MATCHED THEN INSERT VALUES (n.id + 2000)",
+                      "MERGE INTO goods g USING near n ON n.id = g.id WHEN NOT MATCHED THEN INSERT VALUES (n.id + 1000)"):
+        assert cluster.both(statement).status.startswith("MERGE")
+    cluster.same("goods")
+    assert perform(cluster.sessions[0], "MERGE INTO goods g USING near n ON n.id = g.id WHEN MATCHED THEN UPDATE SET id = g.id + 1").error[0] == "0A000"
 
 
 def test_writing_within_with(cluster):
-    """Rows are moved, archived and counted by one statement; what would see the changes of another part is refused."""
+    """Rows are moved, archived and counted by one statement; no part sees the changes of another."""
     for name in ("queue", "done", "log"):
         cluster.everywhere(f"CREATE TABLE {name} (id int PRIMARY KEY, v int) PARTITION BY HASH (id)")
         cluster.distribute(name)
@@ -655,7 +660,9 @@ def test_writing_within_with(cluster):
     for statement in ("WITH d AS (DELETE FROM queue RETURNING id) SELECT count(*) FROM queue",
                       "WITH d AS (DELETE FROM queue WHERE id = 1) UPDATE queue SET v = 0",
                       "WITH i AS (INSERT INTO done VALUES (5000, 1)), d AS (DELETE FROM done WHERE id = 5000) SELECT 1"):
-        assert perform(cluster.sessions[0], statement).error[0] == "0A000"
+        assert not cluster.both(statement).error
+    for name in ("queue", "done"):
+        cluster.same(name)
 
 
 def test_triggers_for_statements(cluster):

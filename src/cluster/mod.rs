@@ -23,7 +23,6 @@ mod deparse;
 pub mod map;
 mod parameters;
 pub mod part;
-mod place;
 pub mod raft;
 pub mod read;
 mod shard_pruning;

@@ -5,21 +5,6 @@ use crate::pg::node::{NodeRef, Ref};
 use pgrx::pg_sys::*;
 use std::ffi::CString;
 
-/// Whether a type's values are the same text everywhere: not those of users, of which another node may have another definition, not money,
-/// which is written as the server's locale has it, and not rows.
-pub fn is_portable(kind: Oid) -> bool {
-    const MONEY: [u32; 2] = [790, 791];
-    let number = kind.to_u32();
-    number < FirstGenbkiObjectId && !MONEY.contains(&number) && ![RECORDOID, RECORDARRAYOID].contains(&kind)
-}
-
-/// # Safety
-/// `expression` must be a well-formed expression.
-pub unsafe fn parameter(number: i32, expression: *mut Node) -> *mut Node {
-    // SAFETY: the handle does not outlive this call.
-    placeholder(number, unsafe { Ref::of(expression) }.node()).raw()
-}
-
 /// `$number::type`, which stands for an expression.
 pub fn placeholder(number: i32, value: NodeRef) -> NodeRef {
     let (kind, collation) = (value.result_type(), value.collation());

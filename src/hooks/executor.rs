@@ -28,6 +28,12 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if analyzed::is_wanted() {
             analyzed::begin(query);
         }
+        let flags = if write::is_joining() {
+            reserve::require();
+            write::join_statement(query, flags)
+        } else {
+            flags
+        };
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
         next(query, flags);
         if let Some(before) = snapshots {

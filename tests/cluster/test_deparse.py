@@ -161,7 +161,8 @@ def test_operators_that_cannot_be_shipped(sessions, table, condition):
     compare(sessions, table, f"DELETE FROM {table} t WHERE {condition}")
     compare(sessions, table, f"UPDATE {table} t SET low = ({condition})::int WHERE id = 20")
     assert "on the coordinator" in str(ok(sessions[1], f"EXPLAIN DELETE FROM {table} t WHERE {condition}"))
-    assert effect(sessions[1], table, f"INSERT INTO {table} AS t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET low = 0 WHERE {condition}") == "0A000"
+    upsert = f"INSERT INTO {table} AS t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET low = 0 WHERE {condition}"
+    assert effect(sessions[1], table, upsert) == ("0A000" if table == "sharded" else effect(sessions[0], table, upsert))
 
 
 @each_table

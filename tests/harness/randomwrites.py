@@ -158,3 +158,94 @@ class Writes:
             return f"UPDATE t SET id = {self.number()}, s = 'moved' WHERE id = {self.number()}"
         key = self.random.choice([1000, -1000])
         return f"UPDATE u SET tenant = (tenant + 3) % 7, id = u.id + {key} WHERE u.id = {self.number()} AND {self.condition('u', 1)}"
+
+
+TYPES = """CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('sad', 'fine', 'glad'); CREATE DOMAIN percent AS int NOT NULL CHECK (VALUE BETWEEN 0 AND 100);
+    CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN current_setting('app.tenant')::int; END $$;
+    CREATE FUNCTION mixed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * 7 % 100; END'"""
+#: `typed` is distributed by id, and `typed_ref` is a reference table.
+TYPED_TABLE = """CREATE TABLE {t} (id int PRIMARY KEY, mood mood DEFAULT 'fine', share percent DEFAULT 5, mail citext, marks int[] DEFAULT '{{1,2,3}}',
+    twice int GENERATED ALWAYS AS (share * 2) STORED)"""
+#: Needs the roles `member` and `curator`.
+TYPED_ACCESS = """ALTER TABLE {t} ENABLE ROW LEVEL SECURITY; CREATE POLICY members ON {t} TO member USING (id % 3 <> tenant()) WITH CHECK (share < 95);
+    CREATE POLICY curators ON {t} TO curator USING (id % 4 <> 0) WITH CHECK (true);
+    GRANT ALL ON {t} TO curator; GRANT SELECT, INSERT, DELETE, UPDATE (id, mood, share, marks, twice) ON {t} TO member;
+    CREATE VIEW {t}_curated WITH (security_barrier) AS SELECT * FROM {t} WHERE id <> 13; ALTER VIEW {t}_curated OWNER TO curator;
+    GRANT ALL ON {t}_curated TO member"""
+
+
+class TypedWrites:
+    """Statements for tables with user-defined types and policies, whose parameters have the types of `PARAMETERS`."""
+
+    PARAMETERS = "int, mood, citext, int[]"
+
+    def __init__(self, random):
+        self.random = random
+
+    def pick(self, *choices):
+        return self.random.choice(choices)
+
+    def arguments(self):
+        keys = ",".join(str(self.random.randrange(60)) for _ in range(self.random.randrange(5)))
+        return [str(self.random.randrange(60)), self.pick("'sad'", "'fine'", "'glad'", "NULL") + "::mood",
+                self.pick("'ann'", "'ANN'", "'Bob''s'", "NULL") + "::citext", f"'{{{keys}}}'::int[]"]
+
+    def bind(self, statement):
+        """The statement with literals for its parameters."""
+        arguments = self.arguments()
+        return re.sub(r"\$(\d)", lambda found: f"({arguments[int(found[1]) - 1]})", statement)
+
+    def statement(self):
+        table = self.pick("typed", "typed", "typed_ref")
+        form = self.pick(self.upsert, self.upsert, self.update, self.update, self.delete, self.merge, self.chain)
+        return form(table if form in (self.merge, self.chain) else self.pick(table, table, f"{table}_curated"))
+
+    def condition(self):
+        def simple():
+            return self.pick(
+                "x.id = $1", "x.id = ANY ($4)", "x.id IN ($1, $1 + 1, 7)", "x.mood > $2", "x.mail = $3", "x.mail IS DISTINCT FROM $3", "x.share < $1",
+                "(x.mood, x.id) > ($2, $1)", "(x.mail, x.share) <= ($3, $1)", "x.marks[2] > $1", "x.marks[1:2] && $4", "mixed(x.id) < $1",
+                "x.id % 3 = tenant()", "CASE WHEN tenant() = 0 THEN true ELSE x.id > 50 / tenant() END",
+                "(x.id, x.mood) IN (SELECT id, mood FROM typed_ref)", "EXISTS (SELECT FROM typed_curated o WHERE o.id = x.id)",
+                "EXISTS (SELECT FROM typed o WHERE o.share = x.id)", "x.id IN (SELECT share FROM ONLY typed)")
+        return self.pick(simple(), simple(), f"({simple()} {self.pick('AND', 'OR')} {simple()})")
+
+    def assignments(self):
+        columns = [self.pick("mood = $2", "mood = DEFAULT", "mood = greatest(x.mood, $2)"), self.pick("mail = $3", "mail = upper(x.mail)"),
+                   self.pick("share = $1", "share = mixed(x.share + 1)", "share = x.share + 9", "share = coalesce(x.share, (SELECT id FROM typed))"),
+                   self.pick("marks[2] = $1", "marks[1] = x.id, marks[3] = tenant()", "marks = $4"), self.pick("twice = DEFAULT", "id = x.id")]
+        return ", ".join(self.random.sample(columns, self.pick(1, 1, 2, 3)))
+
+    def returning(self):
+        return self.pick("", " RETURNING x.*", " RETURNING (x.id, x.mood), x.marks[2], x.mail = $3", " RETURNING x.id, current_user, tenant()",
+                         " RETURNING x.id, (SELECT count(*) FROM typed o WHERE o.share > x.share)")
+
+    def upsert(self, table):
+        rows = self.pick("VALUES ($1, $2, $3)", "SELECT i, $2, $3 FROM generate_series($1, $1 + 6) i")
+        action = self.pick("NOTHING", "NOTHING", f"UPDATE SET {self.assignments()}", "UPDATE SET id = excluded.id, mood = excluded.mood",
+                           f"UPDATE SET share = (SELECT n FROM c) WHERE {self.condition()}")
+        return f"WITH c AS (SELECT $1 AS n) INSERT INTO {table} AS x (id, mood, mail) {rows} ON CONFLICT (id) DO {action}{self.returning()}"
+
+    def update(self, table):
+        joined = self.pick("WHERE", "WHERE", "FROM typed j WHERE j.id = x.share AND", "FROM typed_ref j WHERE j.id = x.id AND")
+        return f"UPDATE {self.pick('', 'ONLY ')}{table} x SET {self.assignments()} {joined} {self.condition()}{self.returning()}"
+
+    def delete(self, table):
+        return f"DELETE FROM {self.pick('', 'ONLY ')}{table} x WHERE x.id % 4 = $1 % 4 AND {self.condition()}{self.returning()}"
+
+    def merge(self, table):
+        source = self.pick("generate_series($1, $1 + 5) s (id)", "typed_ref s", "typed s", "(SELECT DISTINCT unnest($4) AS id) s")
+        key = self.pick("s.id", "70 - s.id")
+        return (f"MERGE INTO {self.pick('', 'ONLY ')}{table} x USING {source} ON x.id = {key} WHEN MATCHED AND {self.condition()} THEN "
+                f"{self.pick('DELETE', 'DO NOTHING')} WHEN MATCHED THEN UPDATE SET {self.assignments()} "
+                f"WHEN NOT MATCHED THEN INSERT (id, mood, mail) VALUES ({key}, $2, $3)")
+
+    def chain(self, table):
+        """Writable CTEs whose parts read each other's tables and results. No row is modified twice."""
+        other = self.pick("typed", "typed_ref")
+        return self.pick(
+            f"WITH new AS (INSERT INTO {table} (id) VALUES ($1) ON CONFLICT DO NOTHING RETURNING *) TABLE new UNION ALL SELECT * FROM {table} WHERE id = $1",
+            f"WITH old AS (UPDATE {table} x SET {self.assignments()} WHERE id = $1 RETURNING id), "
+            f"new AS (INSERT INTO {table} (id) SELECT $1 WHERE NOT EXISTS (TABLE old) RETURNING id) TABLE old UNION ALL TABLE new",
+            f"WITH gone AS (DELETE FROM {table} x WHERE x.id % 6 = 0 AND {self.condition()} RETURNING id), next AS (UPDATE {other} x SET {self.assignments()} "
+            f"FROM gone WHERE x.id = gone.id + 1 AND {self.condition()} RETURNING x.*) SELECT *, (SELECT sum(share) FROM {table}) FROM next")

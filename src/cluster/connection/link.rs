@@ -30,7 +30,6 @@ pub struct Link {
     pub(super) levels: RefCell<Levels>,
     /// The session as the participant knows it.
     pub(super) sent_session: RefCell<Option<SessionState>>,
-    pub(super) check_as: Cell<crate::pg::statement::CheckAs>,
     /// By which of the session's snapshots the other end reads parts of tables.
     pub(in crate::cluster) point: Cell<i64>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
@@ -74,7 +73,6 @@ impl Link {
             level: Cell::new(0),
             levels: RefCell::default(),
             sent_session: RefCell::default(),
-            check_as: Cell::default(),
             point: Cell::new(0),
             unsent: RefCell::default(),
             may_have_written: Cell::new(false),
@@ -126,13 +124,6 @@ impl Link {
         statement: &str,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
-        if statement.contains(" orochi_part_") {
-            return self.query_deparsed(
-                crate::pg::statement::Deparsed { text: statement, check_as: self.check_as.get() },
-                None,
-                parameters,
-            );
-        }
         Ok(Reply::new(self.clone(), self.launch(Origin::Internal, statement, parameters)?))
     }
 

@@ -73,7 +73,6 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
         return Err(OrochiError::Internal("a parallel worker has no connections to other nodes".into()));
     }
     if let Some(link) = LINKS.with_borrow(|links| links.get(&id).cloned()) {
-        link.check_as.take();
         if link.level.get() > 0 {
             // What the transaction has done there is lost with the connection.
             link.follow(server::transaction_level())?;
@@ -95,16 +94,6 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     finish(&link)?;
     LINKS.with_borrow_mut(|links| links.insert(id, link.clone()));
     Ok(link)
-}
-
-#[allow(dead_code)]
-pub fn to_as(id: NodeId, role: pg_sys::Oid) -> Result<Rc<Link>, OrochiError> {
-    to(id).inspect(|link| link.check_as.set(crate::pg::statement::CheckAs::all(role)))
-}
-
-#[allow(dead_code)]
-pub fn to_read(id: NodeId, role: pg_sys::Oid) -> Result<Rc<Link>, OrochiError> {
-    to_autocommit(id).inspect(|link| link.check_as.set(crate::pg::statement::CheckAs::all(role)))
 }
 
 /// Whether the transaction can begin one on a node that it has not used yet: not if it has to see the same moment on all of them.

@@ -98,14 +98,4 @@ impl Link {
         let send = || CString::new(name).is_ok_and(|name| self.connection.send_prepared(&name, parameters));
         Ok(Reply::new(self.clone(), self.launch_pipeline(context, prepare, send)?))
     }
-
-    #[allow(dead_code)]
-    pub fn query_planned(
-        self: &Rc<Self>,
-        text: &str,
-        shape: Shape,
-        parameters: &[Option<CString>],
-    ) -> Result<Reply, OrochiError> {
-        self.query_deparsed(Deparsed { text, check_as: self.check_as.get() }, Some(shape), parameters)
-    }
 }

@@ -31,11 +31,6 @@ pub fn restore(entries: Vec<NodeRef>) -> *mut List {
     list_of(ordered.into_iter().map(|(_, entry)| entry))
 }
 
-/// Whether the value of a SET list entry can also be written outside a SET list.
-pub fn is_plain_expression(entry: NodeRef) -> bool {
-    with_value(entry).is_some_and(|(entry, value)| !entry.resjunk && partial_assignment(value).is_none())
-}
-
 fn with_value(entry: NodeRef) -> Option<(TargetEntry, NodeRef)> {
     let entry = entry.get::<TargetEntry>()?;
     // SAFETY: a child of a handle's node.

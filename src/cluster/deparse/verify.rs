@@ -162,8 +162,7 @@ impl Tokens {
             self.add_clause("WHERE", child!(conflict.onConflictWhere));
         }
         if query.commandType == pg_sys::CmdType::CMD_MERGE {
-            // SAFETY: a field of a handle's query.
-            self.add_clause("ON", unsafe { NodeRef::new(compat::merge_condition(query.raw())) });
+            self.add_clause("ON", compat::merge_join_condition(query));
         }
         for action in items!(query.mergeActionList, MergeAction) {
             self.add_clause("WHEN", child!(action.qual));

@@ -183,11 +183,24 @@ pub type Reader = unsafe fn(*mut pg_sys::QueryDesc) -> Result<Reads, OrochiError
 
 static READER: OnceLock<Reader> = OnceLock::new();
 
+/// Adds what the writes of a finished plan need to its reads.
+pub type Writer = unsafe fn(*const pg_sys::PlannedStmt, &mut Reads) -> Result<(), OrochiError>;
+
+static WRITER: OnceLock<Writer> = OnceLock::new();
+
+/// Once, in `_PG_init`.
+pub fn register_writer(writer: Writer) {
+    let _ = WRITER.set(writer);
+}
+
 /// # Safety
 /// As for [`Reader`].
 unsafe fn reads(query: *mut pg_sys::QueryDesc) -> Result<Reads, OrochiError> {
     // SAFETY: the caller's promise.
-    READER.get().map_or_else(|| Ok(Reads::default()), |reads| unsafe { reads(query) })
+    let mut reads = READER.get().map_or_else(|| Ok(Reads::default()), |reads| unsafe { reads(query) })?;
+    // SAFETY: a query that is about to start has a finished plan.
+    WRITER.get().map_or(Ok(()), |extend| unsafe { extend((*query).plannedstmt, &mut reads) })?;
+    Ok(reads)
 }
 
 /// By what the query that is being started and has this snapshot reads other nodes; none if each may take its own.

@@ -1,7 +1,8 @@
 //! WHERE CURRENT OF. A cursor FOR UPDATE has the primary keys of its rows among its hidden columns, and the condition becomes a comparison with them.
 
-use super::checks::refused;
+use super::errors::unsupported;
 use super::target;
+use crate::cluster::definition::Distribution;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
@@ -61,7 +62,7 @@ pub unsafe extern "C-unwind" fn add_keys(query: *mut Query) {
             let relation = (*mark).rti.cast_signed();
             let entry = pg_sys::list_nth((*query).rtable, relation - 1).cast::<pg_sys::RangeTblEntry>();
             if (*entry).rtekind != pg_sys::RTEKind::RTE_RELATION
-                || target::distribution((*entry).relid).or_raise().is_none()
+                || !matches!(target::distribution((*entry).relid).or_raise(), Some(Distribution::Hash { .. }))
             {
                 continue;
             }
@@ -163,7 +164,12 @@ pub unsafe fn with_key(
             (!row.is_null() && !key.is_empty()).then(|| key.iter().map(is_equal).collect()).flatten();
         let Some(all) = all else {
             let hint = "The table needs a primary key, and the cursor has to read it once, FOR UPDATE.";
-            return Err(refused(table, &format!("cannot be changed by the position of cursor {cursor:?}"), hint));
+            return Err(unsupported(
+                "use WHERE CURRENT OF on distributed",
+                table,
+                format!("Cursor {cursor:?} does not identify a row."),
+                hint,
+            ));
         };
         let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
         (*(*statement).jointree).quals = pg_sys::make_ands_explicit(list(all)).cast::<Node>();

@@ -1,45 +1,57 @@
-//! Writing to distributed and reference tables, from any node.
+//! INSERT, UPDATE, DELETE, MERGE and COPY on distributed and reference tables.
 //!
-//! A statement is planned here, and a node of ours stands in the place of ModifyTable. It has every node that is concerned, this one included, execute a
-//! statement for the part that the node has (`part.rs`), which PostgreSQL plans and runs there as for any table.
-//!
-//! - INSERT: rows are computed here, once, and sent in batches to the node that has their shard ([`shipment`]).
-//! - MERGE: each node gets the rows that its own may match ([`merge`]).
-//! - UPDATE and DELETE: the same text for all nodes, with values that only this session knows filled in ([`text`]). Those that concern one value of the distribution column are planned once ([`direct`], [`one_shard`]). Rows whose distribution column changes move ([`moves`]).
-//! - Other UPDATE and DELETE: the rows and their new values are found here ([`by_rows`]).
-//!
-//! What cannot be done so is refused when the statement is planned ([`checks`]): no statement changes only what this node has.
+//! [`plan`] replaces ModifyTable with a ClusterWrite node, described by a [`write_plan`]. [`execute`] runs it: each node concerned, the
+//! coordinator included, executes [`fragment`]s, which are statements for its own shards. A [`scope`] makes several fragments behave as
+//! one statement, and [`participant`] is its counterpart on the receiving node. Changes to [`reference`] tables are computed on the
+//! coordinator and replicated as rows.
 
-mod by_rows;
-mod calls;
-mod checks;
-pub mod colocated;
-mod constants;
 pub mod copy;
 pub mod cursors;
-mod direct;
-mod key;
-mod literal;
-mod merge;
-mod moves;
-mod node;
+mod dispatch;
+mod distribution_key;
+mod errors;
+mod execute;
+mod fragment;
+mod locality;
 pub mod one_shard;
-mod parcels;
-mod parts;
+mod participant;
 mod plan;
-mod returned;
-mod run;
-mod sent;
-mod shipment;
-mod subquery;
+mod pushdown;
+mod reference;
+mod row_store;
+mod scope;
 mod target;
-mod text;
 mod transition;
+mod tree;
 mod triggers;
 mod views;
-mod with;
+mod volatile;
+mod write_plan;
 
-pub use node::register;
+pub use participant::scope::{is_joining, join_statement};
 pub use plan::{may_concern, place, take};
 pub use target::is_alone;
-pub use triggers::leave_out;
+
+use pgrx::pg_sys::QueryDesc;
+
+/// Registers the plan nodes. Once, in `_PG_init`.
+pub fn register() {
+    execute::register();
+    super::snapshot::register_writer(execute::extend_reads);
+    participant::control::register();
+}
+
+/// Adapts a statement that has just started if it is a fragment. Above all, leaves out its statement triggers.
+///
+/// # Safety
+/// `query` must have started, and not have run.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
+    // SAFETY: the result relation belongs to the started query, which has modified no row yet.
+    unsafe {
+        participant::scope::after_start(query);
+        if let Some(table) = triggers::disable_in_fragment(query) {
+            reference::capture::attach_to_fragment(table, (*query).estate);
+        }
+    }
+}

@@ -1,175 +1,140 @@
-//! The table that a statement writes to.
+//! The table that a statement modifies: its placement and its triggers.
 
-use super::transition;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::shard_pruning::Shards;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::HashKey;
-use crate::pg::{OpenRel, Rel, session_settings};
-use pgrx::pg_sys;
-use std::ffi::CString;
+use crate::pg::{OpenRel, Rel};
+use pgrx::pg_sys::{self, Datum, Oid, Trigger};
 use std::rc::Rc;
 
-/// How a table lies on the nodes, as the map has it now.
+/// An open table and its placement in the current cluster map.
 pub struct Target {
-    pub table: pg_sys::Oid,
+    pub table: Rel,
     pub map: Rc<ClusterMap>,
-    /// Where triggers and functions look for names; `None` if nodes run none of users.
-    pub search_path: Option<CString>,
-    pub has_deferrable_triggers: bool,
-    /// Where changed rows go that its triggers are to see.
-    pub transition_tables: Option<transition::Tables>,
-    place: Place,
+    /// `None` for a reference table.
+    pub key: Option<HashKey<'static>>,
+    /// The node of each shard, or of each copy.
+    pub placements: Vec<NodeId>,
 }
 
-enum Place {
-    /// The node of each shard, and the key by which rows are told apart.
-    Shards { nodes: Vec<NodeId>, key: HashKey<'static> },
-    /// All nodes, in the order in which they are written to.
-    Everywhere(Vec<NodeId>),
-}
-
-/// Whether this server belongs to no cluster. Raises nothing: whoever goes on then meets what is wrong with the map.
+/// Whether this server belongs to no cluster. Raises nothing: an unreadable map is reported by whoever needs it.
 #[inline]
 pub fn is_alone() -> bool {
     map::is_absent() || matches!(map::current(), Ok(None))
 }
 
-/// Whether a statement for a table concerns other nodes.
-pub fn distribution(table: pg_sys::Oid) -> Result<Option<Distribution>, OrochiError> {
-    // What is wrong with the map concerns distributed tables only.
+/// A table's distribution, if it involves other nodes.
+pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
+    // An unreadable map must not affect local tables.
     let Some(found) = (!is_alone()).then(|| Distribution::of(table)).flatten() else { return Ok(None) };
     Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found))
 }
 
 impl Target {
-    /// That of a table, which stays open as long as this is used.
-    pub fn of(table: Rel) -> Result<Self, OrochiError> {
-        Self::distributed(table, Distribution::of(table.oid()))
-    }
-
-    /// The same where a plan has what the table says of itself.
-    pub fn distributed(table: Rel, distribution: Option<Distribution>) -> Result<Self, OrochiError> {
-        let missing = || OrochiError::Internal(format!("\"{}\" is not distributed any more", table.name()));
-        let (map, distribution) = (map::current()?.ok_or_else(missing)?, distribution.ok_or_else(missing)?);
-        let place = match distribution {
-            Distribution::Reference => {
-                let mut nodes: Vec<_> = map.nodes.iter().map(|node| node.id).collect();
-                nodes.sort_unstable();
-                Place::Everywhere(nodes)
-            }
+    /// The table has to stay open while the result is used.
+    pub fn new(table: Rel, distribution: &Distribution) -> Result<Self, OrochiError> {
+        let missing =
+            || OrochiError::Internal(format!("the cluster map has no placement for table \"{}\"", table.name()));
+        let map = map::current()?.ok_or_else(missing)?;
+        let (key, placements) = match distribution {
+            Distribution::Reference => (None, map.nodes.iter().map(|node| node.id).collect()),
             Distribution::Hash { shards, group } => {
-                let nodes = map.groups.get(&group).filter(|nodes| nodes.len() == shards as usize).cloned();
                 let nodes =
-                    nodes.ok_or_else(|| OrochiError::Internal(format!("the map has no shards of group {group}")))?;
-                Place::Shards { nodes, key: HashKey::of(table).ok_or_else(missing)? }
+                    map.groups.get(group).filter(|nodes| nodes.len() == *shards as usize).ok_or_else(missing)?;
+                (Some(HashKey::of(table).ok_or_else(missing)?), nodes.clone())
             }
         };
-        let triggers = triggers_of_users(table);
-        Ok(Self {
-            table: table.oid(),
-            map,
-            has_deferrable_triggers: triggers.contains(&true),
-            search_path: (!triggers.is_empty()).then(search_path).flatten(),
-            transition_tables: None,
-            place,
-        })
+        Ok(Self { table, map, key, placements })
     }
 
-    /// Has nodes be ready for functions of users, as they are for triggers.
-    pub fn run_code_of_users(&mut self) {
-        self.search_path = search_path();
-    }
-
-    pub fn with_transition_tables(self, transition_tables: Option<transition::Tables>) -> Self {
-        Self { transition_tables, ..self }
-    }
-
-    /// The table is whole on every node.
     pub fn is_reference(&self) -> bool {
-        matches!(self.place, Place::Everywhere(_))
+        self.key.is_none()
     }
 
-    /// All nodes that have something of the table, in the order in which they are written to.
+    /// All nodes with rows of the table, in locking order.
     pub fn nodes(&self) -> Vec<NodeId> {
-        match &self.place {
-            Place::Everywhere(nodes) => nodes.clone(),
-            Place::Shards { nodes, .. } => {
-                let mut nodes = nodes.clone();
-                nodes.sort_unstable();
-                nodes.dedup();
-                nodes
-            }
-        }
+        self.nodes_of(&Shards::All)
     }
 
-    /// The column by which the table is distributed.
-    pub fn key(&self) -> Option<&HashKey<'static>> {
-        match &self.place {
-            Place::Shards { key, .. } => Some(key),
-            Place::Everywhere(_) => None,
-        }
+    pub fn nodes_of(&self, shards: &Shards) -> Vec<NodeId> {
+        let mut nodes = match shards {
+            Shards::All => self.placements.clone(),
+            Shards::Only(shards) => shards.iter().map(|shard| self.placements[*shard as usize]).collect(),
+        };
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
     }
 
-    /// The node that has rows with this value of the key, which must be of its type; `None` if all have them.
-    pub fn node_of(&self, value: Option<pg_sys::Datum>) -> Option<NodeId> {
-        match &self.place {
-            Place::Shards { nodes, key } => Some(nodes[key.remainder(value, nodes.len() as u32) as usize]),
-            Place::Everywhere(_) => None,
-        }
+    /// The node for a value of the distribution column's type; the coordinator for a reference table.
+    pub fn node_of(&self, value: Option<Datum>) -> NodeId {
+        self.key
+            .as_ref()
+            .map_or(self.map.me, |key| self.placements[key.remainder(value, self.placements.len() as u32) as usize])
     }
 }
 
-fn search_path() -> Option<CString> {
-    CString::new(session_settings::get(c"search_path")).ok()
+/// All triggers of a table, including those of constraints.
+pub fn triggers(table: Rel) -> Vec<Trigger> {
+    // SAFETY: the table is open, and its descriptor has this many triggers.
+    unsafe {
+        (*table.raw())
+            .trigdesc
+            .as_ref()
+            .map_or_else(Vec::new, |all| std::slice::from_raw_parts(all.triggers, all.numtriggers as usize).to_vec())
+    }
 }
 
-/// Whether writing to a table may run triggers that are not PostgreSQL's own.
+/// Whether a trigger implements a foreign key on the referenced table.
+pub fn is_referenced_side(trigger: &Trigger) -> bool {
+    // SAFETY: compares an OID with constants.
+    unsafe { pg_sys::RI_FKey_trigger_type(trigger.tgfoid) == pg_sys::RI_TRIGGER_PK as i32 }
+}
+
+/// Whether the table itself has user triggers.
+pub fn has_own_triggers(table: Rel) -> bool {
+    triggers(table).iter().any(|trigger| !trigger.tgisinternal)
+}
+
+/// Whether modifying a table may fire user triggers.
 pub fn has_triggers(table: Rel) -> bool {
-    !triggers_of_users(table).is_empty()
+    !user_triggers(table).is_empty()
 }
 
-/// Of each such trigger whether it is deferrable: those of the table, and those of tables whose rows its foreign keys change in turn.
-fn triggers_of_users(table: Rel) -> Vec<bool> {
-    const ONLY_CHECKS: [u32; 6] = [
-        pg_sys::F_RI_FKEY_CHECK_INS,
-        pg_sys::F_RI_FKEY_CHECK_UPD,
+/// Those of the table itself, and of the tables that its foreign keys cascade to.
+fn user_triggers(table: Rel) -> Vec<Trigger> {
+    const CHECKS: [u32; 4] = [
         pg_sys::F_RI_FKEY_NOACTION_DEL,
         pg_sys::F_RI_FKEY_NOACTION_UPD,
         pg_sys::F_RI_FKEY_RESTRICT_DEL,
         pg_sys::F_RI_FKEY_RESTRICT_UPD,
     ];
-    let mut found = Vec::new();
-    // SAFETY: the table is open.
-    if unsafe { (*table.raw()).trigdesc.is_null() } {
-        return found;
-    }
-    let (mut tables, mut next) = (vec![table.oid()], 0);
-    while let Some(open) = tables.get(next).map(|table| OpenRel::table(*table, pg_sys::AccessShareLock)) {
-        next += 1;
-        // SAFETY: the table is open, and has as many triggers.
-        let triggers = unsafe {
-            let all = (*open.rel().raw()).trigdesc.as_ref();
-            all.map_or(&[][..], |all| {
-                std::slice::from_raw_parts(all.triggers, usize::try_from(all.numtriggers).unwrap_or(0))
-            })
-        };
-        for trigger in triggers {
-            let other = trigger.tgconstrrelid;
-            if !trigger.tgisinternal {
-                found.push(trigger.tgdeferrable);
-            } else if other != pg_sys::InvalidOid
-                && !ONLY_CHECKS.contains(&trigger.tgfoid.to_u32())
-                && !tables.contains(&other)
-            {
-                tables.push(other);
-            }
+    let (mut found, mut visited, mut pending) = (Vec::new(), vec![table.oid()], triggers(table));
+    while let Some(trigger) = pending.pop() {
+        let other = trigger.tgconstrrelid;
+        if !trigger.tgisinternal {
+            found.push(trigger);
+        } else if is_referenced_side(&trigger)
+            && !CHECKS.contains(&trigger.tgfoid.to_u32())
+            && !visited.contains(&other)
+        {
+            visited.push(other);
+            pending.extend(triggers(OpenRel::table(other, pg_sys::AccessShareLock).rel()));
         }
     }
     found
 }
 
+/// Whether row security applies to the current user.
+pub fn hides_rows(table: Oid) -> bool {
+    const RLS_ENABLED: i32 = 2;
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::check_enable_rls(table, pg_sys::InvalidOid, true) == RLS_ENABLED }
+}
+
 /// Opens a table that the running statement has locked.
-pub fn open(table: pg_sys::Oid) -> OpenRel {
+pub fn open(table: Oid) -> OpenRel {
     OpenRel::table(table, pg_sys::NoLock)
 }

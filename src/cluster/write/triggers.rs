@@ -1,13 +1,13 @@
-//! Triggers for statements: they run once, on the node that was asked. The nodes that do a part of the statement leave them out.
+//! Statement triggers fire once, on the coordinator, and are disabled in fragments.
 
+use super::fragment;
 use super::transition::{self, Tables};
-use crate::cluster::part;
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
+use crate::pg::node::Ref;
 use pgrx::pg_sys::{
     self, CmdType, EState, MergeAction, ModifyTableState, NodeTag, OnConflictAction, Query, QueryDesc, ResultRelInfo,
 };
-use std::ffi::CStr;
 
 /// Whether a statement, or a part of a MERGE, does something.
 ///
@@ -111,32 +111,32 @@ impl Triggers {
     }
 }
 
-/// Leaves out the triggers for statements of a statement that does a part of another one.
+/// Disables the statement triggers of a fragment, and returns its target if that has any triggers.
 ///
 /// # Safety
-/// `query` must have started, and write.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
-    // SAFETY: the caller's promise; what a statement knows of triggers is its own copy.
+/// `query` must have started.
+pub unsafe fn disable_in_fragment(query: *mut QueryDesc) -> Option<*mut ResultRelInfo> {
+    // SAFETY: the tag proves the type of the plan state. A result relation has its own copy of the trigger descriptor.
     unsafe {
         let plan = (*query).planstate.cast::<ModifyTableState>();
         if plan.is_null() || (*plan).ps.type_ != NodeTag::T_ModifyTableState {
-            return;
+            return None;
         }
         let table = (*plan).rootResultRelInfo;
-        let Some(triggers) = (*table).ri_TrigDesc.as_mut() else { return };
-        let entry = pg_sys::exec_rt_fetch((*table).ri_RangeTableIndex, (*query).estate);
-        let alias = (*entry).alias.as_ref().map(|alias| CStr::from_ptr(alias.aliasname).to_string_lossy());
-        if alias.is_some_and(|alias| part::version(&alias).is_some()) {
-            triggers.trig_insert_before_statement = false;
-            triggers.trig_update_before_statement = false;
-            triggers.trig_delete_before_statement = false;
-            if transition::has_any(Rel::new((*table).ri_RelationDesc)) {
-                return transition::keep(table);
-            }
+        let triggers = (*table).ri_TrigDesc.as_mut()?;
+        if !fragment::is_part(Ref::of(pg_sys::exec_rt_fetch((*table).ri_RangeTableIndex, (*query).estate))) {
+            return None;
+        }
+        triggers.trig_insert_before_statement = false;
+        triggers.trig_update_before_statement = false;
+        triggers.trig_delete_before_statement = false;
+        if transition::has_any(Rel::new((*table).ri_RelationDesc)) {
+            transition::keep(table);
+        } else {
             triggers.trig_insert_after_statement = false;
             triggers.trig_update_after_statement = false;
             triggers.trig_delete_after_statement = false;
         }
+        Some(table)
     }
 }

@@ -1,9 +1,9 @@
-//! Writing through views. Nodes get a statement for the table, so what a view adds to it has to stand in the text.
+//! Writes through views. Fragments name the base table, so they have to spell out what the view adds.
 
-use super::key::conjuncts;
-use crate::pg::compat::{list, pointers};
-use pgrx::pg_sys::{self, Expr, List, Node, NodeTag, Oid, Query, RangeTblEntry, TargetEntry, WithCheckOption};
-use std::ptr::null_mut;
+use super::tree::{self, Nil, set};
+use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
+use crate::pg::{compat, plan_tree, server};
+use pgrx::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
 
 pgrx::extension_sql!(
     r#"
@@ -26,113 +26,100 @@ END $$;
 /// WCO_VIEW_CONFLICT_CHECK, which later minor releases have: ON CONFLICT DO UPDATE must not meet a row that the view hides.
 const CONFLICT: pg_sys::WCOKind::Type = pg_sys::WCOKind::WCO_RLS_MERGE_DELETE_CHECK + 1;
 
-/// The function above.
-pub fn checker() -> Oid {
-    // SAFETY: within a transaction; as many types as it is told.
-    unsafe {
-        let name = list([c"orochi_internal", c"check_view"].map(|name| pg_sys::makeString(name.as_ptr().cast_mut())));
-        pg_sys::LookupFuncName(name, 3, [pg_sys::BOOLOID, pg_sys::NAMEOID, pg_sys::BOOLOID].as_ptr(), false)
-    }
+/// Whether the target was reached through a view, whose entry stays in the range table.
+pub fn is_through_view(statement: Ref<Query>) -> bool {
+    tree::entries(statement)
+        .any(|(_, entry)| entry.rtekind == pg_sys::RTEKind::RTE_RELATION && entry.relkind as u8 == pg_sys::RELKIND_VIEW)
 }
 
-/// What views demand of rows. Nodes know by themselves what policies demand.
-///
-/// # Safety
-/// `query` must be analysed.
-pub unsafe fn options(query: *const Query) -> *mut List {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let all = pointers::<WithCheckOption>((*query).withCheckOptions).into_iter();
-        // A view without WHERE shows every row, and its option has no condition.
-        let all = all.filter(|option| !(**option).qual.is_null());
-        list(all.filter(|option| [pg_sys::WCOKind::WCO_VIEW_CHECK, CONFLICT].contains(&(**option).kind)))
-    }
+/// The view owner whose privileges and policies apply to an entry.
+pub fn owner(query: Ref<Query>, entry: Ref<RangeTblEntry>) -> Option<Oid> {
+    // SAFETY: reads two handles, and checks the entry's index into the query's permissions.
+    Some(unsafe { compat::rights_of(query.raw(), entry.raw()) }).filter(|owner| *owner != pg_sys::InvalidOid)
 }
 
-/// The statement, or a copy whose RETURNING and ON CONFLICT check these options. It may then return a column that nobody wants.
-///
-/// # Safety
-/// `statement` must be an analysed INSERT or UPDATE if it has such options.
-pub unsafe fn with_checks(statement: *mut Query) -> *mut Query {
-    // SAFETY: the caller's promise; what is changed is a copy.
-    unsafe {
-        if options(statement).is_null() {
-            return statement;
+/// The same, unless that is the current user.
+pub fn other_owner(query: Ref<Query>, entry: Ref<RangeTblEntry>) -> Option<Oid> {
+    owner(query, entry).filter(|owner| *owner != server::current_user())
+}
+
+/// Whether a check comes from a view and not from a policy. That of a view without WHERE has no condition.
+pub fn is_view_check(option: &Ref<WithCheckOption>) -> bool {
+    !option.qual.is_null() && [pg_sys::WCOKind::WCO_VIEW_CHECK, CONFLICT].contains(&option.kind)
+}
+
+/// Moves the checks of views into RETURNING and ON CONFLICT. The statement may then return a column that nobody reads.
+pub fn inline_checks(statement: Ref<Query>) {
+    for option in items!(statement.withCheckOptions, WithCheckOption).rev() {
+        if let Some(conflict) = field!(statement.onConflict).filter(|_| option.kind == CONFLICT) {
+            let rest = child!(conflict.onConflictWhere).unwrap_or_else(|| tree::boolean(true));
+            set!(conflict, onConflictWhere = Some(only_if(check(option), rest)));
+            continue;
         }
-        let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
-        for option in pointers::<WithCheckOption>(options(statement)).into_iter().rev() {
-            if let Some(conflict) = (*statement).onConflict.as_mut().filter(|_| (*option).kind == CONFLICT) {
-                let rest = pg_sys::make_ands_explicit(list(conjuncts(conflict.onConflictWhere)));
-                conflict.onConflictWhere = only_if(check(option), rest).cast();
-                continue;
-            }
-            if (*statement).returningList.is_null() {
-                let nothing = pg_sys::makeBoolConst(true, false).cast();
-                (*statement).returningList =
-                    list([pg_sys::makeTargetEntry(nothing, 1, c"shown".as_ptr().cast_mut(), false)]);
-            }
-            let first = pointers::<TargetEntry>((*statement).returningList)[0];
-            (*first).expr = only_if(check(option), (*first).expr);
+        let mut returned: Vec<_> = items!(statement.returningList, TargetEntry).collect();
+        if returned.is_empty() {
+            returned = tree::target_list([tree::boolean(true)]);
         }
-        (*statement).withCheckOptions = null_mut();
-        statement
+        returned[0] = tree::with_value(returned[0], only_if(check(option), returned[0].value()));
+        set!(statement, returningList = returned);
     }
+    set!(statement, withCheckOptions = Nil);
 }
 
-/// The call that is true if a row meets an option, and fails otherwise.
-///
-/// # Safety
-/// `option` must be valid.
-unsafe fn check(option: *mut WithCheckOption) -> *mut Expr {
-    // SAFETY: the caller's promise; a name is zeroed, then filled.
+/// A call that returns true if a row passes a check, and raises an error otherwise.
+fn check(option: Ref<WithCheckOption>) -> NodeRef {
+    let (length, collation) = (size_of::<pg_sys::NameData>() as i32, pg_sys::C_COLLATION_OID);
+    let types = [pg_sys::BOOLOID, pg_sys::NAMEOID, pg_sys::BOOLOID];
+    let condition = child!(option.qual).unwrap_or_else(|| tree::boolean(true));
+    // SAFETY: the option has a terminated name, and the arguments have the types by which the function is looked up.
     unsafe {
-        let name = pg_sys::palloc0(size_of::<pg_sys::NameData>()).cast::<pg_sys::NameData>();
-        pg_sys::namestrcpy(name, (*option).relname);
-        let (length, collation) = (size_of::<pg_sys::NameData>() as i32, pg_sys::C_COLLATION_OID);
-        let name = pg_sys::makeConst(pg_sys::NAMEOID, -1, collation, length, name.into(), false, false);
-        let arguments = list([(*option).qual, name.cast(), pg_sys::makeBoolConst((*option).kind == CONFLICT, false)]);
+        let function = compat::list(["orochi_internal", "check_view"].map(plan_tree::string));
+        let function = pg_sys::LookupFuncName(function, 3, types.as_ptr(), false);
+        let name = Ref::alloc(pg_sys::NameData::default()).raw();
+        pg_sys::namestrcpy(name, option.relname);
+        let name = Ref::of(pg_sys::makeConst(pg_sys::NAMEOID, -1, collation, length, name.into(), false, false));
+        let arguments = list_of([condition, name.node(), tree::boolean(option.kind == CONFLICT)]);
         let form = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL;
-        pg_sys::makeFuncExpr(checker(), pg_sys::BOOLOID, arguments, pg_sys::InvalidOid, collation, form).cast()
+        Ref::of(pg_sys::makeFuncExpr(function, pg_sys::BOOLOID, arguments, pg_sys::InvalidOid, collation, form)).node()
     }
 }
 
-/// Puts the conditions of views with `security_barrier` among those of the statement, before all that could tell of a row.
-///
-/// # Safety
-/// `query` must be an analysed UPDATE or DELETE of a table without policies, whose entry is `table`.
-pub unsafe fn add_barriers(query: *mut Query, table: *mut RangeTblEntry) {
-    // SAFETY: the caller's promise.
+/// Moves the conditions of `security_barrier` views into the WHERE clause of an UPDATE or DELETE, ahead of all that could leak a row.
+pub fn inline_barriers(statement: Ref<Query>) {
+    let target = tree::target(statement);
+    let mut policies = children!(target.securityQuals);
+    // The rewriter puts policies first, followed by the views from the innermost one.
+    let barriers = policies.split_off(count_policy_quals(statement).min(policies.len()));
+    let mut conditions = tree::quals(statement);
+    for barrier in barriers.into_iter().rev() {
+        // SAFETY: only reads the tree and the catalog.
+        let (leaky, safe) =
+            conditions.into_iter().partition(|condition| unsafe { pg_sys::contain_leaked_vars(condition.raw()) });
+        conditions = safe;
+        conditions.push(tree::all_of(leaky).map_or(barrier, |leaky| only_if(barrier, leaky)));
+    }
+    set!(tree::join_tree(statement), quals = tree::all_of(conditions));
+    set!(target, securityQuals = policies);
+}
+
+fn count_policy_quals(statement: Ref<Query>) -> usize {
+    let (mut quals, mut checks, target) = (std::ptr::null_mut(), std::ptr::null_mut(), tree::target(statement).raw());
+    // SAFETY: the entry is the statement's locked target. The function changes neither, and returns new lists.
     unsafe {
-        let mut conditions = conjuncts((*(*query).jointree).quals);
-        // That of the innermost view comes first in the list, and has to be checked first.
-        for barrier in pointers::<Node>((*table).securityQuals).into_iter().rev() {
-            let (telling, silent): (Vec<_>, Vec<_>) =
-                conditions.into_iter().partition(|condition| pg_sys::contain_leaked_vars(*condition));
-            let guarded = match telling.is_empty() {
-                true => barrier,
-                false => only_if(barrier.cast(), pg_sys::make_ands_explicit(list(telling))).cast(),
-            };
-            conditions = silent.into_iter().chain([guarded]).collect();
-        }
-        (*(*query).jointree).quals = pg_sys::make_ands_explicit(list(conditions)).cast();
-        (*table).securityQuals = null_mut();
+        pg_sys::get_row_security_policies(
+            statement.raw(),
+            target,
+            statement.resultRelation,
+            &mut quals,
+            &mut checks,
+            &mut false,
+            &mut false,
+        );
+        NodeRef::members(quals).len()
     }
 }
 
 /// `CASE WHEN condition THEN value END`
-///
-/// # Safety
-/// Both must be expressions, the first a boolean one.
-unsafe fn only_if(condition: *mut Expr, value: *mut Expr) -> *mut Expr {
-    // SAFETY: the caller's promise; nodes are zeroed and get their type.
-    unsafe {
-        let when = pg_sys::palloc0(size_of::<pg_sys::CaseWhen>()).cast::<pg_sys::CaseWhen>();
-        ((*when).xpr.type_, (*when).expr, (*when).result) = (NodeTag::T_CaseWhen, condition, value);
-        let case = pg_sys::palloc0(size_of::<pg_sys::CaseExpr>()).cast::<pg_sys::CaseExpr>();
-        let (kind, collation) = (pg_sys::exprType(value.cast()), pg_sys::exprCollation(value.cast()));
-        ((*case).xpr.type_, (*case).casetype, (*case).casecollid) = (NodeTag::T_CaseExpr, kind, collation);
-        (*case).args = list([when]);
-        (*case).defresult = pg_sys::makeNullConst(kind, pg_sys::exprTypmod(value.cast()), collation).cast();
-        case.cast()
-    }
+pub fn only_if(condition: NodeRef, value: NodeRef) -> NodeRef {
+    case_when(condition, Some(value), tree::base_null(value))
 }

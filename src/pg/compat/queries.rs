@@ -1,5 +1,9 @@
 //! Expressions and queries as the planner has them.
 
+mod modify;
+
+pub use modify::*;
+
 use pgrx::pg_sys;
 #[cfg(feature = "pg15")]
 use pgrx::pg_sys::{expression_tree_mutator, query_tree_mutator};
@@ -173,53 +177,6 @@ pub unsafe fn mutate_expression(node: *mut pg_sys::Node, change: Mutator, contex
 pub unsafe fn mutate_query(query: *mut pg_sys::Query, change: Mutator, context: *mut c_void) -> *mut pg_sys::Query {
     // SAFETY: the caller's promise.
     unsafe { query_tree_mutator(query, declared(change), context, 0) }
-}
-
-/// The condition by which rows match in a MERGE.
-///
-/// # Safety
-/// `query` must be an analysed MERGE.
-pub unsafe fn merge_condition(query: *const pg_sys::Query) -> *mut pg_sys::Node {
-    // SAFETY: the caller's promise.
-    unsafe {
-        #[cfg(any(feature = "pg15", feature = "pg16"))]
-        return (*(*query).jointree).quals;
-        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-        return (*query).mergeJoinCondition;
-    }
-}
-
-/// Whether a MERGE does something to rows of the table that match nothing.
-///
-/// # Safety
-/// `query` must be an analysed MERGE.
-pub unsafe fn merges_unmatched_rows(query: *const pg_sys::Query) -> bool {
-    // Before 17 there is no such action.
-    #[cfg(any(feature = "pg15", feature = "pg16"))]
-    return query.is_null();
-    // SAFETY: the caller's promise.
-    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-    unsafe {
-        super::pointers::<pg_sys::MergeAction>((*query).mergeActionList)
-            .into_iter()
-            .any(|action| (*action).matchKind == pg_sys::MergeMatchKind::MERGE_WHEN_NOT_MATCHED_BY_SOURCE)
-    }
-}
-
-/// Takes out of a query what only MERGE has.
-///
-/// # Safety
-/// `query` must be valid.
-pub unsafe fn forget_merge(query: *mut pg_sys::Query) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        (*query).mergeActionList = std::ptr::null_mut();
-        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-        {
-            (*query).mergeJoinCondition = std::ptr::null_mut();
-            (*query).mergeTargetRelation = 0;
-        }
-    }
 }
 
 /// Has all joins keep columns of a relation, up to the result of the query.

@@ -118,30 +118,6 @@ pub unsafe fn execute_deparsed(
     }
 }
 
-/// # Safety
-/// As for [`execute_deparsed`].
-#[allow(dead_code)]
-pub unsafe fn execute(
-    text: &str,
-    parameters: &[Option<CString>],
-    rows: *mut Tuplestorestate,
-) -> Result<u64, OrochiError> {
-    // SAFETY: `rows` is passed on unchanged.
-    unsafe { execute_deparsed(Deparsed { text, check_as: CheckAs::default() }, false, parameters, rows) }
-}
-
-/// # Safety
-/// As for [`execute_deparsed`].
-#[allow(dead_code)]
-pub unsafe fn execute_planned(
-    text: &str,
-    parameters: &[Option<CString>],
-    rows: *mut Tuplestorestate,
-) -> Result<u64, OrochiError> {
-    // SAFETY: `rows` is passed on unchanged.
-    unsafe { execute_deparsed(Deparsed { text, check_as: CheckAs::default() }, true, parameters, rows) }
-}
-
 /// Makes room if there are many plans.
 ///
 /// # Safety

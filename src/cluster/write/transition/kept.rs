@@ -1,7 +1,7 @@
 //! Rows that a node's part of a statement has changed. Its triggers with transition tables call a function of ours instead of their own, which keeps them.
 
 use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
-use crate::cluster::write::checks::hides_rows;
+use crate::cluster::write::target::hides_rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::exact::ExactText;
 use crate::pg::memory::ContextOwned;
@@ -54,10 +54,11 @@ pub unsafe fn keep(table: *mut ResultRelInfo) {
         let all = &*(*table).ri_TrigDesc;
         for number in 0..usize::try_from(all.numtriggers).unwrap_or(0) {
             let trigger = &mut *all.triggers.add(number);
+            if trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 != 0 {
+                continue;
+            }
             if trigger.tgoldtable.is_null() && trigger.tgnewtable.is_null() {
-                if trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 == 0 {
-                    trigger.tgenabled = pg_sys::TRIGGER_DISABLED as _;
-                }
+                trigger.tgenabled = pg_sys::TRIGGER_DISABLED as _;
                 continue;
             }
             // Whether it fires is decided where it does.

@@ -6,11 +6,11 @@ mod kept;
 
 pub use kept::{keep, may_see_all};
 
+use crate::cluster::codec::Decoder;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::exact::ExactArrays;
 use crate::pg::memory::ScratchContext;
 use pgrx::pg_sys::{self, CmdType, EState, ResultRelInfo, TransitionCaptureState, TupleTableSlot};
 use std::ptr::null_mut;
@@ -80,13 +80,12 @@ impl Tables {
         unsafe {
             let table = Rel::new((*self.bare).ri_RelationDesc);
             let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
-            let (kind, mut input) = ((*(*table.raw()).rd_rel).reltype, pg_sys::FmgrInfo::default());
-            pg_sys::fmgr_info(pg_sys::Oid::from(pg_sys::F_RECORD_IN), &mut input);
+            let mut decoder = Decoder::new((*(*table.raw()).rd_rel).reltype, -1);
             while let Some(answer) = reply.next()? {
-                let (_scratch, _exact) = (ScratchContext::enter(), ExactArrays::begin());
+                let _scratch = ScratchContext::enter();
                 for text in (0..answer.rows()).filter_map(|row| answer.value(row, 0)) {
                     let Some(letter) = text.to_bytes().first() else { continue };
-                    let row = pg_sys::InputFunctionCall(&mut input, text.as_ptr().add(1).cast_mut(), kind, -1);
+                    let row = decoder.decode(&text[1..]);
                     pg_sys::ExecStoreHeapTupleDatum(row, slot);
                     self.add(*letter, slot);
                     pg_sys::ExecClearTuple(slot);

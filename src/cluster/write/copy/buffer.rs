@@ -1,0 +1,218 @@
+//! Rows of a COPY on their way to other nodes, which get them as the data of a COPY for their part of the table.
+
+use crate::cluster::codec::Encoder;
+use crate::cluster::connection::{self, CopyIn, Link, copy_value};
+use crate::cluster::map::NodeId;
+use crate::cluster::part;
+use crate::cluster::write::target::{self, Target};
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::memory::new_context;
+use crate::pg::values::attributes;
+use pgrx::pg_sys::{self, Datum};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// A buffer is sent when it has as many bytes. They fit into a socket's buffer, so that this node need not wait while the other one stores them.
+const MAX_BYTES: usize = 32 << 10;
+/// A node's COPY ends after so many rows. Only then does it tell of an error, and until then the lines of its rows are kept.
+const MAX_ROWS: usize = 1 << 20;
+
+/// A column that is sent, by its number, and how its values become text.
+struct Output(usize, Text);
+
+enum Text {
+    Integer,
+    BigInteger,
+    Other(Encoder),
+}
+
+/// What waits for a node, and what the node is storing.
+#[derive(Default)]
+struct NodeBuffer {
+    data: Vec<u8>,
+    /// The line of the input that each row comes from.
+    lines: Vec<u64>,
+    sent: Option<RemoteCopy>,
+}
+
+struct RemoteCopy {
+    link: Rc<Link>,
+    copy: CopyIn,
+    lines: Vec<u64>,
+}
+
+/// An error of a node, and the line that it is about, if that is known.
+pub struct CopyError {
+    pub error: OrochiError,
+    pub line: Option<u64>,
+}
+
+impl From<OrochiError> for CopyError {
+    fn from(error: OrochiError) -> Self {
+        Self { error, line: None }
+    }
+}
+
+/// Rows for other nodes.
+pub struct CopyBuffer {
+    statement: String,
+    outputs: Vec<Output>,
+    buffers: BTreeMap<NodeId, NodeBuffer>,
+    scratch: pg_sys::MemoryContext,
+    rows: u64,
+    max_bytes: usize,
+    max_rows: usize,
+}
+
+impl CopyBuffer {
+    /// Unbatched rows are sent at once. A query that needs the connection ends the COPY, and so sees them.
+    pub fn new(table: Rel, target: &Target, is_unbatched: bool) -> Self {
+        // SAFETY: the table is open, within a transaction.
+        let outputs: Vec<_> = unsafe {
+            let columns = attributes(table.desc()).iter();
+            let columns = columns.filter(|column| !column.attisdropped && column.attgenerated == 0);
+            columns.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))).collect()
+        };
+        let columns: Vec<_> = outputs.iter().map(|Output(number, _)| table.sql_column(*number as i16)).collect();
+        let (name, columns, option) = (table.sql_name(), columns.join(", "), part::COPY_OPTION);
+        // SAFETY: within a transaction.
+        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi buffers") };
+        let statement = format!("COPY {name} ({columns}) FROM STDIN ({option} {})", target.map.version);
+        // A foreign key to the same table can only be checked after the last row.
+        let refers_to_itself = target::triggers(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
+        let (max_bytes, max_rows) =
+            (if is_unbatched { 0 } else { MAX_BYTES }, if refers_to_itself { usize::MAX } else { MAX_ROWS });
+        Self { max_bytes, max_rows, statement, outputs, buffers: BTreeMap::new(), scratch, rows: 0 }
+    }
+
+    /// Adds a row, whose values are given by the numbers of their columns.
+    ///
+    /// # Safety
+    /// The values must be those of a row of the table.
+    pub unsafe fn add(
+        &mut self,
+        node: NodeId,
+        line: u64,
+        value: impl Fn(usize) -> Option<Datum>,
+    ) -> Result<(), CopyError> {
+        let buffer = self.buffers.entry(node).or_default();
+        for Output(number, text) in &mut self.outputs {
+            // SAFETY: each output was created for the column with its number.
+            unsafe { text.write(value(*number), self.scratch, &mut buffer.data) };
+            buffer.data.push(b'\t');
+        }
+        buffer.data.pop();
+        buffer.data.push(b'\n');
+        buffer.lines.push(line);
+        if buffer.data.len() >= self.max_bytes {
+            self.rows += buffer.send(node, &self.statement, self.max_rows)?;
+        }
+        Ok(())
+    }
+
+    /// Sends what waits, and does not wait until it is stored.
+    pub fn send_rest(&mut self) -> Result<(), CopyError> {
+        for (node, buffer) in &mut self.buffers {
+            self.rows += buffer.send(*node, &self.statement, self.max_rows)?;
+            buffer.sent.iter().try_for_each(|sent| sent.link.end_copy())?;
+        }
+        Ok(())
+    }
+
+    /// Returns after that how many rows the other nodes have stored.
+    pub fn finish(mut self) -> Result<u64, CopyError> {
+        for buffer in self.buffers.values_mut() {
+            self.rows += buffer.sent.take().map_or(Ok(0), RemoteCopy::stored)?;
+        }
+        Ok(self.rows)
+    }
+}
+
+impl Text {
+    fn of(kind: pg_sys::Oid) -> Self {
+        match kind {
+            pg_sys::INT4OID => Self::Integer,
+            pg_sys::INT8OID => Self::BigInteger,
+            _ => Self::Other(Encoder::new(kind)),
+        }
+    }
+
+    /// # Safety
+    /// The value must be of the type, and nothing else be in `scratch`.
+    #[inline]
+    unsafe fn write(&mut self, value: Option<Datum>, scratch: pg_sys::MemoryContext, data: &mut Vec<u8>) {
+        let mut digits = itoa::Buffer::new();
+        match (self, value) {
+            (_, None) => copy_value(data, None),
+            (Self::Integer, Some(value)) => data.extend_from_slice(digits.format(value.value() as i32).as_bytes()),
+            (Self::BigInteger, Some(value)) => data.extend_from_slice(digits.format(value.value() as i64).as_bytes()),
+            // SAFETY: the value has the encoder's type, and its text is copied before the reset.
+            (Self::Other(encoder), Some(value)) => unsafe {
+                let before = pg_sys::MemoryContextSwitchTo(scratch);
+                copy_value(data, Some(encoder.encode(value).to_bytes()));
+                pg_sys::MemoryContextSwitchTo(before);
+                pg_sys::MemoryContextReset(scratch);
+            },
+        }
+    }
+}
+
+impl NodeBuffer {
+    /// Hands the rows to the node's COPY, or to a new one. Returns how many rows the one before that has stored.
+    fn send(&mut self, node: NodeId, statement: &str, max_rows: usize) -> Result<u64, CopyError> {
+        if self.data.is_empty() {
+            return Ok(0);
+        }
+        let is_over = |sent: &mut RemoteCopy| !sent.link.takes_rows_of(&sent.copy) || sent.lines.len() >= max_rows;
+        let rows = self.sent.take_if(is_over).map_or(Ok(0), RemoteCopy::stored)?;
+        let sent = match &mut self.sent {
+            Some(sent) => sent,
+            none => {
+                let link = connection::to(node)?;
+                none.insert(RemoteCopy { copy: link.begin_copy(statement)?, link, lines: Vec::new() })
+            }
+        };
+        sent.link.copy(&self.data)?;
+        sent.lines.append(&mut self.lines);
+        self.data.clear();
+        Ok(rows)
+    }
+}
+
+impl RemoteCopy {
+    /// Waits until the node has stored what it was sent, and returns how many rows that were.
+    fn stored(self) -> Result<u64, CopyError> {
+        self.link.copied(self.copy).map_err(|error| located(error, &self.lines))
+    }
+}
+
+/// An error that names a line of a buffer as one of the line that this comes from.
+fn located(error: OrochiError, lines: &[u64]) -> CopyError {
+    let OrochiError::Reported(mut report) = error else { return error.into() };
+    let (first, rest) = report.context.as_deref().map_or(("", ""), |text| text.split_once('\n').unwrap_or((text, "")));
+    let line = line_of(first).and_then(|line| lines.get(line.checked_sub(1)?).copied());
+    if line.is_some() {
+        report.context = Some(rest.to_owned());
+    }
+    CopyError { error: OrochiError::Reported(report), line }
+}
+
+/// The line that an error of COPY is about: `COPY table, line 7`, in any language.
+fn line_of(context: &str) -> Option<usize> {
+    let (_, place) = context.strip_prefix("COPY ")?.rsplit_once(", ")?;
+    place.split(|letter: char| !letter.is_ascii_digit()).find(|part| !part.is_empty())?.parse().ok()
+}
+
+#[cfg(test)]
+mod unit {
+    use super::line_of;
+
+    #[test]
+    fn lines_are_found() {
+        assert_eq!(line_of("COPY t7, line 12"), Some(12));
+        assert_eq!(line_of("COPY \"a, 3\", Zeile 4"), Some(4));
+        assert_eq!(line_of("SQL function \"f\" statement 1"), None);
+        assert_eq!(line_of("COPY t"), None);
+    }
+}

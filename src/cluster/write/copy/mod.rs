@@ -1,0 +1,248 @@
+//! COPY of distributed and reference tables. Rows are read here, and go the way of those that are inserted.
+
+mod buffer;
+
+use super::dispatch::Dispatcher;
+use super::errors::unsupported;
+use super::execute::insert::Inserter;
+use super::plan::validate;
+use super::reference::capture::{self, Capture};
+use super::row_store::Row;
+use super::scope::Scope;
+use super::target::{self, Target};
+use super::triggers::Triggers;
+use super::{fragment, tree, volatile};
+use crate::cluster::definition::Distribution;
+use crate::cluster::{map, part, unseen};
+use crate::pg::copy::{CopyInput, Load, Router, Statement};
+use crate::pg::error::OrochiError;
+use crate::pg::values::attributes;
+use crate::pg::{Rel, server};
+use buffer::{CopyBuffer, CopyError};
+use pgrx::pg_sys::{self, CopyStmt, List, PlannedStmt};
+
+/// Executes a COPY that fills a table which lies on several nodes, and returns the number of rows. `None` if it is PostgreSQL's. `router` says where the rows of this node go.
+pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Result<Option<u64>, OrochiError> {
+    if !statement.reads_into_table() {
+        return Ok(None);
+    }
+    let part = statement.without(part::COPY_OPTION);
+    if let (Some((_, version)), Some(map)) = (&part, map::current()?) {
+        map.check_version(version.parse().unwrap_or(0))?;
+    }
+    let (statement, is_part) = part.as_ref().map_or((statement, false), |(statement, _)| (statement, true));
+    let Some(open) = statement.open() else { return Ok(None) };
+    let table = open.rel();
+    let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
+    let columns = statement.columns(table);
+    let parse = statement.parse_state(table, &columns);
+    let condition = parse.condition(statement);
+    // PostgreSQL says what is wrong.
+    if !statement.may_read() || !is_part && !parse.is_permitted() || target::hides_rows(table.oid()) {
+        return Ok(None);
+    }
+    if !statement.reads_or_skips_rows() {
+        return Err(unsupported(
+            "copy into",
+            table.oid(),
+            "Tables of a cluster do not support this form of COPY.",
+            "Omit FREEZE.",
+        ));
+    }
+    // SAFETY: the condition is one on the table.
+    if unsafe { uses_generated(condition, table) } {
+        let detail = "The WHERE clause uses a generated column.";
+        return Err(unsupported("copy into", table.oid(), detail, "Use the column's expression."));
+    }
+    server::forbid_if_read_only(c"COPY FROM");
+    validate::table(table)?;
+    validate::transition_tables(table)?;
+    capture::flush_enclosing()?;
+    let target = Target::new(table, &distribution)?;
+    let is_unbatched = volatile::defaults_observe_changes(table, &columns);
+    // SAFETY: the table and the parse state live until the end.
+    let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
+    if !statement.reads_rows() && !input.has_lines() {
+        return Err(unsupported(
+            "copy into",
+            table.oid(),
+            "ON_ERROR is not supported on this release of PostgreSQL.",
+            "Omit ON_ERROR.",
+        ));
+    }
+    // Triggers of users may need the links while rows are on their way.
+    let is_streamed = is_part
+        || condition.is_null() && statement.reads_rows() && !target.is_reference() && !target::has_triggers(table);
+    // SAFETY: as above.
+    let rows = input.in_context(|input| unsafe {
+        match is_streamed {
+            true => {
+                let nodes = if is_part { Vec::new() } else { target.nodes() };
+                nodes.into_iter().try_for_each(|node| unseen::write(table.oid(), node))?;
+                let load = Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults());
+                Ok(stream(input, router(&load), load, &target, is_part, is_unbatched))
+            }
+            false => insert_in_batches(input, condition, &target, is_unbatched),
+        }
+    })?;
+    input.report_skipped();
+    input.end();
+    Ok(Some(rows))
+}
+
+/// Stores the rows of this node, and sends the others to theirs, which store them at the same time.
+///
+/// # Safety
+/// `load` must be one of the table, into which rows are copied.
+unsafe fn stream(
+    input: &mut CopyInput,
+    mut router: Box<dyn Router>,
+    mut load: Load,
+    target: &Target,
+    is_part: bool,
+    is_unbatched: bool,
+) -> u64 {
+    let mut buffer = CopyBuffer::new(target.table, target, is_unbatched);
+    let key = target.key.as_ref().map_or(0, |key| usize::from(key.column().unsigned_abs()));
+    while load.read(input) {
+        pgrx::check_for_interrupts!();
+        match (!is_part).then(|| target.node_of(load.value(key))).filter(|node| *node != target.map.me) {
+            // SAFETY: the caller's promise.
+            Some(node) => unsafe {
+                let sent = buffer.add(node, input.place().0, |column| load.value(column));
+                sent.unwrap_or_else(|fault| raise(input, fault));
+            },
+            None => router.store(&mut load, input),
+        }
+    }
+    buffer.send_rest().unwrap_or_else(|fault| raise(input, fault));
+    load.forget_batches(input);
+    let rows = load.end(router.end());
+    rows + buffer.finish().unwrap_or_else(|fault| raise(input, fault))
+}
+
+/// Raises an error of another node, which says what line of the input it is about.
+fn raise(input: &mut CopyInput, fault: CopyError) -> ! {
+    let CopyError { error, line } = fault;
+    let Some(line) = line else { error.raise() };
+    input.at_lines(|at| {
+        at(line);
+        error.raise()
+    });
+    unreachable!("an error was raised")
+}
+
+/// Whether a condition looks at columns that are computed when the row is stored.
+///
+/// # Safety
+/// `condition` must be one on the table, as the first of a query.
+unsafe fn uses_generated(condition: *mut List, table: Rel) -> bool {
+    let mut used = std::ptr::null_mut();
+    // SAFETY: the caller's promise; the table is open.
+    unsafe {
+        pg_sys::pull_varattnos(condition.cast(), 1, &mut used);
+        let uses = |number: i32| pg_sys::bms_is_member(number - pg_sys::FirstLowInvalidHeapAttributeNumber, used);
+        let columns = attributes(table.desc());
+        columns.iter().any(|column| column.attgenerated != 0 && (uses(0) || uses(i32::from(column.attnum))))
+    }
+}
+
+/// # Safety
+/// `input` and `condition` must be those of a COPY into the target.
+unsafe fn insert_in_batches(
+    input: &mut CopyInput,
+    condition: *mut List,
+    target: &Target,
+    is_unbatched: bool,
+) -> Result<u64, OrochiError> {
+    let table = target.table;
+    // SAFETY: the slot is for rows of the table, whose values live as long as the memory of the row.
+    unsafe {
+        let estate = pg_sys::CreateExecutorState();
+        let context = pg_sys::MakePerTupleExprContext(estate);
+        let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
+        let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
+        let text = fragment::insert_sql(table, tree::insert_into(table), target.map.version)?;
+        pg_sys::AfterTriggerBeginQuery();
+        let triggers = Triggers::of_copy(estate, table);
+        let scope = Scope::new(pg_sys::GetCurrentCommandId(true));
+        scope.runs_user_code.set(target::has_triggers(table));
+        let mut capture = None;
+        if target.is_reference() && target::has_own_triggers(table) {
+            // AFTER triggers have to wait until the rows are replicated.
+            scope.open();
+            let is_observed = is_unbatched || triggers.tables.is_some() || volatile::triggers_observe_changes(table);
+            capture = Some(Capture::begin(target, &scope, is_observed, false)?);
+        }
+        let mut inserter = Inserter::new(
+            text,
+            Dispatcher { target, scope: &scope, owner: None, transition_tables: triggers.tables },
+            None,
+        );
+        inserter.is_unbatched = is_unbatched;
+        triggers.before();
+        loop {
+            pgrx::check_for_interrupts!();
+            pg_sys::ExecClearTuple(slot);
+            pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
+            let old = pg_sys::MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);
+            let found = input.next_values(context, slot);
+            pg_sys::MemoryContextSwitchTo(old);
+            if !found {
+                break;
+            }
+            if input.skips_row()? {
+                continue;
+            }
+            pg_sys::ExecStoreVirtualTuple(slot);
+            (*context).ecxt_scantuple = slot;
+            let mut null = false;
+            if condition.is_null() || pg_sys::ExecEvalExprSwitchContext(condition, context, &mut null).value() != 0 {
+                Row::new(slot).into_iter().try_for_each(|row| inserter.push(row))?;
+            }
+        }
+        let rows = inserter.finish()?;
+        capture.into_iter().try_for_each(|capture| capture.flush())?;
+        scope.leave()?;
+        triggers.after();
+        pg_sys::AfterTriggerEndQuery(estate);
+        pg_sys::ExecDropSingleTupleTableSlot(slot);
+        pg_sys::ExecResetTupleTable((*estate).es_tupleTable, false);
+        pg_sys::ExecCloseResultRelations(estate);
+        pg_sys::FreeExecutorState(estate);
+        Ok(rows)
+    }
+}
+
+/// `COPY table TO` as `COPY (SELECT ... FROM table) TO`, if the table is distributed; null otherwise.
+///
+/// # Safety
+/// `statement` must have a COPY.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn as_query(statement: *mut PlannedStmt) -> *mut PlannedStmt {
+    let nothing = std::ptr::null_mut();
+    // SAFETY: the caller's promise.
+    unsafe {
+        let copy = (*statement).utilityStmt.cast::<CopyStmt>();
+        if (*copy).is_from || (*copy).relation.is_null() {
+            return nothing;
+        }
+        let copy = Statement::new(copy, std::ptr::null(), nothing.cast());
+        let Some(open) = copy.open_to_read() else { return nothing };
+        let table = open.rel();
+        if !matches!(Distribution::of(table.oid()), Some(Distribution::Hash { .. })) {
+            return nothing;
+        }
+        let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();
+        let text = format!("SELECT {} FROM {}", columns.join(", "), table.sql_name());
+        let text = std::ffi::CString::new(text).unwrap_or_default();
+        let parsed = crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()));
+        let Some(select) = parsed.first() else { return nothing };
+        let changed = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
+        let copy = (*changed).utilityStmt.cast::<CopyStmt>();
+        (*copy).relation = std::ptr::null_mut();
+        (*copy).attlist = std::ptr::null_mut();
+        (*copy).query = (**select).stmt;
+        changed
+    }
+}

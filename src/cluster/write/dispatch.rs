@@ -1,0 +1,113 @@
+//! Runs fragments on their nodes, all at the same time.
+
+use super::row_store::RowStore;
+use super::scope::Scope;
+use super::target::Target;
+use super::transition;
+use crate::cluster::connection::{self, Reply};
+use crate::cluster::map::NodeId;
+use crate::cluster::unseen;
+use crate::pg::error::OrochiError;
+use crate::pg::libpq::Status;
+use crate::pg::statement::{self, CheckAs, Deparsed};
+use pgrx::pg_sys::Oid;
+use std::ffi::CString;
+
+/// A fragment for one node.
+#[derive(Clone, Copy)]
+pub struct Task<'a> {
+    pub node: NodeId,
+    pub sql: &'a str,
+    pub parameters: &'a [Option<CString>],
+    /// Receives the result, and must have been created for the fragment's output columns.
+    pub rows: Option<&'a RowStore>,
+    /// The node caches the plan.
+    pub is_prepared: bool,
+}
+
+impl<'a> Task<'a> {
+    pub fn new(node: NodeId, sql: &'a str, rows: Option<&'a RowStore>) -> Self {
+        Self { node, sql, parameters: &[], rows, is_prepared: false }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Dispatcher<'a> {
+    pub target: &'a Target,
+    pub scope: &'a Scope,
+    /// The view owner whose policies apply to the target.
+    pub owner: Option<Oid>,
+    pub transition_tables: Option<transition::Tables>,
+}
+
+impl Dispatcher<'_> {
+    /// Runs SELECTs from the target, at most one per node, and returns the number of rows.
+    pub fn read(&self, tasks: &[Task]) -> Result<u64, OrochiError> {
+        self.run(tasks, CheckAs::all(self.owner.unwrap_or_default()))
+    }
+
+    /// Runs fragments that modify the target, at most one per node, and returns the number of rows.
+    pub fn write(&self, tasks: &[Task]) -> Result<u64, OrochiError> {
+        tasks.iter().try_for_each(|task| unseen::write(self.target.table.oid(), task.node))?;
+        let count = self.run(tasks, CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() })?;
+        if let Some(tables) = self.transition_tables {
+            tasks.iter().try_for_each(|task| {
+                if task.node == self.target.map.me { tables.add_own() } else { tables.add_of(task.node) }
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// The same for fragments without parameters.
+    pub fn write_each(
+        &self,
+        fragments: &[(NodeId, impl AsRef<str>)],
+        rows: Option<&RowStore>,
+    ) -> Result<u64, OrochiError> {
+        self.write(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql.as_ref(), rows))))
+    }
+
+    fn run(&self, tasks: &[Task], check_as: CheckAs) -> Result<u64, OrochiError> {
+        let (local, remote): (Vec<&Task>, Vec<_>) = tasks.iter().partition(|task| task.node == self.target.map.me);
+        let nodes: Vec<_> = remote.iter().map(|task| task.node).collect();
+        // Transition tables are collected by the AFTER triggers of each fragment.
+        let defers_triggers = self.transition_tables.is_none();
+        self.scope.with_user_code(&nodes, || {
+            self.scope.join_on(&nodes, defers_triggers)?;
+            let replies = remote.iter().map(|task| send(task, check_as)).collect::<Result<Vec<_>, _>>()?;
+            let mut count = 0;
+            for task in local {
+                let (fragment, rows) =
+                    (Deparsed { text: task.sql, check_as }, task.rows.map_or(std::ptr::null_mut(), RowStore::raw));
+                // SAFETY: the store outlives the task, and has the fragment's columns.
+                let run = || unsafe { statement::execute_deparsed(fragment, task.is_prepared, task.parameters, rows) };
+                count += self.scope.join_locally(task.sql, defers_triggers, run)?;
+            }
+            for (task, reply) in remote.iter().zip(replies) {
+                count += receive(&reply, task.rows)?;
+            }
+            Ok(count)
+        })
+    }
+}
+
+fn send(task: &Task, check_as: CheckAs) -> Result<Reply, OrochiError> {
+    let link = connection::to(task.node)?;
+    link.may_have_written.set(true);
+    let shape = task.is_prepared.then(|| task.rows.map(RowStore::shape).unwrap_or_default());
+    link.query_deparsed(Deparsed { text: task.sql, check_as }, shape, task.parameters)
+}
+
+fn receive(reply: &Reply, rows: Option<&RowStore>) -> Result<u64, OrochiError> {
+    let mut count = 0;
+    while let Some(answer) = reply.next()? {
+        if let Some(rows) = rows.filter(|_| answer.status() == Status::Rows) {
+            rows.decode(&answer);
+        }
+        count = answer.affected();
+    }
+    if count > 0 {
+        reply.note_written();
+    }
+    Ok(count)
+}

@@ -1,0 +1,98 @@
+//! Relations that a fragment needs and its node does not have. The coordinator reads them once, and sends their rows as VALUES.
+
+use super::subquery::Subqueries;
+use crate::cluster::shippable::{self, Shippability};
+use crate::cluster::write::dispatch::Dispatcher;
+use crate::cluster::write::errors::unsupported;
+use crate::cluster::write::locality::{self, NonLocal};
+use crate::cluster::write::{pushdown, tree, views};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, children, field};
+use pgrx::pg_sys::Query;
+
+pub const MAX_ROWS: usize = 100_000;
+
+/// Whether the statement uses only columns of a relation that have literals.
+pub fn is_possible(relation: &NonLocal) -> bool {
+    tree::used_columns(relation.query, relation.index)
+        .values()
+        .all(|column| column.varattno > 0 && shippable::is_transferable(column.vartype))
+}
+
+/// The SELECT for the rows and columns that are needed.
+pub fn query(&NonLocal { query, index, entry }: &NonLocal) -> Ref<Query> {
+    let used = tree::used_columns(query, index);
+    let count = field!(entry.eref).map_or(0, |names| children!(names.colnames).len()).max(1) as i16;
+    let outputs = (1..=count)
+        .map(|number| used.get(&number).map_or_else(tree::unused, |column| column.node().as_column(1, number)));
+    // The source of a MERGE is outer-joined. In a subquery, conditions may refer to outer rows.
+    let is_filtered =
+        query.resultRelation > 0 && query.mergeActionList.is_null() && tree::inner_joins(query).0.contains(&index);
+    tree::select_from(
+        query,
+        entry,
+        outputs.collect(),
+        if is_filtered { tree::restrictions(query, index) } else { Vec::new() },
+    )
+}
+
+pub struct Rows {
+    /// A null constant for each column.
+    pub columns: Vec<NodeRef>,
+    pub values: Vec<Vec<NodeRef>>,
+}
+
+/// Fails with [`OrochiError::TooMuch`] beyond [`MAX_ROWS`].
+pub fn read(relation: &NonLocal, subqueries: &Subqueries) -> Result<Rows, OrochiError> {
+    let query = query(relation);
+    let (columns, mut values) =
+        (Vec::from_iter(query.outputs().map(|output| tree::base_null(output.value()))), Vec::new());
+    subqueries.run(query, |row| {
+        values.push(row.constants(&columns));
+        let what = || format!("cannot send more than {MAX_ROWS} rows of \"{}\" to other nodes", relation.entry.name());
+        if values.len() > MAX_ROWS { Err(OrochiError::TooMuch { what: what() }) } else { Ok(()) }
+    })?;
+    Ok(Rows { columns, values })
+}
+
+pub fn substitute(relation: &NonLocal, columns: &[NodeRef], values: Vec<Vec<NodeRef>>) {
+    tree::replace_entry(relation.query, relation.index, tree::values_entry("orochi_rows", columns, values));
+}
+
+/// Prepares the clauses that only the node with the row can evaluate: ON CONFLICT, RETURNING and the checks of views.
+pub fn make_self_contained(
+    statement: Ref<Query>,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+) -> Result<(), OrochiError> {
+    let refuse = |what: String| {
+        let detail =
+            format!("ON CONFLICT, RETURNING or a view's check option uses {what}, which other nodes cannot evaluate.");
+        Err(unsupported(
+            "modify distributed",
+            dispatcher.target.table.oid(),
+            detail,
+            "Compute the value in VALUES, SET or a separate statement.",
+        ))
+    };
+    for relation in locality::non_local(statement) {
+        if !is_possible(&relation) {
+            return refuse(format!("whole rows of \"{}\"", relation.entry.name()));
+        }
+        let Rows { columns, values } = read(&relation, subqueries)?;
+        substitute(&relation, &columns, values);
+    }
+    if let Some(what) = pushdown::obstacle(pushdown::shipped_part(statement, &[]).node(), Shippability::NodeDependent) {
+        return refuse(what);
+    }
+    finish(statement, dispatcher);
+    Ok(())
+}
+
+/// The last step before a statement is deparsed.
+pub fn finish(statement: Ref<Query>, dispatcher: Dispatcher) {
+    if pushdown::calls_user_code(statement.node()) {
+        dispatcher.scope.runs_user_code.set(true);
+    }
+    views::inline_checks(statement);
+}

@@ -1,0 +1,193 @@
+//! Splits a statement into a selection of rows, a projection that computes their new values, and a fragment that stores these.
+
+use super::target_scan;
+use crate::cluster::write::errors::unsupported;
+use crate::cluster::write::target::Target;
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{pushdown, views};
+use crate::pg::compat::{self, MergeMatch};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, bool_expr, case_when, child, items, null_test};
+use pgrx::pg_sys::{self, CmdType, JoinType, NodeTag, NullTestType, Query, TargetEntry};
+
+// The first columns of both the selection and the projection. The location is null for a row that MERGE inserts.
+pub const SHARD: usize = 0;
+pub const TID: usize = 1;
+pub const NODE: usize = 2;
+/// The position of the MERGE action, or 0. Null if nothing is to be done.
+pub const ACTION: usize = 3;
+pub const OLD_KEY: usize = 4;
+
+/// The index of the projection's rows in a fragment. The target is the first entry.
+const ROWS: i32 = 2;
+
+pub struct Decomposed {
+    /// Has the statement's range table and conditions.
+    pub selection: Ref<Query>,
+    /// A target list over the selection's rows.
+    pub projection: Vec<Ref<TargetEntry>>,
+    /// A null constant for each output of the projection.
+    pub columns: Vec<NodeRef>,
+    /// For each action, the output that it assigns to the distribution column.
+    pub new_keys: Vec<Option<usize>>,
+    /// Without rows.
+    pub fragment: Ref<Query>,
+}
+
+#[derive(Default)]
+struct Builder {
+    key: i16,
+    /// The outputs of the selection, and those of the projection.
+    inputs: Vec<NodeRef>,
+    values: Vec<NodeRef>,
+    /// The subqueries of multiple-column assignments.
+    junk: Vec<NodeRef>,
+    new_keys: Vec<Option<usize>>,
+}
+
+impl Builder {
+    /// An output of the projection, as a column in the fragment.
+    fn column(&self, position: usize) -> NodeRef {
+        tree::base_null(self.values[position]).as_column(ROWS, position as i16 + 1)
+    }
+
+    /// Has the projection compute an expression, if `condition` holds.
+    fn compute(&mut self, value: NodeRef, condition: Option<NodeRef>) -> NodeRef {
+        let value = tree::over_inputs(value, &mut self.inputs);
+        self.values.push(condition.map_or(value, |condition| views::only_if(condition, value)));
+        self.column(self.values.len() - 1)
+    }
+
+    fn assignments(
+        &mut self,
+        entries: impl Iterator<Item = Ref<TargetEntry>>,
+        condition: Option<NodeRef>,
+    ) -> Vec<Ref<TargetEntry>> {
+        let (mut assignments, mut new_key) = (Vec::new(), None);
+        for entry in entries {
+            if entry.resjunk {
+                self.junk.push(tree::over_inputs(entry.value(), &mut self.inputs));
+            } else if entry.value().tag() == NodeTag::T_SetToDefault {
+                assignments.push(entry);
+            } else {
+                new_key = new_key.or((entry.resno == self.key).then_some(self.values.len()));
+                assignments.push(tree::with_value(entry, self.compute(entry.value(), condition)));
+            }
+        }
+        self.new_keys.push(new_key);
+        assignments
+    }
+
+    fn merge_actions(&mut self, fragment: Ref<Query>) {
+        for (action, number) in items!(fragment.mergeActionList, MergeAction).zip(0..) {
+            let is_chosen = |column| Some(tree::equality(column, tree::integer(number)));
+            let assignments = self.assignments(items!(action.targetList, TargetEntry), is_chosen(self.values[ACTION]));
+            if action.commandType == CmdType::CMD_INSERT && !assignments.is_empty() {
+                set!(action, override_ = pg_sys::OverridingKind::OVERRIDING_SYSTEM_VALUE);
+            }
+            set!(action, targetList = assignments, qual = is_chosen(self.column(ACTION)));
+            compat::match_by_source(action);
+        }
+    }
+
+    /// For a clause that the node evaluates: columns of other relations come from the projection.
+    fn redirect(&mut self, clause: Option<NodeRef>, target: i32) -> Vec<NodeRef> {
+        let mut change = |column: Ref<pg_sys::Var>| match column.varno == target {
+            true => tree::renumbered(column, 1, column.varattno).node(),
+            false => self.compute(column.node(), None),
+        };
+        clause.map_or_else(Vec::new, |clause| tree::map_columns(clause, &mut change).list_members())
+    }
+
+    fn fragment(&mut self, statement: Ref<Query>) -> Ref<Query> {
+        let (fragment, index) = (statement.copy(), statement.resultRelation);
+        let location = target_scan::location(1);
+        let join = [SHARD, TID].map(|position| tree::equality(location[position], self.column(position))).to_vec();
+        set!(fragment, rtable = vec![tree::target(fragment), tree::blank_entry()], resultRelation = 1, rowMarks = Nil);
+        set!(fragment, returningList = self.redirect(child!(fragment.returningList), index));
+        set!(fragment, withCheckOptions = self.redirect(child!(fragment.withCheckOptions), index));
+        if statement.commandType == CmdType::CMD_MERGE {
+            self.merge_actions(fragment);
+            set!(fragment, jointree = tree::from([ROWS], join), targetList = Nil);
+            compat::move_quals_to_merge_join(fragment);
+        } else {
+            set!(
+                fragment,
+                jointree = tree::from([1, ROWS], join),
+                targetList = self.assignments(items!(fragment.targetList, TargetEntry), None)
+            );
+        }
+        fragment
+    }
+}
+
+impl Decomposed {
+    pub fn new(statement: Ref<Query>, target: &Target) -> Result<Self, OrochiError> {
+        let (selection, index) = (statement.copy(), statement.resultRelation);
+        let is_merge = statement.commandType == CmdType::CMD_MERGE;
+        let key = target.key.as_ref().map_or(1, |key| key.column());
+        let mut builder = Builder { key, inputs: target_scan::location(index).to_vec(), ..Builder::default() };
+        builder.inputs.push(if is_merge { join_and_choose_action(selection) } else { tree::integer(0) });
+        builder.inputs.push(tree::column(index, &tree::table_columns(target.table)[key as usize - 1]).node());
+        builder.values = builder.inputs.iter().zip(1..).map(|(input, number)| input.as_column(1, number)).collect();
+        let fragment = builder.fragment(statement);
+        let Builder { inputs, values, junk, new_keys, .. } = builder;
+        if is_merge && !junk.is_empty() || values.iter().copied().any(pushdown::is_pseudo_type) {
+            let detail = "The statement returns whole rows of a subquery, or is a MERGE that assigns several columns from one subquery.";
+            return Err(unsupported("modify distributed", target.table.oid(), detail, "Name the columns one by one."));
+        }
+        let outputs = inputs.into_iter().map(|input| if is_merge { above_merge_join(input, selection) } else { input });
+        set!(selection, targetList = tree::target_list(outputs), returningList = Nil, withCheckOptions = Nil);
+        set!(selection, commandType = CmdType::CMD_SELECT, resultRelation = 0, canSetTag = true);
+        compat::forget_merge(selection);
+        let projection = tree::target_list(values.iter().copied().chain(junk));
+        projection[values.len()..].iter().for_each(|entry| set!(*entry, resjunk = true));
+        Ok(Self {
+            selection,
+            projection,
+            columns: values.into_iter().map(tree::base_null).collect(),
+            new_keys,
+            fragment,
+        })
+    }
+
+    pub fn fragment_for(&self, rows: Vec<Vec<NodeRef>>) -> Ref<Query> {
+        let fragment = tree::shallow_copy(self.fragment);
+        tree::replace_entry(fragment, ROWS, tree::values_entry("orochi_rows", &self.columns, rows));
+        fragment
+    }
+}
+
+/// Joins the target and source of a MERGE, and returns the expression for [`ACTION`].
+fn join_and_choose_action(merge: Ref<Query>) -> NodeRef {
+    // SAFETY: a copy of a rewritten MERGE, as the planner would pass it.
+    unsafe { compat::transform_MERGE_to_join(merge.raw()) };
+    let has_target = null_test(target_scan::location(merge.resultRelation)[TID], NullTestType::IS_NOT_NULL);
+    let is_true = |condition| case_when(condition, Some(tree::boolean(true)), tree::boolean(false));
+    let has_source = compat::merge_join_condition(merge).map_or_else(|| tree::boolean(true), is_true);
+    let not = |condition| bool_expr(pg_sys::BoolExprType::NOT_EXPR, [condition]);
+    let actions: Vec<_> = items!(merge.mergeActionList, MergeAction).zip(0..).collect();
+    actions.into_iter().rev().fold(tree::unused(), |otherwise, (action, number)| {
+        let applies = match compat::merge_match(action) {
+            MergeMatch::Matched => views::only_if(has_target, has_source),
+            MergeMatch::NotMatchedBySource => views::only_if(has_target, not(has_source)),
+            MergeMatch::NotMatchedByTarget => not(has_target),
+        };
+        let applies = child!(action.qual).map_or(applies, |condition| views::only_if(applies, condition));
+        case_when(applies, (action.commandType != CmdType::CMD_NOTHING).then(|| tree::integer(number)), otherwise)
+    })
+}
+
+/// Marks the columns that the outer join of a MERGE can set to null.
+fn above_merge_join(value: NodeRef, merge: Ref<Query>) -> NodeRef {
+    let Some((index, join)) = tree::entries(merge).last() else { return value };
+    let value = value.copy();
+    for column in tree::columns(value) {
+        let nulling = if column.varno == merge.resultRelation { JoinType::JOIN_RIGHT } else { JoinType::JOIN_LEFT };
+        if [nulling, JoinType::JOIN_FULL].contains(&join.jointype) {
+            // SAFETY: the column belongs to the copy, and the last entry is the join.
+            unsafe { compat::add_nulling_join(column.raw(), index) };
+        }
+    }
+    value
+}

@@ -1,0 +1,133 @@
+//! UPDATE, DELETE and MERGE that cannot be pushed down.
+//!
+//! 1. The coordinator fetches the target's rows ([`target_scan`]) and selects those to modify.
+//! 2. It locks them ([`row_locks`]). If one has changed, it selects again. The locks are kept, so this comes to an end.
+//! 3. It computes the new values, once per row, and sends them with each row's location.
+//!
+//! [`decompose`] derives the queries for these steps. Rows whose distribution column changes go through [`row_movement`].
+
+mod decompose;
+mod row_locks;
+mod row_movement;
+mod target_scan;
+
+use super::broadcast;
+use super::subquery::{Subqueries, store_entry};
+use crate::cluster::map::NodeId;
+use crate::cluster::write::dispatch::Dispatcher;
+use crate::cluster::write::errors::concurrent_update;
+use crate::cluster::write::row_store::{Row, RowStore};
+use crate::cluster::write::{distribution_key, fragment, tree, volatile};
+use crate::pg::error::OrochiError;
+use crate::pg::memory::ScratchContext;
+use crate::pg::node::Ref;
+use decompose::{ACTION, Decomposed, NODE};
+use pgrx::pg_sys::{CmdType, Query};
+use row_locks::RowLocations;
+use row_movement::RowMover;
+use std::collections::BTreeMap;
+
+const BATCH_ROWS: usize = 2000;
+const MAX_ATTEMPTS: usize = 40;
+/// The first attempts lock nothing after a changed row, which keeps the locking order.
+const ORDERED_ATTEMPTS: usize = 20;
+const SELECTED: &str = "orochi_selected";
+const CONFLICT: &str = "Rows were modified after the coordinator had selected them.";
+
+/// Returns the number of modified rows.
+pub fn run(
+    statement: Ref<Query>,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    returned: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    let table = dispatcher.target.table;
+    let steps = Decomposed::new(statement, dispatcher.target)?;
+    broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
+    // FOR UPDATE applies the policies for UPDATE.
+    let locks = statement.commandType == CmdType::CMD_UPDATE || tree::target(statement).securityQuals.is_null();
+    let (selected, locations) = select(statement, &steps, dispatcher, subqueries, locks)?;
+    let projection = tree::select(steps.projection.clone(), Some(store_entry(SELECTED, &selected)), Vec::new());
+    let is_unbatched = selected.len() > 1 && volatile::observes_changes(projection.node(), table);
+    if is_unbatched || selected.len() > BATCH_ROWS {
+        dispatcher.scope.open();
+    }
+    let (mover, mut count) = (RowMover::new(steps.fragment, dispatcher), 0);
+    let mut write = |rows: &mut dyn Iterator<Item = Row>| {
+        write_batch(rows, &steps, dispatcher, &mover, returned).map(|rows| count += rows)
+    };
+    let subqueries = subqueries.with(SELECTED, &selected);
+    if is_unbatched {
+        subqueries.with_new_snapshot(|| subqueries.run(projection, |row| write(&mut std::iter::once(row))))?;
+    } else if selected.len() > 0 {
+        let values = RowStore::new(steps.columns.clone());
+        subqueries.with_new_snapshot(|| subqueries.run_into(projection, &values))?;
+        (0..values.len().div_ceil(BATCH_ROWS)).try_for_each(|_| write(&mut values.rows().take(BATCH_ROWS)))?;
+    }
+    count += mover.insert(returned)?;
+    // Triggers may have skipped some rows, which are then still in their place.
+    let expected = selected.len() as u64;
+    if !locks && count < expected && count + locations.count_unmodified(dispatcher)? < expected {
+        return Err(concurrent_update(table.oid(), CONFLICT));
+    }
+    Ok(count)
+}
+
+fn select(
+    statement: Ref<Query>,
+    steps: &Decomposed,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    locks: bool,
+) -> Result<(RowStore, RowLocations), OrochiError> {
+    for attempt in 0..MAX_ATTEMPTS {
+        let (selected, mut locations) =
+            (RowStore::new(steps.selection.outputs().map(Ref::value)), RowLocations::default());
+        let keep = |row: Row| {
+            // UPDATE and DELETE use one match for a row. For MERGE, the row's node reports the second one.
+            if row.value(ACTION).is_some() && (locations.add(row) || statement.commandType == CmdType::CMD_MERGE) {
+                selected.push(row);
+            }
+            Ok(())
+        };
+        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher)?;
+        subqueries.with_new_snapshot(|| subqueries.with(target_scan::NAME, &rows).run(query, keep))?;
+        if !locks
+            || locations.lock(dispatcher, statement.commandType == CmdType::CMD_DELETE, attempt < ORDERED_ATTEMPTS)?
+        {
+            return Ok((selected, locations));
+        }
+    }
+    Err(concurrent_update(dispatcher.target.table.oid(), CONFLICT))
+}
+
+fn write_batch(
+    rows: &mut dyn Iterator<Item = Row>,
+    steps: &Decomposed,
+    dispatcher: Dispatcher,
+    mover: &RowMover,
+    returned: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    let _scratch = ScratchContext::enter();
+    let [mut staying, mut moving]: [BTreeMap<NodeId, Vec<_>>; 2] = Default::default();
+    for row in rows {
+        let values = row.constants(&steps.columns);
+        let new_key =
+            row.value(ACTION).and_then(|action| steps.new_keys[action.value()]).map(|position| values[position]);
+        let (batch, node) = match row.value(NODE).map(|node| node.value() as NodeId) {
+            None => (&mut staying, dispatcher.target.node_of(new_key.and_then(tree::datum))),
+            Some(node)
+                if new_key.is_some_and(|new| !distribution_key::is_same_constant(values[decompose::OLD_KEY], new)) =>
+            {
+                (&mut moving, node)
+            }
+            Some(node) => (&mut staying, node),
+        };
+        batch.entry(node).or_default().push(values);
+    }
+    mover.delete(moving.into_iter().map(|(node, rows)| (node, steps.fragment_for(rows))).collect())?;
+    let fragments = staying
+        .into_iter()
+        .map(|(node, rows)| (node, fragment::sql(steps.fragment_for(rows), dispatcher.target.map.version)));
+    dispatcher.write_each(&Vec::from_iter(fragments), returned)
+}

@@ -1,0 +1,108 @@
+//! UPDATE of the distribution column: rows are deleted, and inserted into their new shards at the end of the statement.
+//!
+//! It is refused where that would differ from an update.
+
+use crate::cluster::map::NodeId;
+use crate::cluster::write::dispatch::Dispatcher;
+use crate::cluster::write::errors::unsupported;
+use crate::cluster::write::execute::insert::Inserter;
+use crate::cluster::write::row_store::RowStore;
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{fragment, target, transition};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, child, children};
+use crate::pg::{Rel, compat};
+use pgrx::pg_sys::{self, CmdType, NodeTag, Query};
+
+pub struct RowMover<'a> {
+    /// The fragment that would update the rows in place.
+    update: Ref<Query>,
+    dispatcher: Dispatcher<'a>,
+    /// The new versions of the deleted rows.
+    rows: RowStore,
+}
+
+impl<'a> RowMover<'a> {
+    pub fn new(update: Ref<Query>, dispatcher: Dispatcher<'a>) -> Self {
+        Self { update, dispatcher, rows: RowStore::new(new_row(update, dispatcher.target.table)) }
+    }
+
+    /// Deletes the rows that these fragments would update.
+    pub fn delete(&self, updates: Vec<(NodeId, Ref<Query>)>) -> Result<(), OrochiError> {
+        let target = self.dispatcher.target;
+        if updates.is_empty() {
+            return Ok(());
+        }
+        if let Some(detail) = obstacle(self.update, target.table) {
+            return Err(unsupported(
+                "change the distribution column of",
+                target.table.oid(),
+                detail,
+                "Delete the rows and insert them again.",
+            ));
+        }
+        self.dispatcher.scope.open();
+        let delete = |(node, query): (NodeId, Ref<Query>)| {
+            set!(
+                query,
+                returningList = tree::target_list(new_row(query, target.table)),
+                commandType = CmdType::CMD_DELETE,
+                targetList = Nil
+            );
+            (node, fragment::sql(query, target.map.version))
+        };
+        self.dispatcher.write_each(&Vec::from_iter(updates.into_iter().map(delete)), Some(&self.rows)).map(drop)
+    }
+
+    /// Inserts the new versions, and returns their number.
+    pub fn insert(self, returned: Option<&RowStore>) -> Result<u64, OrochiError> {
+        if self.rows.len() == 0 {
+            return Ok(0);
+        }
+        let (update, target) = (self.update, self.dispatcher.target);
+        let insert = tree::insert_into(target.table);
+        set!(insert, returningList = children!(update.returningList));
+        let mut inserter =
+            Inserter::new(fragment::insert_sql(target.table, insert, target.map.version)?, self.dispatcher, returned);
+        // SAFETY: `new_row` has a value for each column of the table.
+        self.rows.rows().try_for_each(|row| unsafe { inserter.push(row) })?;
+        inserter.finish()
+    }
+}
+
+fn new_row(update: Ref<Query>, table: Rel) -> Vec<NodeRef> {
+    let value =
+        |column: &pg_sys::FormData_pg_attribute| match update.outputs().find(|entry| entry.resno == column.attnum) {
+            _ if column.attisdropped || column.attgenerated != 0 => tree::unused(),
+            Some(entry) => entry.value(),
+            None => tree::column(1, column).node(),
+        };
+    tree::table_columns(table).iter().map(value).collect()
+}
+
+fn obstacle(update: Ref<Query>, table: Rel) -> Option<&'static str> {
+    let triggers = target::triggers(table);
+    let is_row_trigger =
+        |trigger: &pg_sys::Trigger| !trigger.tgisinternal && trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 != 0;
+    // SAFETY: reads a field of a handle's node.
+    let is_lost = |column: Ref<pg_sys::Var>| column.varno != 1 || unsafe { compat::is_old_value(column.raw()) };
+    let obstacles = [
+        (update.commandType == CmdType::CMD_MERGE, "MERGE cannot move rows between shards."),
+        (
+            !tree::target(update).securityQuals.is_null() || target::hides_rows(table.oid()),
+            "Row security policies apply to the table.",
+        ),
+        (transition::has_any(table), "The table has triggers with transition tables."),
+        (triggers.iter().any(is_row_trigger), "The table has row triggers."),
+        (triggers.iter().any(target::is_referenced_side), "Foreign keys refer to the table."),
+        (
+            new_row(update, table).iter().any(|value| value.tag() == NodeTag::T_SetToDefault),
+            "The statement also resets an identity column.",
+        ),
+        (
+            child!(update.returningList).into_iter().flat_map(tree::columns).any(is_lost),
+            "RETURNING uses old values or other tables.",
+        ),
+    ];
+    obstacles.into_iter().find_map(|(applies, detail)| applies.then_some(detail))
+}

@@ -1,0 +1,92 @@
+//! Fetches the target's rows with their locations, as a relation that stands for the table in a query.
+
+use crate::cluster::shippable::Shippability;
+use crate::cluster::write::dispatch::{Dispatcher, Task};
+use crate::cluster::write::execute::subquery::store_entry;
+use crate::cluster::write::row_store::RowStore;
+use crate::cluster::write::tree::{self, set};
+use crate::cluster::write::{distribution_key, fragment, pushdown};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, children, list_of};
+use pgrx::pg_sys::{self, CmdType, FormData_pg_attribute, NodeTag, Oid, Query, Var};
+
+pub const NAME: &str = "orochi_target";
+
+/// Shard, TID and node. `cmin` stands for the node, since user statements cannot have it.
+const LOCATION: [(i32, Oid); 3] = [
+    (pg_sys::TableOidAttributeNumber, pg_sys::OIDOID),
+    (pg_sys::SelfItemPointerAttributeNumber, pg_sys::TIDOID),
+    (pg_sys::MinCommandIdAttributeNumber, pg_sys::INT4OID),
+];
+
+pub fn location(index: i32) -> [NodeRef; 3] {
+    LOCATION.map(|(number, kind)| tree::system_column(index, number, kind))
+}
+
+/// Returns the rows that `selection` may need, and a copy of it that reads them as [`NAME`].
+pub fn fetch(
+    statement: Ref<Query>,
+    selection: Ref<Query>,
+    dispatcher: Dispatcher,
+) -> Result<(RowStore, Ref<Query>), OrochiError> {
+    let (index, entry, target) = (statement.resultRelation, tree::target(statement), dispatcher.target);
+    let (used, columns) = (tree::used_columns(selection, index), tree::table_columns(target.table));
+    let outputs = |node: u32| {
+        let is_used = |column: &FormData_pg_attribute| {
+            !column.attisdropped && (used.contains_key(&column.attnum) || used.contains_key(&0))
+        };
+        let own =
+            columns.iter().map(|column| if is_used(column) { tree::column(1, column).node() } else { tree::unused() });
+        Vec::from_iter(own.chain(location(1).into_iter().take(2)).chain([tree::integer(node.cast_signed())]))
+    };
+    // The security barriers of a MERGE are applied on the coordinator, and have to come first.
+    let is_filtered = statement.commandType != CmdType::CMD_MERGE || entry.securityQuals.is_null();
+    let mut conditions = tree::restrictions(statement, index);
+    conditions.retain(|condition| is_filtered && pushdown::obstacle(*condition, Shippability::Formatting).is_none());
+    let sql = |node| {
+        fragment::sql(tree::select_from(statement, entry, outputs(node), conditions.clone()), target.map.version)
+    };
+    let fragments: Vec<_> =
+        distribution_key::nodes(statement, target).into_iter().map(|node| (node, sql(node))).collect();
+    let rows = RowStore::new(outputs(0));
+    dispatcher.read(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql, Some(&rows)))))?;
+
+    let (query, fetched) = (tree::shallow_copy(selection), store_entry(NAME, &rows));
+    set!(fetched, securityQuals = children!(entry.securityQuals));
+    tree::replace_entry(query, index, fetched);
+    let query = tree::map_columns(query.node(), &mut |column| {
+        if column.varno == index { fetched_column(column, &columns) } else { column.node() }
+    });
+    Ok((rows, tree::as_query(query)))
+}
+
+fn fetched_column(column: Ref<Var>, columns: &[FormData_pg_attribute]) -> NodeRef {
+    if let Some(position) = LOCATION.iter().position(|(number, _)| *number == i32::from(column.varattno)) {
+        return tree::renumbered(column, column.varno, (columns.len() + position + 1) as i16).node();
+    }
+    if column.varattno != 0 {
+        return column.node();
+    }
+    // SAFETY: the fields are copies of a well-formed column with other scalars, and the row gets its tag.
+    unsafe {
+        let fields = columns.iter().map(|field| match field.attisdropped {
+            true => tree::unused(),
+            false => NodeRef::alloc(Var {
+                varattno: field.attnum,
+                vartype: field.atttypid,
+                vartypmod: field.atttypmod,
+                varcollid: field.attcollation,
+                ..*column
+            }),
+        });
+        let (xpr, row_format) =
+            (pg_sys::Expr { type_: NodeTag::T_RowExpr }, pg_sys::CoercionForm::COERCE_IMPLICIT_CAST);
+        NodeRef::alloc(pg_sys::RowExpr {
+            xpr,
+            args: list_of(fields),
+            row_typeid: column.vartype,
+            row_format,
+            ..Default::default()
+        })
+    }
+}

@@ -1,0 +1,34 @@
+//! What EXPLAIN shows for a ClusterWrite node. The row counts of joined relations may still move work to the coordinator.
+
+use super::{constants, modify};
+use crate::cluster::deparse::operators;
+use crate::cluster::write::write_plan::{Strategy, WritePlan};
+use crate::cluster::write::{fragment, locality, target, tree};
+use pgrx::pg_sys::RTEKind;
+use std::ffi::CStr;
+
+pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
+    match plan.strategy {
+        Strategy::Insert => Vec::new(),
+        Strategy::Replicate => vec![(c"Rows Are Found", "on the coordinator, and replicated to all nodes".into())],
+        Strategy::Router => Vec::from_iter(statement(plan)),
+        Strategy::Modify => {
+            let folded = constants::fold_to_placeholders(plan.statement);
+            let (table, non_local) = (target::open(tree::target(folded).relid), locality::non_local(folded));
+            if let Some(reason) = modify::pushdown_obstacle(folded, table.rel(), &non_local) {
+                return vec![(c"Rows Are Found", format!("on the coordinator, because of {reason}"))];
+            }
+            let names: Vec<_> = non_local.iter().map(|relation| relation.entry.name()).collect();
+            statement(plan)
+                .into_iter()
+                .chain((!names.is_empty()).then(|| (c"Sent As Rows", names.join(", "))))
+                .collect()
+        }
+    }
+}
+
+fn statement(plan: &WritePlan) -> Option<(&'static CStr, String)> {
+    let has_sql = tree::all_entries(plan.statement).all(|entry| entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE)
+        && operators::unshippable(plan.statement.node()).is_none();
+    has_sql.then(|| (c"Statement", fragment::sql(plan.statement, 0).split_whitespace().collect::<Vec<_>>().join(" ")))
+}

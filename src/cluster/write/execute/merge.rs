@@ -1,0 +1,121 @@
+//! MERGE pushdown.
+//!
+//! If ON compares the distribution column with a source column, each node gets the source rows that belong to its shards. Otherwise every
+//! node gets all of them, which is only right without an INSERT action.
+
+use super::broadcast::{self, Rows};
+use super::subquery::Subqueries;
+use crate::cluster::map::NodeId;
+use crate::cluster::shippable::Shippability;
+use crate::cluster::write::locality::NonLocal;
+use crate::cluster::write::target::Target;
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{distribution_key, fragment, pushdown, views};
+use crate::pg::Rel;
+use crate::pg::compat::{self, MergeMatch};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::partition::HashKey;
+use pgrx::pg_sys::{self, CmdType, NodeTag, Query, Var};
+use std::collections::BTreeMap;
+
+/// `None` for a join.
+fn source(statement: Ref<Query>) -> Option<NonLocal> {
+    let from = tree::join_tree(statement);
+    let index = items!(from.fromlist, RangeTblRef).next()?.rtindex;
+    Some(NonLocal { query: statement, index, entry: statement.entry(index)? })
+}
+
+/// The source column that equals the distribution column in matching rows.
+fn routing_column(statement: Ref<Query>, key: &HashKey) -> Option<Ref<Var>> {
+    compat::merge_join_condition(statement)?.conjuncts().into_iter().find_map(|condition| {
+        let column = distribution_key::compared_with(condition, statement, key)?.without_relabeling().cast::<Var>()?;
+        (column.varno != statement.resultRelation && distribution_key::is_convertible(column.vartype, key.value_type()))
+            .then_some(column)
+    })
+}
+
+pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, key: &HashKey, non_local: &[NonLocal]) -> Option<String> {
+    let Some(source) = source(statement).filter(broadcast::is_possible) else {
+        return Some("a source that is a join or used as a whole row".into());
+    };
+    if views::is_through_view(statement) {
+        return Some("a view as the target".into());
+    }
+    let routing = routing_column(statement, key);
+    for action in items!(statement.mergeActionList, MergeAction) {
+        let value = distribution_key::assigned(items!(action.targetList, TargetEntry), key);
+        let column = value.and_then(|value| value.without_implicit_casts().cast::<Var>());
+        let is_routed =
+            column.zip(routing).is_some_and(|(one, other)| (one.varno, one.varattno) == (other.varno, other.varattno));
+        if !is_routed
+            && value.map_or(action.commandType == CmdType::CMD_INSERT, |value| {
+                !distribution_key::is_column(value, statement, key)
+            })
+        {
+            return Some("a value for the distribution column that ON does not compare it with".into());
+        }
+    }
+    let shipped = pushdown::shipped_part(statement, &[non_local, &[source]].concat());
+    set!(shipped, returningList = Nil);
+    restore_serial_defaults(shipped, table);
+    pushdown::obstacle(shipped.node(), Shippability::NodeDependent)
+}
+
+/// Lets each node draw the values of serial and identity columns from its own sequence.
+fn restore_serial_defaults(statement: Ref<Query>, table: Rel) {
+    let draws = |value: NodeRef| {
+        value.contains(&mut |node| {
+            node.tag() == NodeTag::T_NextValueExpr || node.functions().contains(&pg_sys::F_NEXTVAL.into())
+        })
+    };
+    for entry in
+        items!(statement.mergeActionList, MergeAction).flat_map(|action| items!(action.targetList, TargetEntry))
+    {
+        // SAFETY: the table is open, and an entry that is not junk has the number of one of its columns.
+        let default = || unsafe { NodeRef::new(pg_sys::build_column_default(table.raw(), entry.resno.into())) };
+        if !entry.resjunk && draws(entry.value()) && default().is_some_and(|default| default.equals(entry.value())) {
+            set!(entry, expr = tree::default_for(entry.value()));
+        }
+    }
+}
+
+/// For a statement without a [`pushdown_obstacle`].
+pub fn fragments(
+    statement: Ref<Query>,
+    target: &Target,
+    non_local: &[NonLocal],
+    subqueries: &Subqueries,
+) -> Result<Vec<(NodeId, String)>, OrochiError> {
+    let (source, key) = source(statement)
+        .zip(target.key.as_ref())
+        .ok_or_else(|| OrochiError::Internal("MERGE cannot be pushed down".into()))?;
+    restore_serial_defaults(statement, target.table);
+    let for_all_nodes = || {
+        Ok(target.nodes().into_iter().zip(std::iter::repeat(fragment::sql(statement, target.map.version))).collect())
+    };
+    if non_local.is_empty() && fragment::is_distributed(source.entry) {
+        return for_all_nodes();
+    }
+    let Rows { columns, values } = broadcast::read(&source, subqueries)?;
+    let Some(routing) = routing_column(statement, key) else {
+        broadcast::substitute(&source, &columns, values);
+        return for_all_nodes();
+    };
+    let mut rows: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+    if items!(statement.mergeActionList, MergeAction)
+        .any(|action| compat::merge_match(action) == MergeMatch::NotMatchedBySource)
+    {
+        rows.extend(target.nodes().into_iter().map(|node| (node, Vec::new())));
+    }
+    for row in values {
+        // A number outside the column's range matches nothing, and fails on any node that inserts it.
+        let value = distribution_key::converted(row[routing.varattno as usize - 1], key.value_type());
+        rows.entry(target.node_of(value)).or_default().push(row);
+    }
+    let fragment = |(node, rows)| {
+        broadcast::substitute(&source, &columns, rows);
+        (node, fragment::sql(statement, target.map.version))
+    };
+    Ok(rows.into_iter().map(fragment).collect())
+}

@@ -1,0 +1,87 @@
+//! UPDATE, DELETE and MERGE of a distributed table: pushed down if the nodes can find the rows, and otherwise left to [`coordinator`].
+
+use super::subquery::Subqueries;
+use super::{broadcast, coordinator, merge};
+use crate::cluster::shippable::Shippability;
+use crate::cluster::write::dispatch::Dispatcher;
+use crate::cluster::write::locality::{self, NonLocal};
+use crate::cluster::write::row_store::RowStore;
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{distribution_key, fragment, pushdown};
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::node::Ref;
+use crate::pg::partition::HashKey;
+use pgrx::pg_sys::{CmdType, Query};
+
+/// A relation with fewer estimated rows is always broadcast.
+const SMALL_RELATION_ROWS: f64 = 1000.0;
+/// Handling a target row on the coordinator costs about as much as broadcasting this many rows.
+const TARGET_ROW_COST: f64 = 10.0;
+
+/// The statement's constants must be folded. Returns the number of modified rows.
+pub fn run(
+    statement: Ref<Query>,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    returned: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    let (pushed, target) = (statement.copy(), dispatcher.target);
+    let non_local = locality::non_local(pushed);
+    if pushdown_obstacle(pushed, target.table, &non_local).is_none()
+        && !is_broadcast_costly(pushed, &non_local, subqueries)
+    {
+        broadcast::finish(pushed, dispatcher);
+        let fragments = match pushed.commandType {
+            CmdType::CMD_MERGE => merge::fragments(pushed, target, &non_local, subqueries),
+            _ => broadcast_all(&non_local, subqueries).map(|()| {
+                let sql = fragment::sql(pushed, target.map.version);
+                distribution_key::nodes(pushed, target).into_iter().map(|node| (node, sql.clone())).collect()
+            }),
+        };
+        if !matches!(fragments, Err(OrochiError::TooMuch { .. })) {
+            return dispatcher.write_each(&fragments?, returned);
+        }
+    }
+    coordinator::run(statement, dispatcher, subqueries, returned)
+}
+
+fn broadcast_all(relations: &[NonLocal], subqueries: &Subqueries) -> Result<(), OrochiError> {
+    relations.iter().try_for_each(|relation| {
+        broadcast::read(relation, subqueries).map(|rows| broadcast::substitute(relation, &rows.columns, rows.values))
+    })
+}
+
+/// Why the nodes cannot execute a statement, even with its non-local relations broadcast.
+pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, non_local: &[NonLocal]) -> Option<String> {
+    let key = HashKey::of(table)?;
+    // JOIN USING and join aliases depend on the column names, which a broadcast does not keep.
+    let has_joins = tree::entries(statement).any(|(_, entry)| entry.rtekind == pgrx::pg_sys::RTEKind::RTE_JOIN);
+    if let Some(relation) =
+        non_local.iter().find(|relation| has_joins || relation.query != statement || !broadcast::is_possible(relation))
+    {
+        return Some(format!("rows of \"{}\" that are not co-located", relation.entry.name()));
+    }
+    if statement.commandType == CmdType::CMD_MERGE {
+        return merge::pushdown_obstacle(statement, table, &key, non_local);
+    }
+    if !distribution_key::is_unchanged(statement, &key) {
+        return Some("an assignment to the distribution column".into());
+    }
+    let shipped = pushdown::shipped_part(statement, non_local);
+    set!(shipped, returningList = Nil);
+    pushdown::obstacle(shipped.node(), Shippability::Random)
+}
+
+/// Whether a few target rows are joined with a large relation, whose matches the coordinator can look up instead.
+fn is_broadcast_costly(statement: Ref<Query>, non_local: &[NonLocal], subqueries: &Subqueries) -> bool {
+    let rows: f64 = non_local.iter().map(|relation| subqueries.estimate_rows(broadcast::query(relation))).sum();
+    if rows < SMALL_RELATION_ROWS || statement.commandType == CmdType::CMD_MERGE {
+        return false;
+    }
+    let conditions = tree::restrictions(statement, statement.resultRelation);
+    !conditions.is_empty()
+        && subqueries.estimate_rows(tree::select_from(statement, tree::target(statement), Vec::new(), conditions))
+            * TARGET_ROW_COST
+            < rows
+}

@@ -1,0 +1,68 @@
+//! The SQL of fragments: statements whose aliases restrict them to the shards of the node that executes them.
+
+use super::pushdown;
+use super::tree::{self, set};
+use crate::cluster::definition::Distribution;
+use crate::cluster::{deparse, part};
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{Ref, children, field};
+use pgrx::pg_sys::{self, Query, RTEKind, RangeTblEntry};
+use std::hash::{BuildHasher, RandomState};
+
+/// The fragment for a statement, under this version of the cluster map.
+pub fn sql(statement: Ref<Query>, version: u64) -> String {
+    let statement = pushdown::shipped_part(statement, &[]);
+    let target = statement.entry(statement.resultRelation);
+    // The target of a view would also be printed in FROM.
+    target.into_iter().for_each(|target| set!(target, inFromCl = false));
+    let others = tree::all_entries(statement).filter(|entry| Some(*entry) != target && is_distributed(*entry));
+    for (number, entry) in target.into_iter().chain(others).enumerate() {
+        let alias = tree::alias(&part::alias(version, number), 0);
+        set!(alias, colnames = field!(entry.alias).map_or_else(Vec::new, |old| children!(old.colnames)));
+        set!(entry, alias = alias);
+    }
+    // An inlined CTE or view has no alias, which PostgreSQL 15 requires.
+    for entry in
+        tree::all_entries(statement).filter(|entry| entry.rtekind == RTEKind::RTE_SUBQUERY && entry.alias.is_null())
+    {
+        field!(entry.eref).into_iter().for_each(|names| set!(entry, alias = names));
+    }
+    // SAFETY: a copy of a rewritten statement, whose tables the running statement has locked.
+    unsafe { deparse::statement(statement.raw()) }
+}
+
+pub fn is_distributed(entry: Ref<RangeTblEntry>) -> bool {
+    entry.rtekind == RTEKind::RTE_RELATION
+        && entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+        && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }))
+}
+
+/// Whether an entry has the alias of a fragment.
+pub fn is_part(entry: Ref<RangeTblEntry>) -> bool {
+    field!(entry.alias).is_some_and(|alias| part::version(&alias.name()).is_some())
+}
+
+/// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type.
+pub fn insert_sql(table: Rel, statement: Ref<Query>, version: u64) -> Result<String, OrochiError> {
+    let name = table.sql_name();
+    let whole = sql(statement, version);
+    let parts = whole
+        .trim_start()
+        .strip_prefix(&format!("INSERT INTO {name} AS "))
+        .and_then(|rest| rest.split_once(" DEFAULT VALUES"));
+    let (alias, clauses) = parts.ok_or_else(|| OrochiError::Internal(format!("unexpected form of INSERT: {whole}")))?;
+    let columns =
+        tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
+    let columns = columns.map(|column| table.sql_column(column.attnum)).collect::<Vec<_>>().join(", ");
+    // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
+    Ok(format!(
+        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::pg_catalog.text::{name}[]){clauses}"
+    ))
+}
+
+/// The [`deparse::template`] of a fragment for one table. `sql` gets a random version, so that no literal can be mistaken for the alias.
+pub fn template(sql: impl FnOnce(u64) -> Result<String, OrochiError>) -> Result<String, OrochiError> {
+    let version = RandomState::new().hash_one(0);
+    Ok(sql(version)?.replace(&part::alias(version, 0), &deparse::template::alias(0)))
+}

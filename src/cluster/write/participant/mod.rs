@@ -1,0 +1,5 @@
+//! What a node does for a coordinator's write, besides executing fragments.
+
+pub mod control;
+pub mod replay;
+pub mod scope;

@@ -1,0 +1,117 @@
+//! Statement scopes on the node that executes fragments: a level of the AFTER trigger queue, and a command ID.
+
+use crate::pg::error::OrochiError;
+use crate::pg::memory::{ContextOwned, new_context};
+use crate::pg::statement;
+use pgrx::pg_sys::{self, CommandId, MemoryContext, QueryDesc};
+use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
+
+/// How a fragment takes part in a scope.
+#[derive(Clone, Copy)]
+pub struct Join {
+    pub command_id: CommandId,
+    pub defers_triggers: bool,
+}
+
+thread_local! {
+    /// Innermost last. Each has a memory context, which is deleted when it ends or its subtransaction aborts.
+    static SCOPES: RefCell<Vec<(MemoryContext, CommandId)>> = const { RefCell::new(Vec::new()) };
+    /// The fragment that joins next, with its text if this node is the coordinator. Planning it may run other queries first.
+    static EXPECTED: RefCell<Option<(Option<String>, Join)>> = const { RefCell::new(None) };
+    static STARTING: Cell<Option<(*mut QueryDesc, CommandId)>> = const { Cell::new(None) };
+}
+
+/// Forgets a fragment that has failed before it started.
+pub struct Expectation;
+
+impl Drop for Expectation {
+    fn drop(&mut self) {
+        EXPECTED.take();
+        STARTING.take();
+    }
+}
+
+struct Registration(MemoryContext, Expectation);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        SCOPES.with_borrow_mut(|scopes| scopes.retain(|(context, _)| *context != self.0));
+    }
+}
+
+pub fn begin() {
+    // SAFETY: a control query has no trigger level of its own. An abort removes this level along with the memory context.
+    let scope = unsafe {
+        let context = new_context(pg_sys::CurTransactionContext, c"Orochi statement scope");
+        ContextOwned::bind_to(context, Registration(context, Expectation));
+        pg_sys::AfterTriggerBeginQuery();
+        (context, pg_sys::GetCurrentCommandId(true))
+    };
+    SCOPES.with_borrow_mut(|scopes| scopes.push(scope));
+}
+
+fn innermost() -> Result<(MemoryContext, CommandId), OrochiError> {
+    SCOPES
+        .with_borrow(|scopes| scopes.last().copied())
+        .ok_or_else(|| OrochiError::Internal("no statement scope is open".into()))
+}
+
+pub fn end() -> Result<(), OrochiError> {
+    let (context, _) = innermost()?;
+    // SAFETY: ends the level that `begin` added. Without an executor state, PostgreSQL creates one for the triggers.
+    unsafe {
+        pg_sys::MemoryContextDelete(context);
+        pg_sys::AfterTriggerEndQuery(std::ptr::null_mut());
+    }
+    Ok(())
+}
+
+pub fn expect_remote(defers_triggers: bool) -> Result<(), OrochiError> {
+    EXPECTED.set(Some((None, Join { command_id: innermost()?.1, defers_triggers })));
+    Ok(())
+}
+
+pub fn expect_local(sql: &str, join: Join) -> Expectation {
+    EXPECTED.set(Some((Some(sql.to_owned()), join)));
+    Expectation
+}
+
+/// Whether [`join_statement`] has to see the queries that start. Raises nothing.
+#[inline]
+pub fn is_joining() -> bool {
+    EXPECTED.with_borrow(Option::is_some)
+}
+
+/// Adds a query to its scope if it is the expected fragment, and returns its executor flags.
+///
+/// # Safety
+/// `query` must be about to start.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn join_statement(query: *mut QueryDesc, flags: i32) -> i32 {
+    // SAFETY: query texts are terminated. A fragment runs with its own copy of the snapshot.
+    unsafe {
+        let (text, received) = (CStr::from_ptr((*query).sourceText), pg_sys::debug_query_string);
+        let is_expected = |(sql, _): &mut (Option<String>, Join)| match sql {
+            _ if !statement::is_deparsed((*(*query).plannedstmt).stmt_location) => false,
+            Some(sql) => text.to_bytes().ends_with(sql.as_bytes()),
+            None => !received.is_null() && CStr::from_ptr(received) == text,
+        };
+        let Some((_, join)) = EXPECTED.with_borrow_mut(|expected| expected.take_if(is_expected)) else { return flags };
+        (*(*query).snapshot).curcid = join.command_id;
+        STARTING.set(((*query).operation != pg_sys::CmdType::CMD_SELECT).then_some((query, join.command_id)));
+        if join.defers_triggers { flags | pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 } else { flags }
+    }
+}
+
+/// Makes a fragment that has joined write with the scope's command ID.
+///
+/// # Safety
+/// `query` must have started, and not have run.
+pub unsafe fn after_start(query: *mut QueryDesc) {
+    if let Some((_, command_id)) = STARTING.get().filter(|(starting, _)| *starting == query) {
+        STARTING.take();
+        // SAFETY: a started query has an executor state.
+        unsafe { (*(*query).estate).es_output_cid = command_id };
+    }
+}

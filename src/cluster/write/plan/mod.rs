@@ -1,0 +1,177 @@
+//! Planning of writes, in two steps around PostgreSQL's planner.
+//!
+//! [`take`] chooses a strategy for each data-modifying query, and leaves a stub that PostgreSQL plans: it checks privileges, and computes
+//! the rows of an INSERT and the CTEs. [`place`] then replaces each stub's ModifyTable with a ClusterWrite node.
+
+mod ctes;
+mod normalize;
+mod placement;
+mod router;
+pub mod validate;
+
+pub use placement::place;
+
+use super::fragment;
+use super::participant::control;
+use super::tree::{self, Nil, set};
+use super::write_plan::{Strategy, WritePlan};
+use super::{locality, pushdown, target, views, volatile};
+use crate::cluster::definition::Distribution;
+use crate::cluster::snapshot;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::{Rel, compat, error_fields};
+use pgrx::pg_sys::{self, CmdType, List, NodeTag, OnConflictAction, Query, RTEKind};
+use std::ffi::{CStr, c_char};
+use std::ptr::null_mut;
+
+/// Whether [`take`] has to see a query. Called for every query, and raises nothing.
+///
+/// # Safety
+/// `query` must be analysed.
+pub unsafe fn may_concern(query: *const Query) -> bool {
+    // SAFETY: an analysed query is well-formed, and is only read.
+    let query = unsafe { Ref::of(query.cast_mut()) };
+    (query.hasModifyingCTE || modifies(query) || control::is_request(query)) && !target::is_alone()
+}
+
+fn modifies(query: Ref<Query>) -> bool {
+    !matches!(query.commandType, CmdType::CMD_SELECT | CmdType::CMD_UTILITY)
+}
+
+/// Returns the argument for [`place`], or null if the statement involves no other node. That is an encoded [`WritePlan`] or null for the
+/// main query and for each data-modifying CTE.
+///
+/// # Safety
+/// `query` and `text` must be the planner's arguments.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> *mut List {
+    // SAFETY: the planner gets a rewritten query that it may edit, and a terminated text or none. The lists hold nodes or null.
+    error_fields::keep(|| unsafe {
+        let query = Ref::of(query);
+        if control::is_request(query) {
+            return compat::list([null_mut::<List>()]);
+        }
+        // User triggers can run in the same security context, but hardly spell their operators as these queries do.
+        let is_cascade = pg_sys::InNoForceRLSOperation()
+            && !text.is_null()
+            && CStr::from_ptr(text).to_string_lossy().contains(" OPERATOR(");
+        let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
+        let plans: Vec<_> =
+            std::iter::once(query).chain(inner).map(|part| plan(part, query, is_cascade).or_raise()).collect();
+        match plans.iter().any(Option::is_some) {
+            true => compat::list(plans.iter().map(|plan| plan.as_ref().map_or(null_mut(), WritePlan::encode))),
+            false => null_mut(),
+        }
+    })
+}
+
+/// Plans `query`, which is `top` or one of its CTEs.
+fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<WritePlan>, OrochiError> {
+    if !modifies(query) || fragment::is_part(tree::target(query)) {
+        return Ok(None);
+    }
+    // A foreign key action on a distributed table runs on each node that has the referenced row.
+    let distribution = target::distribution(tree::target(query).relid)?;
+    let Some(distribution) = distribution.filter(|found| !is_cascade || *found == Distribution::Reference) else {
+        return Ok(None);
+    };
+    let table = target::open(tree::target(query).relid);
+    let table = table.rel();
+    validate::table(table)?;
+    normalize::ignore_only(top);
+    let mut plan = WritePlan {
+        strategy: Strategy::Replicate,
+        statement: normalize::detach(query),
+        distribution,
+        relation: 0,
+        is_unbatched: volatile::observes_changes(top.node(), table),
+        has_querying_policies: false,
+        reads_late: false,
+        template: None,
+        expressions: Vec::new(),
+        ctes: Vec::new(),
+    };
+    if plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table) {
+        plan.is_unbatched |= volatile::triggers_observe_changes(table);
+    } else {
+        plan.ctes = ctes::resolve(plan.statement, &[query, top]);
+        plan.has_querying_policies = has_querying_policies(query);
+        plan_fragments(&mut plan, table, top.hasModifyingCTE)?;
+        reduce_to_stub(query, plan.statement);
+    }
+    if plan.reads_late {
+        snapshot::note_plan();
+    }
+    Ok(Some(plan))
+}
+
+fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> Result<(), OrochiError> {
+    let statement = plan.statement;
+    validate::transition_tables(table)?;
+    validate::statement(statement)?;
+    normalize::for_fragments(statement, table);
+    if statement.commandType == CmdType::CMD_INSERT {
+        plan.strategy = Strategy::Insert;
+        let template = || fragment::template(|version| fragment::insert_sql(table, statement, version));
+        plan.template = pushdown::is_static(statement).then(template).transpose()?;
+    } else if let Some((template, expressions)) = router::plan(statement, table)? {
+        (plan.strategy, plan.template, plan.expressions) = (Strategy::Router, Some(template), expressions);
+    } else {
+        plan.strategy = Strategy::Modify;
+    }
+    plan.reads_late = plan.template.is_none() && reads_late(statement, has_writable_ctes || plan.is_unbatched);
+    Ok(())
+}
+
+/// Whether every copy of a reference table can execute a statement itself, given the rows.
+fn is_deterministic_insert(statement: Ref<Query>, table: Rel) -> bool {
+    statement.commandType == CmdType::CMD_INSERT
+        && field!(statement.onConflict).is_none_or(|conflict| conflict.action == OnConflictAction::ONCONFLICT_NOTHING)
+        && !target::has_own_triggers(table)
+        && !table.has_policies()
+        && !views::is_through_view(statement)
+        && tree::columns(statement.node()).iter().all(|column| column.varattno >= 0)
+        && pushdown::is_static(statement)
+}
+
+fn has_querying_policies(query: Ref<Query>) -> bool {
+    let target = tree::target(query);
+    let checks =
+        items!(query.withCheckOptions, WithCheckOption).filter(|option| !views::is_view_check(option)).map(Ref::node);
+    let runs_query = |policy: NodeRef| tree::has(policy, NodeTag::T_SubLink) || pushdown::calls_user_code(policy);
+    query.hasRowSecurity && checks.chain(children!(target.securityQuals)).any(runs_query)
+}
+
+/// See [`WritePlan::reads_late`]. The coordinator evaluates subqueries in RETURNING after the write if nodes cannot.
+fn reads_late(statement: Ref<Query>, follows_writes: bool) -> bool {
+    let reads_distributed = || {
+        tree::all_entries(statement).any(|entry| entry != tree::target(statement) && fragment::is_distributed(entry))
+    };
+    let returns_subquery =
+        child!(statement.returningList).is_some_and(|returned| tree::has(returned, NodeTag::T_SubLink));
+    follows_writes && (reads_distributed() || pushdown::calls_user_code(statement.node()))
+        || returns_subquery && reads_distributed() && !locality::non_local(statement).is_empty()
+}
+
+/// Turns a query into a plain INSERT with the same privilege checks and result columns. Only an INSERT keeps its rows.
+fn reduce_to_stub(query: Ref<Query>, statement: Ref<Query>) {
+    // Nodes check no privileges on the tables that a fragment names.
+    for level in statement.levels().into_iter().skip(1) {
+        items!(level.rtable, RangeTblEntry).for_each(|entry| compat::keep_privilege_check(level, entry, query));
+    }
+    let returned =
+        items!(query.returningList, TargetEntry).map(|entry| tree::with_value(entry, entry.value().as_null()));
+    set!(query, returningList = Vec::from_iter(returned), withCheckOptions = Nil, onConflict = Nil);
+    if query.commandType == CmdType::CMD_INSERT {
+        return;
+    }
+    compat::forget_merge(query);
+    set!(query, commandType = CmdType::CMD_INSERT, jointree = tree::from([], Vec::new()), targetList = Nil);
+    for (index, entry) in tree::entries(query) {
+        set!(entry, securityQuals = Nil);
+        if ![RTEKind::RTE_RELATION, RTEKind::RTE_SUBQUERY].contains(&entry.rtekind) {
+            tree::replace_entry(query, index, tree::blank_entry());
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Turns a rewritten query into a statement that can be deparsed for other nodes.
+
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{fragment, views};
+use crate::pg::node::{NodeRef, Ref, field, items};
+use crate::pg::partition::HashKey;
+use crate::pg::{Rel, compat};
+use pgrx::pg_sys::{self, CmdType, NodeTag, OnConflictAction, Query, RTEKind, TargetEntry};
+
+/// A copy without WITH, the checks of policies, and the rows of an INSERT.
+pub fn detach(query: Ref<Query>) -> Ref<Query> {
+    let statement = tree::shallow_copy(query);
+    let checks = items!(query.withCheckOptions, WithCheckOption).filter(views::is_view_check);
+    set!(
+        statement,
+        cteList = Nil,
+        hasModifyingCTE = false,
+        hasRecursive = false,
+        withCheckOptions = Vec::from_iter(checks)
+    );
+    if query.commandType == CmdType::CMD_INSERT {
+        // A view leaves its own `excluded` behind, and the deparser would rename the table's.
+        let excluded = field!(query.onConflict).map(|conflict| conflict.exclRelIndex);
+        for (index, entry) in tree::entries(query) {
+            if entry.rtekind != RTEKind::RTE_RELATION
+                || entry.relkind as u8 == pg_sys::RELKIND_COMPOSITE_TYPE && Some(index) != excluded
+            {
+                tree::replace_entry(statement, index, tree::blank_entry());
+            }
+        }
+        set!(
+            statement,
+            targetList = Nil,
+            jointree = tree::from([], Vec::new()),
+            override_ = pg_sys::OverridingKind::OVERRIDING_NOT_SET
+        );
+    }
+    statement.copy()
+}
+
+/// Shards are not inheritance children to users, so ONLY does not exclude them.
+pub fn ignore_only(statement: Ref<Query>) {
+    for level in statement.levels() {
+        let is_scanned = |index| level.commandType != CmdType::CMD_INSERT || index != level.resultRelation;
+        let only = tree::entries(level)
+            .filter(|(index, entry)| !entry.inh && is_scanned(*index) && fragment::is_distributed(*entry));
+        only.for_each(|(_, entry)| set!(entry, inh = true));
+    }
+}
+
+pub fn for_fragments(statement: Ref<Query>, table: Rel) {
+    if matches!(statement.commandType, CmdType::CMD_UPDATE | CmdType::CMD_DELETE) && views::is_through_view(statement) {
+        views::inline_barriers(statement);
+    }
+    if statement.commandType == CmdType::CMD_UPDATE {
+        set!(statement, targetList = restore_defaults(items!(statement.targetList, TargetEntry), statement, table));
+    }
+    if let Some(conflict) =
+        field!(statement.onConflict).filter(|conflict| conflict.action == OnConflictAction::ONCONFLICT_UPDATE)
+    {
+        set!(conflict, onConflictSet = restore_defaults(items!(conflict.onConflictSet, TargetEntry), statement, table));
+    }
+    for action in
+        items!(statement.mergeActionList, MergeAction).filter(|action| action.commandType == CmdType::CMD_UPDATE)
+    {
+        set!(action, targetList = restore_defaults(items!(action.targetList, TargetEntry), statement, table));
+    }
+}
+
+/// Restores `column = DEFAULT` where nothing else can be assigned. The rewriter drops it for generated columns, and expands it for
+/// identity columns.
+fn restore_defaults(
+    entries: impl Iterator<Item = Ref<TargetEntry>>,
+    statement: Ref<Query>,
+    table: Rel,
+) -> Vec<Ref<TargetEntry>> {
+    let is_identity = |entry: Ref<TargetEntry>| {
+        entry.value().tag() == NodeTag::T_NextValueExpr
+            && HashKey::of(table).is_none_or(|key| key.column() != entry.resno)
+    };
+    let restore =
+        |entry| if is_identity(entry) { tree::with_value(entry, tree::default_for(entry.value())) } else { entry };
+    let mut entries: Vec<_> = entries.map(restore).collect();
+    for column in tree::table_columns(table) {
+        if column.attgenerated != 0 && compat::is_assigned(statement, column.attnum) {
+            let default: NodeRef = tree::default_for(tree::column(1, &column).node());
+            entries.retain(|entry| entry.resno != column.attnum);
+            entries.push(default.as_target(column.attnum, &table.column_name(column.attnum)));
+        }
+    }
+    entries.sort_by_key(|entry| entry.resno);
+    entries
+}

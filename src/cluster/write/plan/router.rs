@@ -1,0 +1,39 @@
+//! UPDATE and DELETE for one value of the distribution column.
+//!
+//! The fragment is deparsed at plan time, with parameters for everything that depends on the session, and each node prepares it once.
+
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
+use crate::cluster::shippable::Shippability;
+use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::cluster::write::fragment;
+use crate::cluster::write::{distribution_key, pushdown, tree};
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::partition::HashKey;
+use pgrx::pg_sys::{CmdType, NodeTag, Query};
+
+/// The template and its expressions, if the statement qualifies.
+pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<NodeRef>)>, OrochiError> {
+    let is_simple = statement.commandType != CmdType::CMD_MERGE && items!(statement.rtable, RangeTblEntry).count() == 1;
+    if !is_simple || !HashKey::of(table).is_some_and(|key| distribution_key::is_unchanged(statement, &key)) {
+        return Ok(None);
+    }
+    let hoisting = Hoisting(&in_whole_query);
+    let filter = |key: DistributionKey| key.filter(1, &tree::quals(statement), |value| hoisting.is_invariant(value));
+    let Some(KeyFilter { value, is_array: false }) = DistributionKey::of(table.oid()).and_then(filter) else {
+        return Ok(None);
+    };
+    let shipped = pushdown::shipped_part(statement, &[]).node();
+    if hoisting.classify(shipped, &|node| node.tag() != NodeTag::T_SubLink) != Shippability::Portable
+        || pushdown::returns_pseudo_type(statement)
+    {
+        return Ok(None);
+    }
+    let mut parameters = Vec::new();
+    let shipped = tree::as_query(hoisting.replace(shipped, &mut parameters));
+    let template = fragment::template(|version| Ok(fragment::sql(shipped, version)))?;
+    // SAFETY: plans a copy of an expression without columns or subqueries. That resolves named and default arguments.
+    let executable = |value: NodeRef| unsafe { Ref::of(pgrx::pg_sys::expression_planner(value.copy().raw())) }.node();
+    Ok(Some((template, std::iter::once(value).chain(parameters).map(executable).collect())))
+}

@@ -1,0 +1,66 @@
+//! Refuses writes that would behave differently on a cluster.
+
+use crate::cluster::write::errors::unsupported;
+use crate::cluster::write::{fragment, transition, tree};
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{Ref, child};
+use pgrx::pg_sys::{self, CmdType, Query};
+
+pub fn table(table: Rel) -> Result<(), OrochiError> {
+    // SAFETY: reads a variable of this process, and a field of the open table.
+    let (encoding, rules) = unsafe { (pg_sys::GetDatabaseEncoding(), (*table.raw()).rd_rules) };
+    if encoding != pg_sys::pg_enc::PG_UTF8 as i32 {
+        return Err(unsupported(
+            "modify",
+            table.oid(),
+            "Nodes exchange rows in UTF8.",
+            "Use a database with encoding UTF8.",
+        ));
+    }
+    if !rules.is_null() {
+        return Err(unsupported("modify", table.oid(), "Tables of a cluster cannot have rules.", "Use triggers."));
+    }
+    Ok(())
+}
+
+pub fn transition_tables(table: Rel) -> Result<(), OrochiError> {
+    if transition::has_any(table) && !transition::may_see_all(table.oid()) {
+        let detail = "Its triggers have transition tables, whose rows are fetched with the user's privileges.";
+        return Err(unsupported("modify", table.oid(), detail, "Grant SELECT on all its rows, or use row triggers."));
+    }
+    Ok(())
+}
+
+pub fn statement(statement: Ref<Query>) -> Result<(), OrochiError> {
+    let table = tree::target(statement).relid;
+    if statement.commandType == CmdType::CMD_MERGE && !statement.withCheckOptions.is_null() {
+        return Err(unsupported(
+            "merge into distributed",
+            table,
+            "The target is a view WITH CHECK OPTION.",
+            "Merge into the table.",
+        ));
+    }
+    if uses_system_columns(statement) {
+        let detail = "The statement uses a system column, whose values are specific to one node.";
+        return Err(unsupported("modify distributed", table, detail, "Identify rows by their primary key."));
+    }
+    Ok(())
+}
+
+/// RETURNING may have `xmin` and `xmax` of the target, which are those of the row's node.
+fn uses_system_columns(statement: Ref<Query>) -> bool {
+    let numbers = [pg_sys::MinTransactionIdAttributeNumber, pg_sys::MaxTransactionIdAttributeNumber];
+    let mut allowed = child!(statement.returningList).map_or_else(Vec::new, tree::columns);
+    allowed.retain(|column| column.varno == statement.resultRelation && numbers.contains(&column.varattno.into()));
+    statement.levels().into_iter().any(|level| {
+        let mut system =
+            tree::columns(level.node()).into_iter().filter(|column| column.varattno < 0 && !allowed.contains(column));
+        system.any(|column| {
+            level == statement
+                || level.is_correlated()
+                || level.entry(column.varno).is_some_and(fragment::is_distributed)
+        })
+    })
+}

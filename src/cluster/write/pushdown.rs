@@ -1,0 +1,67 @@
+//! Which classes of expressions nodes evaluate for the rows that they modify.
+
+use super::locality::NonLocal;
+use super::tree::{self, Nil, set};
+use crate::cluster::deparse::operators;
+use crate::cluster::shippable::{self, Shippability};
+use crate::pg::catalog::{self, Function};
+use crate::pg::node::{NodeRef, Ref, children};
+use pgrx::pg_sys::{NodeTag, Query, Var};
+
+/// Describes the first part of a tree that is more restricted than `limit`.
+pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
+    let mut found =
+        operators::unshippable(tree).map(|construct| format!("{construct} with an operator outside pg_catalog"));
+    let has_default_styles = shippable::has_default_output_styles();
+    tree.contains(&mut |node| {
+        let class = if node.cast::<Var>().is_some() { Shippability::Portable } else { shippable::of_node(node) };
+        let formats = matches!(class, Shippability::Formatting | Shippability::NodeDependent);
+        if class > limit {
+            found = Some(describe(node));
+        } else if formats && !has_default_styles {
+            found = Some(describe(node) + " with this DateStyle, IntervalStyle or extra_float_digits");
+        }
+        found.is_some()
+    });
+    found
+}
+
+fn describe(node: NodeRef) -> String {
+    let function = node.functions().into_iter().max_by_key(|function| shippable::of_function(*function));
+    function.map_or_else(|| "an expression".into(), |function| format!("{}()", Function::get(function).name))
+}
+
+/// A copy of a statement without what is not in its fragments: policies, and top-level relations that are sent as rows.
+pub fn shipped_part(statement: Ref<Query>, broadcast: &[NonLocal]) -> Ref<Query> {
+    let copy = statement.copy();
+    broadcast.iter().for_each(|relation| tree::replace_entry(copy, relation.index, tree::blank_entry()));
+    tree::all_entries(copy).for_each(|entry| set!(entry, securityQuals = Nil));
+    copy
+}
+
+/// Whether a statement has the same fragment in every execution.
+pub fn is_static(statement: Ref<Query>) -> bool {
+    let shipped = shipped_part(statement, &[]).node();
+    statement.withCheckOptions.is_null()
+        && !shipped.contains(&mut |node| matches!(node.tag(), NodeTag::T_Param | NodeTag::T_SubLink))
+        && obstacle(shipped, Shippability::Portable).is_none()
+        && !returns_pseudo_type(statement)
+}
+
+/// Anonymous records and `void` cannot be read from text.
+pub fn returns_pseudo_type(statement: Ref<Query>) -> bool {
+    let mut returned =
+        children!(statement.returningList).into_iter().filter_map(NodeRef::cast::<pgrx::pg_sys::TargetEntry>);
+    returned.any(|entry| is_pseudo_type(entry.value()))
+}
+
+pub fn is_pseudo_type(value: NodeRef) -> bool {
+    catalog::type_kind(value.result_type()) == pgrx::pg_sys::TYPTYPE_PSEUDO
+}
+
+/// Whether a tree calls a user function that may run queries.
+pub fn calls_user_code(tree: NodeRef) -> bool {
+    let is_user_code =
+        |function| !catalog::is_builtin(function) && shippable::of_function(function) > Shippability::Random;
+    tree.contains(&mut |node| node.functions().into_iter().any(is_user_code))
+}

@@ -1,0 +1,63 @@
+//! Replicated rows as text.
+
+use crate::cluster::codec::Encoder;
+use crate::cluster::write::row_store::Row;
+use crate::cluster::write::tree;
+use crate::pg::memory::ScratchContext;
+use crate::pg::{OpenRel, Rel};
+use pgrx::pg_sys::{self, FormData_pg_attribute, Oid};
+
+/// A value for each of the [`stored_columns`].
+pub type TextRow = Vec<Option<String>>;
+
+/// Without dropped and virtual columns. Their order is the same on all nodes, but their numbers may differ.
+pub fn stored_columns(table: Rel) -> Vec<FormData_pg_attribute> {
+    tree::table_columns(table)
+        .into_iter()
+        .filter(|column| !column.attisdropped && column.attgenerated as u8 != b'v')
+        .collect()
+}
+
+/// The primary key, if it is a B-tree that is unique at every moment. Otherwise all columns identify a row.
+pub fn identity_index(table: Rel) -> Option<Oid> {
+    table.index_oids().into_iter().find(|index| {
+        let index = OpenRel::index(*index, pg_sys::AccessShareLock);
+        // SAFETY: an open index has its row of pg_index.
+        let form = unsafe { &*(*index.rel().raw()).rd_index };
+        form.indisprimary && form.indimmediate && form.indisvalid && !form.indisexclusion
+    })
+}
+
+pub struct RowEncoder(Vec<Option<(usize, Encoder)>>);
+
+impl RowEncoder {
+    pub fn whole(table: Rel) -> Self {
+        Self::new(table, None)
+    }
+
+    /// Encodes the columns that identify a row, and null for the others.
+    pub fn identity(table: Rel) -> Self {
+        Self::new(table, identity_index(table).map(|_| table.primary_key()))
+    }
+
+    fn new(table: Rel, only: Option<Vec<i16>>) -> Self {
+        let encoder = |column: FormData_pg_attribute| {
+            only.as_ref()
+                .is_none_or(|only| only.contains(&column.attnum))
+                .then(|| (column.attnum as usize - 1, Encoder::new(column.atttypid)))
+        };
+        Self(stored_columns(table).into_iter().map(encoder).collect())
+    }
+
+    /// # Safety
+    /// `row` must be a row of the table.
+    pub unsafe fn encode(&mut self, row: Row) -> TextRow {
+        let values: Vec<_> = self.0.iter().map(|column| row.value(column.as_ref()?.0)).collect();
+        let _scratch = ScratchContext::enter();
+        let texts = self.0.iter_mut().zip(values).map(|(column, value)| {
+            // SAFETY: each value has the type of its column, and its text is copied at once.
+            Some(unsafe { column.as_mut()?.1.encode(value?) }.to_string_lossy().into_owned())
+        });
+        texts.collect()
+    }
+}

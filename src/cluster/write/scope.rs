@@ -1,0 +1,118 @@
+//! Makes the fragments of one statement behave as one statement on each node.
+//!
+//! Batches and writable CTEs send a node several fragments. Once the scope is open, these share a command ID, so that none sees another's
+//! changes, and their AFTER triggers and foreign key checks wait until it is closed. Most statements have one fragment per node, and never
+//! open it.
+
+use super::participant::control::Request;
+use super::participant::scope::{self as local, Join};
+use crate::cluster::connection;
+use crate::cluster::map::NodeId;
+use crate::cluster::unseen;
+use crate::pg::error::OrochiError;
+use pgrx::pg_sys::{CommandId, EState};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::rc::{Rc, Weak};
+
+#[derive(Default)]
+pub struct Scope {
+    command_id: CommandId,
+    is_open: Cell<bool>,
+    /// The other nodes on which it has begun.
+    participants: RefCell<BTreeSet<NodeId>>,
+    /// ClusterWrite nodes that have not finished.
+    writers: Cell<usize>,
+    /// Nodes run triggers or functions that may use further nodes.
+    pub runs_user_code: Cell<bool>,
+}
+
+thread_local! {
+    /// The scopes of running statements with writable CTEs.
+    static SHARED: RefCell<Vec<(*mut EState, Weak<Scope>)>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Scope {
+    pub fn new(command_id: CommandId) -> Rc<Self> {
+        Rc::new(Self { command_id, writers: Cell::new(1), ..Self::default() })
+    }
+
+    /// Adds a writer to the scope of an executor state.
+    pub fn shared(estate: *mut EState, command_id: CommandId) -> Rc<Self> {
+        SHARED.with_borrow_mut(|scopes| {
+            scopes.retain(|(_, scope)| scope.strong_count() > 0);
+            if let Some(scope) =
+                scopes.iter().find(|(other, _)| *other == estate).and_then(|(_, scope)| scope.upgrade())
+            {
+                scope.writers.set(scope.writers.get() + 1);
+                scope.open();
+                return scope;
+            }
+            let scope = Self::new(command_id);
+            scopes.push((estate, Rc::downgrade(&scope)));
+            scope
+        })
+    }
+
+    /// To be called before a fragment that may not be the last one for its node.
+    pub fn open(&self) {
+        self.is_open.set(true);
+    }
+
+    /// Whether the scope is open. If so, it has now begun on these nodes.
+    pub fn begin_on(&self, nodes: &[NodeId]) -> Result<bool, OrochiError> {
+        if self.is_open.get() {
+            let new: Vec<_> =
+                nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
+            Request::Begin.send(&new)?;
+        }
+        Ok(self.is_open.get())
+    }
+
+    /// Makes the next fragment on each of these other nodes part of the scope.
+    pub fn join_on(&self, nodes: &[NodeId], defers_triggers: bool) -> Result<(), OrochiError> {
+        if self.begin_on(nodes)? { Request::Join { defers_triggers }.send(nodes) } else { Ok(()) }
+    }
+
+    /// Runs a fragment on the coordinator, where triggers are queued with those of the user's statement.
+    pub fn join_locally<R>(&self, sql: &str, defers_triggers: bool, run: impl FnOnce() -> R) -> R {
+        let _expected =
+            self.is_open.get().then(|| local::expect_local(sql, Join { command_id: self.command_id, defers_triggers }));
+        run()
+    }
+
+    /// Around `run`, tells other nodes which writes their user code cannot see, and learns what it has written.
+    pub fn with_user_code<R>(
+        &self,
+        nodes: &[NodeId],
+        run: impl FnOnce() -> Result<R, OrochiError>,
+    ) -> Result<R, OrochiError> {
+        let exchange =
+            || nodes.iter().filter(|_| self.runs_user_code.get()).try_for_each(|node| exchange_writes(*node));
+        exchange()?;
+        let result = run()?;
+        exchange().map(|()| result)
+    }
+
+    /// A writer has finished. After the last one, the other nodes fire their triggers.
+    pub fn leave(&self) -> Result<(), OrochiError> {
+        self.writers.set(self.writers.get() - 1);
+        if self.writers.get() > 0 || !self.is_open.get() {
+            return Ok(());
+        }
+        let nodes = Vec::from_iter(self.participants.take());
+        self.with_user_code(&nodes, || Request::End.send(&nodes))
+    }
+}
+
+fn exchange_writes(node: NodeId) -> Result<(), OrochiError> {
+    let reply = connection::to(node)?
+        .query("SELECT orochi_internal.exchange_writes($1)", &[CString::new(unseen::for_node(node)).ok()])?;
+    while let Some(answer) = reply.next()? {
+        if let Some(writes) = (answer.rows() > 0).then(|| answer.value(0, 0)).flatten() {
+            unseen::learn(Some(node), &writes.to_string_lossy())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! The parts of data-modifying queries that differ between majors.
+
+use crate::pg::externs::guarded;
+use crate::pg::node::{NodeRef, Ref, child};
+use pgrx::pg_sys::{self, CmdType, MergeAction, Oid, Query};
+use std::ptr::null_mut;
+
+guarded! {
+    /// Replaces the join tree of a MERGE with the join of target and source, which becomes the last entry (optimizer/prep.h).
+    fn transform_MERGE_to_join(query: *mut Query);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum MergeMatch {
+    Matched,
+    NotMatchedByTarget,
+    /// From 17 on.
+    NotMatchedBySource,
+}
+
+pub fn merge_match(action: Ref<MergeAction>) -> MergeMatch {
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    return if action.matched { MergeMatch::Matched } else { MergeMatch::NotMatchedByTarget };
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    match action.matchKind {
+        pg_sys::MergeMatchKind::MERGE_WHEN_MATCHED => MergeMatch::Matched,
+        pg_sys::MergeMatchKind::MERGE_WHEN_NOT_MATCHED_BY_SOURCE => MergeMatch::NotMatchedBySource,
+        _ => MergeMatch::NotMatchedByTarget,
+    }
+}
+
+/// Turns WHEN NOT MATCHED BY SOURCE into WHEN MATCHED.
+pub fn match_by_source(_action: Ref<MergeAction>) {
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    if merge_match(_action) == MergeMatch::NotMatchedBySource {
+        // SAFETY: stores a scalar in a handle's node.
+        unsafe { (*_action.raw()).matchKind = pg_sys::MergeMatchKind::MERGE_WHEN_MATCHED };
+    }
+}
+
+/// The ON clause of a MERGE. After [`transform_MERGE_to_join`]: what tells a matched target row from one without a source row.
+pub fn merge_join_condition(query: Ref<Query>) -> Option<NodeRef> {
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    let condition = crate::pg::node::field!(query.jointree).and_then(|from| child!(from.quals));
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    let condition = child!(query.mergeJoinCondition);
+    condition.filter(|_| query.commandType == CmdType::CMD_MERGE)
+}
+
+/// Makes the WHERE clause of a new MERGE its ON clause. Up to 16 they are the same.
+pub fn move_quals_to_merge_join(_query: Ref<Query>) {
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    // SAFETY: moves a child within a handle's query, which has a join tree.
+    unsafe {
+        let query = &mut *_query.raw();
+        query.mergeJoinCondition = std::mem::take(&mut (*query.jointree).quals);
+        query.mergeTargetRelation = query.resultRelation;
+    }
+}
+
+/// Clears the fields that only MERGE has.
+pub fn forget_merge(query: Ref<Query>) {
+    // SAFETY: stores empty values in a handle's node.
+    let query = unsafe { &mut *query.raw() };
+    query.mergeActionList = null_mut();
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    {
+        (query.mergeJoinCondition, query.mergeTargetRelation) = (null_mut(), 0);
+    }
+}
+
+/// Whether only ModifyTable can evaluate a node: `merge_action()`, and OLD or NEW of a view's expression.
+pub fn is_returning_input(node: NodeRef) -> bool {
+    const TAGS: &[pg_sys::NodeTag] = &[
+        #[cfg(any(feature = "pg17", feature = "pg18"))]
+        pg_sys::NodeTag::T_MergeSupportFunc,
+        #[cfg(feature = "pg18")]
+        pg_sys::NodeTag::T_ReturningExpr,
+    ];
+    TAGS.contains(&node.tag())
+}
+
+/// Whether a SET list of the statement named a column before the rewriter ran.
+pub fn is_assigned(query: Ref<Query>, column: i16) -> bool {
+    let Some(entry) = query.entry(query.resultRelation) else { return false };
+    // SAFETY: a result relation has permission information, which is only read.
+    unsafe {
+        #[cfg(feature = "pg15")]
+        let columns = entry.updatedCols;
+        #[cfg(not(feature = "pg15"))]
+        let columns = (*pg_sys::getRTEPermissionInfo(query.rteperminfos, entry.raw())).updatedCols;
+        pg_sys::bms_is_member(i32::from(column) - pg_sys::FirstLowInvalidHeapAttributeNumber, columns)
+    }
+}
+
+/// Makes `to` check the privileges and take the lock that an entry of `from` needs, through an entry that nothing refers to.
+pub fn keep_privilege_check(_from: Ref<Query>, entry: Ref<pg_sys::RangeTblEntry>, to: Ref<Query>) {
+    let (rtekind, subquery) = (pg_sys::RTEKind::RTE_RELATION, null_mut());
+    // From 16 on, an expanded view is a subquery with permission information.
+    #[cfg(feature = "pg15")]
+    let is_checked = entry.rtekind == rtekind;
+    #[cfg(not(feature = "pg15"))]
+    let is_checked = entry.perminfoindex != 0;
+    if !is_checked {
+        return;
+    }
+    // SAFETY: appends copies to the lists of a handle's query, and renumbers the permission information accordingly.
+    unsafe {
+        let bare = pg_sys::RangeTblEntry {
+            rtekind,
+            subquery,
+            inh: false,
+            lateral: false,
+            securityQuals: null_mut(),
+            tablesample: null_mut(),
+            ..*entry
+        };
+        let (copy, to) = (Ref::alloc(bare).copy().raw(), &mut *to.raw());
+        to.rtable = pg_sys::lappend(to.rtable, copy.cast());
+        #[cfg(not(feature = "pg15"))]
+        {
+            let permissions = pg_sys::getRTEPermissionInfo(_from.rteperminfos, entry.raw());
+            to.rteperminfos = pg_sys::lappend(to.rteperminfos, pg_sys::copyObjectImpl(permissions.cast()));
+            (*copy).perminfoindex = (*to.rteperminfos).length.cast_unsigned();
+        }
+    }
+}
+
+/// The functions with this name, in all schemas.
+pub fn functions_named(name: &str) -> Vec<Oid> {
+    let Some(name) = std::ffi::CString::new(name).ok().filter(|_| name.len() < pg_sys::NAMEDATALEN as usize) else {
+        return Vec::new();
+    };
+    let (cache, none) = (pg_sys::SysCacheIdentifier::PROCNAMEARGSNSP as i32, pg_sys::Datum::null());
+    // SAFETY: the list is pinned until it is released, and a row of pg_proc starts with its OID.
+    unsafe {
+        let list = pg_sys::SearchSysCacheList(cache, 1, name.as_ptr().into(), none, none);
+        let members = (*list).members.as_slice((*list).n_members as usize).iter();
+        let found = members.map(|member| *pg_sys::heap_tuple_get_struct::<Oid>(&raw mut (**member).tuple)).collect();
+        pg_sys::ReleaseCatCacheList(list);
+        found
+    }
+}
