@@ -3,7 +3,6 @@
 //! A value that a node sends is taken as it is. A domain's input function would reject the NULL of an outer join, or an old row under a
 //! NOT VALID constraint, and anonymous records have no input function at all.
 
-use super::shippable;
 use crate::pg::exact::{ExactArrays, ExactText};
 use crate::pg::node::{NodeRef, child, children, items};
 use crate::pg::{catalog, compat, server, stack};
@@ -25,7 +24,7 @@ impl Encoder {
             pg_sys::getTypeOutputInfo(kind, &mut function, &mut false);
             pg_sys::fmgr_info(function, &mut output);
         }
-        Self { output, qualifies_names: shippable::contains_oid_alias(kind) }
+        Self { output, qualifies_names: catalog::contains_oid_alias(kind) }
     }
 
     /// # Safety

@@ -170,3 +170,35 @@ pub fn is_extension_member((catalog, object): Object) -> bool {
     // SAFETY: a catalog scan that takes and returns plain values.
     unsafe { pg_sys::getExtensionOfObject(catalog, object) != pg_sys::InvalidOid }
 }
+
+/// Their text is a name, and their value differs between servers.
+const OID_ALIASES: [Oid; 11] = [
+    pg_sys::REGCLASSOID,
+    pg_sys::REGCOLLATIONOID,
+    pg_sys::REGCONFIGOID,
+    pg_sys::REGDICTIONARYOID,
+    pg_sys::REGNAMESPACEOID,
+    pg_sys::REGOPEROID,
+    pg_sys::REGOPERATOROID,
+    pg_sys::REGPROCOID,
+    pg_sys::REGPROCEDUREOID,
+    pg_sys::REGROLEOID,
+    pg_sys::REGTYPEOID,
+];
+
+/// Whether the text of a type's values depends on `search_path`.
+pub fn contains_oid_alias(kind: Oid) -> bool {
+    type_contains(kind, &OID_ALIASES)
+}
+
+/// Looks through domains, arrays and composite types.
+pub fn type_contains(kind: Oid, wanted: &[Oid]) -> bool {
+    crate::pg::stack::check_depth();
+    wanted.contains(&kind)
+        || match type_kind(kind) {
+            pg_sys::TYPTYPE_DOMAIN => type_contains(base_type(kind), wanted),
+            pg_sys::TYPTYPE_COMPOSITE => field_types(kind).into_iter().any(|field| type_contains(field, wanted)),
+            _ => Some(element_type(kind))
+                .is_some_and(|element| element != pg_sys::InvalidOid && type_contains(element, wanted)),
+        }
+}

@@ -4,6 +4,8 @@ use super::Shippability::{self, *};
 use super::objects;
 use crate::pg::catalog::{self, Aggregate, Function};
 use pgrx::pg_sys::{self, Oid};
+use std::cell::RefCell;
+use std::collections::HashMap;
 
 const TIMES: [Oid; 6] = [
     pg_sys::DATEOID,
@@ -22,7 +24,20 @@ const RANDOM: &str = "random random_normal gen_random_uuid uuidv4 uuidv7 clock_t
 /// Immutable, but computed from OIDs.
 const BY_OID: &str = "hashenum hashenumextended satisfies_hash_partition";
 
+thread_local! {
+    /// The planner asks again for each join order.
+    static BUILTIN: RefCell<HashMap<Oid, Shippability>> = RefCell::default();
+}
+
 pub fn of_function(function: Oid) -> Shippability {
+    BUILTIN.with_borrow(|cached| cached.get(&function).copied()).unwrap_or_else(|| {
+        let class = classify(function);
+        BUILTIN.with_borrow_mut(|cached| cached.extend(catalog::is_builtin(function).then_some((function, class))));
+        class
+    })
+}
+
+fn classify(function: Oid) -> Shippability {
     let definition = Function::get(function);
     if !objects::is_on_all_nodes((pg_sys::ProcedureRelationId, function)) {
         return CoordinatorOnly;

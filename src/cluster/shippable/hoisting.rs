@@ -66,7 +66,7 @@ impl Hoisting<'_> {
         self.is_invariant(node)
             && node.contains(&mut |part| is_leaf(part) || of_node(part) != Shippability::Portable || is_stable_call(part))
             && types::is_transferable(node.result_type())
-            && !types::contains_oid_alias(node.result_type())
+            && !catalog::contains_oid_alias(node.result_type())
             // A parameter has the collation of its type.
             && node.collation() == catalog::type_collation(node.result_type())
     }

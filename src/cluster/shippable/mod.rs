@@ -9,8 +9,9 @@ pub mod hoisting;
 mod objects;
 mod types;
 
+pub use catalog::contains_oid_alias;
 pub use functions::of_function;
-pub use types::{contains_oid_alias, is_transferable};
+pub use types::is_transferable;
 
 use crate::pg::catalog;
 use crate::pg::node::NodeRef;
