@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -129,6 +129,12 @@ change-speed: ## measure large changes, hot rows, spills and new chunks beside a
 
 cluster-speed: ## measure a cluster of three beside one plain server: fails below the bars
 	@scripts/gauge cluster_speed $(ARGS)
+
+cluster-differential: ## compare random reads and writes on a cluster with one server
+	@scripts/test server -s tests/cluster/test_pushdown.py::test_random_reads tests/cluster/test_writes.py::test_random_writes
+
+cluster-applications: ## test Django, Alembic, SET ROLE and row security through every node, with SCRAM
+	@scripts/test server tests/cluster/test_frameworks.py tests/cluster/test_session.py
 
 cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
 	@scripts/gauge cluster_tpcds $(ARGS)
