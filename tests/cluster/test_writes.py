@@ -86,6 +86,7 @@ def test_statement_forms(db, key):
             "INSERT INTO t SELECT i, i FROM generate_series(1, 30) i RETURNING (id, 1), ARRAY[(id, v)], nextval('numbers')",
             "INSERT INTO t VALUES (2, 0), (3, 0), (40, 0) ON CONFLICT (id) DO UPDATE SET id = excluded.id, v = excluded.v",
             "INSERT INTO t VALUES (2, 0) ON CONFLICT (id) DO UPDATE SET id = 2, twice = DEFAULT", "UPDATE t SET twice = DEFAULT",
+            "INSERT INTO t VALUES (2), (3) ON CONFLICT (id) DO UPDATE SET twice = DEFAULT",
             "WITH c AS (SELECT id, v FROM t) INSERT INTO t TABLE c ON CONFLICT (id) DO UPDATE SET v = (SELECT count(*) FROM c WHERE c.v < t.v)",
             "UPDATE ONLY t SET v = v + 1", "DELETE FROM ONLY t WHERE id = 4",
             "WITH f AS MATERIALIZED (SELECT id, v FROM t WHERE id = 2) UPDATE t SET v = f.v + 1 FROM f WHERE t.id = 2 AND t.id = f.id",
@@ -189,8 +190,9 @@ def test_reference_triggers_fire_once(db):
 def test_concurrent_reference_inserts(db):
     for table in "ab":
         db.create(table, "id int PRIMARY KEY", None)
-    for session, statement in zip(db.nodes[1:] * 2, ("BEGIN; INSERT INTO a VALUES (1)", "BEGIN; INSERT INTO b VALUES (2)",
-                                                     "INSERT INTO b VALUES (1) ON CONFLICT DO NOTHING", "INSERT INTO a VALUES (2) RETURNING now()"), strict=True):
+    statements = ("BEGIN; INSERT INTO a VALUES (1)", "BEGIN; INSERT INTO b VALUES (2)",
+                  "INSERT INTO b VALUES (1) ON CONFLICT DO NOTHING", "INSERT INTO a VALUES (2) RETURNING now()")
+    for session, statement in zip(db.nodes[1:] * 2, statements, strict=True):
         ok(session, statement)
     db.each("COMMIT")
     with ThreadPoolExecutor(3) as pool:

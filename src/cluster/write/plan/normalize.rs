@@ -58,7 +58,13 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
     if let Some(conflict) =
         field!(statement.onConflict).filter(|conflict| conflict.action == OnConflictAction::ONCONFLICT_UPDATE)
     {
-        set!(conflict, onConflictSet = restore_defaults(items!(conflict.onConflictSet, TargetEntry), statement, table));
+        // On a partitioned table, PostgreSQL expects an assignment to remain after rewriting.
+        let unchanged_key = HashKey::of(table).filter(|_| conflict.onConflictSet.is_null()).map(|key| {
+            let column = tree::column(statement.resultRelation, &tree::table_columns(table)[key.column() as usize - 1]);
+            column.node().as_target(key.column(), &table.column_name(key.column()))
+        });
+        let entries = items!(conflict.onConflictSet, TargetEntry).chain(unchanged_key);
+        set!(conflict, onConflictSet = restore_defaults(entries, statement, table));
     }
     for action in
         items!(statement.mergeActionList, MergeAction).filter(|action| action.commandType == CmdType::CMD_UPDATE)
