@@ -1,6 +1,7 @@
 """Writes through any node have the effect that they have on one plain server."""
 
 import io
+import itertools
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
@@ -11,6 +12,7 @@ from harness.cluster import Cluster
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+SCHEMA_NUMBERS = itertools.count()
 each_kind = pytest.mark.parametrize("key", ["id", None], ids=["distributed", "reference"])
 
 
@@ -68,8 +70,8 @@ def cluster_and_plain_database(installation):
 
 
 @pytest.fixture(name="db")
-def sessions_in_a_new_schema(servers, request):
-    twins, schema = Twins(servers), f'"{request.node.name[-60:]}"'
+def sessions_in_a_new_schema(servers):
+    twins, schema = Twins(servers), f"test_{next(SCHEMA_NUMBERS)}"
     twins.run(f"CREATE SCHEMA {schema}; GRANT ALL ON SCHEMA {schema} TO member, curator")
     twins.each(f"SET search_path = {schema}; SET statement_timeout = '60s'")
     yield twins
