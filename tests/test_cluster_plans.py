@@ -234,7 +234,7 @@ def test_literals_mean_the_same_on_all_nodes(sessions, setting):
 
 @pytest.mark.parametrize("work_mem, is_hashed", [("4MB", True), ("64kB", False)])
 @pytest.mark.parametrize("query", [
-    "SELECT count(*), sum(length(name)) FROM generate_series(1, 400) n LEFT JOIN customers ON id = nullif(n, 350)::bigint AND region < n % 7 WHERE n + 0 = n",
+    "SELECT count(*), max(placed) FROM generate_series(1, 400) n LEFT JOIN orders ON id = nullif(n, 350) AND sum < n % 4 WHERE n + 0 = n",
     "SELECT count(*), sum(id) FROM generate_series(1, 400) n JOIN orders ON customer = n AND sum = n % 3 AND weight > (SELECT 0.5) WHERE n + 0 = n",
 ])
 def test_underestimated_lookups_switch_to_a_hash_table(sessions, query, work_mem, is_hashed):

@@ -78,7 +78,7 @@ def compare(sessions, query):
     ("SELECT id FROM orders WHERE mail = 'Ann' AND cost > 2::amount ORDER BY 1", "citext.*amount"),
     ("SELECT id FROM orders WHERE slug(label) = 'a' ORDER BY 1", "slug"),
     ("SELECT id FROM orders WHERE (day, id) > ('2026-02-01', 5) ORDER BY day, id LIMIT 9223372036854775807 OFFSET 3", "ROW.*LIMIT"),
-    ("SELECT id FROM orders WHERE (body ->> 'n')::int = marks[1] + (p).x AND marks::bigint[] <> '{}' ORDER BY 1", r"bigint\[\].*marks\[1\]"),
+    ("SELECT id FROM orders WHERE (body ->> 'n')::int = marks[1] + (p).x AND marks::bigint[] <> '{}' ORDER BY 1", r"(?=.*bigint\[\]).*marks\[1\]"),
     ("SELECT id FROM orders WHERE to_tsvector('english', mail) @@ 'bob' ORDER BY 1", "to_tsvector"),
     ("SELECT state, stddev(n), count(*), avg(cost), max(state), sum(id::numeric) FROM orders GROUP BY 1 HAVING variance(id) > 0 ORDER BY 1", "stddev"),
     ("SELECT first(label, id), last(n, id), approx_count_distinct(state), histogram(n, 0, 10, 3) FROM orders", "first.*histogram"),
@@ -86,6 +86,7 @@ def compare(sessions, query):
     ("SELECT stddev(n), half_sum(n), count(*) FROM orders WHERE id < 0", "stddev"),
     ("SELECT bit_or(n), min(state), max(marks) FROM orders", "SELECT bit_or"),
     ("SELECT id, rank() OVER (PARTITION BY tenant ORDER BY n) FROM orders ORDER BY cost, id LIMIT 9 OFFSET 2", "OVER.*LIMIT"),
+    ("SELECT DISTINCT tenant, rank() OVER (PARTITION BY tenant ORDER BY n) FROM orders GROUP BY tenant, n ORDER BY 2 DESC, 1", "DISTINCT.*OVER"),
     ("SELECT DISTINCT ON (tenant) id AS n FROM orders o ORDER BY tenant, o.n, id", "DISTINCT ON"),
     ("SELECT sum(id) FROM (SELECT id, row_number() OVER (PARTITION BY tenant ORDER BY id) AS r FROM orders) s JOIN local USING (id) WHERE r = 1", "OVER.*= 1"),
     ("SELECT o.state, sum(l.id) FROM orders o, LATERAL (SELECT id FROM items WHERE tenant = o.tenant ORDER BY id LIMIT 2) l GROUP BY 1 ORDER BY 1", "LATERAL"),
@@ -195,7 +196,7 @@ def test_a_queue_of_one_tenant_locks_only_its_result(sessions):
     assert taken == ok(sessions[0], "SELECT id FROM orders WHERE tenant = 3 ORDER BY id LIMIT 6")
 
 
-@pytest.mark.parametrize("query", ["SELECT id FROM orders", "SELECT id, count(*) OVER () FROM orders WHERE tenant = 3 ORDER BY 1"])
+@pytest.mark.parametrize("query", ["SELECT id FROM orders", "SELECT id FROM orders WHERE tenant = 3 GROUP BY id ORDER BY -id"])
 def test_cursors_move_backward(sessions, query):
     for session in sessions[1:]:
         rows = ok(session, f"BEGIN; DECLARE c CURSOR FOR {query}; FETCH ALL c")

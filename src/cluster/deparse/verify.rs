@@ -139,9 +139,11 @@ impl Tokens {
             self.add_assignments(children!(query.targetList));
         }
         child!(query.jointree).into_iter().chain(child!(query.setOperations)).for_each(|from| self.add(from));
+        // The order of a plain DISTINCT's columns follows ORDER BY, and means nothing.
+        let distinct_on = if query.hasDistinctOn { children!(query.distinctClause) } else { Vec::new() };
+        self.found.extend(child!(query.distinctClause).map(|_| "DISTINCT".into()));
         let windows = items!(query.windowClause, WindowClause);
-        let mut lists =
-            vec![children!(query.groupClause), children!(query.distinctClause), children!(query.sortClause)];
+        let mut lists = vec![children!(query.groupClause), distinct_on, children!(query.sortClause)];
         lists.extend(windows.flat_map(|window| [children!(window.partitionClause), children!(window.orderClause)]));
         for (number, list) in lists.into_iter().enumerate() {
             for clause in list.into_iter().filter_map(NodeRef::cast::<pg_sys::SortGroupClause>) {

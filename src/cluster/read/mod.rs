@@ -43,8 +43,10 @@ pub unsafe extern "C-unwind" fn prepare(
         unsafe { (Ref::of(query), (!text.is_null()).then(|| CStr::from_ptr(text)), Ref::new(parameters)) };
     planner::partial_aggregates::recognize(query);
     if planner::table_scope::resolve(query, text, &map) && map.nodes.len() > 1 {
+        // WHERE CURRENT OF needs a cursor's row marks. A query that the write path has assembled has no text, and cannot be deparsed.
         let is_cursor = options & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0;
-        query_pushdown::apply(query, &map, parameters, is_cursor);
+        let keeps_top_level = is_cursor && !query.rowMarks.is_null() || text.is_none_or(CStr::is_empty);
+        query_pushdown::apply(query, &map, parameters, keeps_top_level);
     }
 }
 

@@ -97,6 +97,8 @@ pub unsafe fn execute_deparsed(
     let key = cache_plan.then(|| (statement.text.to_owned(), statement.check_as, parameters.len()));
     let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).map(|plan| plan.raw)));
     let text = to_c(statement.text)?;
+    // Parameters are text, which the statement casts while it runs.
+    let _exact = super::exact::ExactArrays::begin();
     // SAFETY: `run` connects SPI, and cached plans are not freed while any plan runs. SPI returns an error code for a null plan.
     unsafe {
         run(parameters, rows, |options| {

@@ -30,11 +30,11 @@ pub fn apply(
     statement: Ref<Query>,
     map: &ClusterMap,
     parameters: Option<Ref<pg_sys::ParamListInfoData>>,
-    is_cursor: bool,
+    keeps_top_level: bool,
 ) {
-    // WHERE CURRENT OF needs the cursor's row marks.
-    if !is_table_scan(statement) && !statement.hasModifyingCTE && (!is_cursor || statement.rowMarks.is_null()) {
-        Pushdown { map, folding: Planner::for_folding(parameters) }.visit(statement.node(), true);
+    if !is_table_scan(statement) && !statement.hasModifyingCTE {
+        let kept = keeps_top_level.then_some(statement);
+        Pushdown { map, folding: Planner::for_folding(parameters), kept }.visit(statement.node(), true);
     }
 }
 
@@ -87,13 +87,18 @@ fn needs_query_pushdown(query: Ref<Query>) -> bool {
 struct Pushdown<'a> {
     map: &'a ClusterMap,
     folding: Planner,
+    /// Only its subqueries may be replaced.
+    kept: Option<Ref<Query>>,
 }
 
 impl Pushdown<'_> {
     fn visit(&self, node: NodeRef, is_top: bool) {
         stack::check_depth();
         if let Some(query) = node.cast::<Query>() {
-            if query.commandType == CmdType::CMD_SELECT && self.replace(query, is_top).is_some() {
+            if query.commandType == CmdType::CMD_SELECT
+                && self.kept != Some(query)
+                && self.replace(query, is_top).is_some()
+            {
                 return;
             }
             // Rechecking a modified or locked row needs whole rows of the other tables.
