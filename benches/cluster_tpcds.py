@@ -12,7 +12,7 @@ import re
 import sys
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
 import psycopg2
 
@@ -26,12 +26,13 @@ from harness.cluster import Cluster  # noqa: E402
 KEYS = {"store_sales": "ss_ticket_number", "store_returns": "sr_ticket_number", "catalog_sales": "cs_order_number", "catalog_returns": "cr_order_number",
         "web_sales": "ws_order_number", "web_returns": "wr_order_number", "inventory": "inv_item_sk", "customer": "c_customer_sk"}
 CONFIG = {"shared_buffers": "256MB", "work_mem": "16MB", "jit": "off", "autovacuum": "off", "max_parallel_workers_per_gather": "0"}
+Cursor: TypeAlias = psycopg2.extensions.cursor
 FACTOR, ALLOWANCE = 5, 0.2
 #: A query that takes longer on one server is reported and not compared.
 TIMEOUT = 20.0
 
 
-def load(cursor: Any, scale: float, distributed: bool) -> None:
+def load(cursor: Cursor, scale: float, distributed: bool) -> None:
     for table, (columns, key, path) in tpcds.definitions(scale).items():
         cursor.execute(f"CREATE TABLE {table} ({columns}, PRIMARY KEY ({key}))")
         if distributed and table in KEYS:
@@ -42,7 +43,7 @@ def load(cursor: Any, scale: float, distributed: bool) -> None:
         cursor.execute(f"VACUUM ANALYZE {table}")
 
 
-def measure(cursor: Any, query: str, timeout: float) -> tuple[float, Any]:
+def measure(cursor: Cursor, query: str, timeout: float) -> tuple[float, Any]:
     """The best time and the rows; `timeout` and None if the query takes longer."""
     cursor.execute("SET statement_timeout = %s", (int(timeout * 1000),))
     best = timeout
@@ -56,7 +57,7 @@ def measure(cursor: Any, query: str, timeout: float) -> tuple[float, Any]:
     return best, results.of_postgres(cursor.fetchall(), cursor.description)
 
 
-def compare(plain: Any, distributed: Any, number: int, query: str) -> bool:
+def compare(plain: Cursor, distributed: Cursor, number: int, query: str) -> bool:
     alone, expected = measure(plain, query, TIMEOUT)
     if expected is None:
         print(f"Q{number}: more than {TIMEOUT:.0f} s on one server", flush=True)

@@ -102,11 +102,13 @@ def test_shipped(sessions, query, shipped):
 
 @pytest.mark.parametrize("query", [
     "SELECT count(*), stddev(o.n), string_agg(k.label, ',' ORDER BY k.id) FROM kinds k LEFT JOIN orders o ON o.n = k.n AND o.tenant = $1",
-    "SELECT o.n, count(i.id) FROM (SELECT * FROM paid WHERE tenant = $1) o FULL JOIN (SELECT * FROM items WHERE tenant = $1) i USING (n) GROUP BY CUBE (1) ORDER BY 1, 2",
+    "SELECT o.n, count(i.id) FROM (SELECT * FROM paid WHERE tenant = $1) o FULL JOIN (SELECT * FROM items WHERE tenant = $1) i USING (n)"
+    " GROUP BY CUBE (1) ORDER BY 1, 2",
     "SELECT n FROM orders WHERE tenant = $1 EXCEPT SELECT n FROM items WHERE tenant = $1 ORDER BY 1",
     "SELECT id, ntile(3) OVER (ORDER BY id) FROM orders o WHERE tenant = $1 AND id NOT IN (SELECT id FROM items WHERE tenant = o.tenant) ORDER BY 1",
     "SELECT json_agg(s ORDER BY id)::text FROM (SELECT id, day, now() > day AS past FROM kinds) s, items i (t, j) WHERE t = $1 AND j = 3",
-    """WITH RECURSIVE r AS (SELECT tenant, id FROM orders WHERE tenant = $1 UNION SELECT n.tenant, n.id FROM r JOIN notes n ON n.tenant = r.tenant AND n.id > r.id)
+    """WITH RECURSIVE r AS (SELECT tenant, id FROM orders WHERE tenant = $1 UNION SELECT n.tenant, n.id FROM r
+        JOIN notes n ON n.tenant = r.tenant AND n.id > r.id)
        SELECT id FROM r ORDER BY 1""",
     "SELECT o.id FROM orders o JOIN items i USING (tenant) WHERE tenant = $1 ORDER BY 1 LIMIT 2 FOR UPDATE OF o SKIP LOCKED",
 ])
@@ -150,7 +152,8 @@ def test_what_must_stay_on_the_coordinator(sessions, query):
 
 def test_values_arrive_unchecked(sessions):
     for session in sessions[:2]:
-        ok(session, """BEGIN; ALTER TABLE orders ADD costs amount[] DEFAULT '[2:3]={1,2}', ADD pairs pair[] DEFAULT ARRAY[(1, 2)::pair, NULL], ADD source regclass;
+        ok(session, """BEGIN; ALTER TABLE orders ADD costs amount[] DEFAULT '[2:3]={1,2}', ADD pairs pair[] DEFAULT ARRAY[(1, 2)::pair, NULL],
+            ADD source regclass;
             UPDATE orders SET source = 'items' WHERE id < 30""")
     compare(sessions[:2], "SELECT o.id, o.costs, o.pairs, i.cost FROM orders o LEFT JOIN items i USING (tenant, id) ORDER BY 1")
     compare(sessions[:2], "SELECT id, source FROM orders WHERE source = 'items'::regclass ORDER BY 1")
@@ -161,7 +164,8 @@ def test_values_arrive_unchecked(sessions):
 
 def test_cached_plan_after_a_change_of_output_style(sessions):
     for session in sessions:
-        ok(session, "SET plan_cache_mode = force_generic_plan; PREPARE p (int) AS SELECT min(day)::text, concat(sum(n) / 7::float8) FROM orders WHERE tenant = $1")
+        ok(session, "SET plan_cache_mode = force_generic_plan; PREPARE p (int) AS SELECT min(day)::text, concat(sum(n) / 7::float8) FROM orders"
+           " WHERE tenant = $1")
     assert "concat" in explained(sessions[1], "EXECUTE p (3)", "Remote Statement")[0]
     for setting in ("datestyle = ISO", "extra_float_digits = -3", "datestyle = German"):
         for session in sessions:
@@ -223,7 +227,8 @@ def test_random_reads(sessions):
     while counts["statements"] < STATEMENTS:
         (query, is_ordered), pair = generator.query(), (sessions[0], generator.pick(*sessions[1:]))
         mode, executions = generator.pick(("auto", 1), ("auto", 1), ("auto", 1), ("force_generic_plan", 2), ("force_generic_plan", 2), ("auto", 8))
-        setup = f"DEALLOCATE ALL; SET plan_cache_mode = {mode}; SET ROLE {generator.pick('NONE', 'NONE', 'member', 'auditor')}; PREPARE p (int, int, state) AS {query}"
+        setup = f"DEALLOCATE ALL; SET plan_cache_mode = {mode}; SET ROLE {generator.pick('NONE', 'NONE', 'member', 'auditor')};"
+        setup += f" PREPARE p (int, int, state) AS {query}"
         for session in pair:
             ok(session, setup)
         for _ in range(executions):

@@ -9,8 +9,10 @@ TYPES = """CREATE EXTENSION citext; CREATE TYPE state AS ENUM ('open', 'paid', '
 #: Distribution, the type of the tenant column and the number of rows. `other` is not co-located with the rest.
 TABLES = {"orders": (6, "int", 90), "items": (6, "bigint", 70), "notes": (6, "int", 50), "other": (4, "int", 30), "kinds": ("reference", "int", 12),
           "local": (None, "int", 10)}
-TABLE = """CREATE TABLE {name} (tenant {key}, id int, n int, cost amount, state state, mail citext, label text COLLATE "C", marks int[], body jsonb, p pair, day date);
-    INSERT INTO {name} SELECT nullif(i * {rows} / 7 % 13, 12), i, nullif(i * 5 % 11, 3), i % 9, (enum_range(NULL::state))[i % 4], (ARRAY['ann', 'ANN', 'Bob', 'cy'])[i % 5],
+TABLE = """CREATE TABLE {name} (tenant {key}, id int, n int, cost amount, state state, mail citext, label text COLLATE "C", marks int[], body jsonb,
+    p pair, day date);
+    INSERT INTO {name} SELECT nullif(i * {rows} / 7 % 13, 12), i, nullif(i * 5 % 11, 3), i % 9, (enum_range(NULL::state))[i % 4],
+        (ARRAY['ann', 'ANN', 'Bob', 'cy'])[i % 5],
         (ARRAY[' A', 'a ', 'b', 'B'])[i % 7], ARRAY[i % 3, i % 4], jsonb_build_object('n', i % 6), ROW(i % 5, i % 2)::pair, date '2026-01-30' + i % 8
     FROM generate_series(1, {rows}) i; CREATE INDEX ON {name} (tenant, id); CREATE INDEX ON {name} (n)"""
 SECURITY = """ALTER TABLE notes ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON notes TO member USING (tenant = my_tenant());
@@ -21,13 +23,16 @@ SECURITY = """ALTER TABLE notes ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON 
 
 NUMBERS = ["@.tenant", "@.n", "@.cost", "@.marks[2]", "(@.body ->> 'n')::int", "@.body['n']::int", "(@.p).x", "coalesce(@.n, $2)", "stable_sign(@.n)",
            "CASE WHEN $2 = 0 THEN @.n ELSE 12 / $2 END", "CASE @.state WHEN 'paid' THEN 1 ELSE @.n END", "length(concat(@.day, @.n))"]
-VALUES = [*NUMBERS, "@.state", "@.state::text", "lower(@.mail)", "slug(@.label)", "@.marks[1:1]::bigint[]", "@.p", "@.day::text", "to_jsonb(@.p)", "ROW(@.n, @.state)"]
+VALUES = [*NUMBERS, "@.state", "@.state::text", "lower(@.mail)", "slug(@.label)", "@.marks[1:1]::bigint[]", "@.p", "@.day::text", "to_jsonb(@.p)",
+          "ROW(@.n, @.state)"]
 CONDITIONS = ["@.state = $3", "@.state > 'open'", "@.state IN ($3, 'done')", "@.mail = 'Ann'", "@.mail IS DISTINCT FROM 'BOB'", "(@.mail, @.id) > ('Ann', 20)",
-              "(@.day, @.id) >= ('2026-02-01', $2)", "slug(@.label) = 'a'", "@.label < 'a' COLLATE \"POSIX\"", "@.tenant IN ($1, $2, 7)", "@.tenant = ANY ('{1,2,NULL}')",
+              "(@.day, @.id) >= ('2026-02-01', $2)", "slug(@.label) = 'a'", "@.label < 'a' COLLATE \"POSIX\"", "@.tenant IN ($1, $2, 7)",
+              "@.tenant = ANY ('{1,2,NULL}')",
               "@.tenant <> ALL (ARRAY[$1, $2])", "@.marks && ARRAY[$2, 1]", "@.tenant IS NULL", "@.n = $1", "@.n = @.tenant", "@.day < current_date"]
 AGGREGATES = ["count(*)", "sum(#)", "avg(#)", "stddev(#)", "var_pop(#::numeric)", "bit_or(#)", "max(@.state)", "count(DISTINCT #)", "regr_count(#, @.id)",
-              "cardinality(array_agg(#))", "avg(# * interval '1 hour')", "min(#) FILTER (WHERE @.mail = 'ANN')", "percentile_disc(0.5) WITHIN GROUP (ORDER BY #)"]
-COLUMNS = "id n cost state mail label marks body p day".split()
+              "cardinality(array_agg(#))", "avg(# * interval '1 hour')", "min(#) FILTER (WHERE @.mail = 'ANN')",
+              "percentile_disc(0.5) WITHIN GROUP (ORDER BY #)"]
+COLUMNS = ["id", "n", "cost", "state", "mail", "label", "marks", "body", "p", "day"]
 
 
 class TenantQueries:
@@ -70,7 +75,8 @@ class TenantQueries:
             f"SELECT * {rows} ORDER BY id LIMIT 20", f"SELECT DISTINCT ON ({key}) * {rows} ORDER BY {key}, id DESC",
             f"SELECT {replaced(self.key(t), f'rank() OVER (PARTITION BY {key} ORDER BY cost)')} {rows}",
             f"SELECT * {rows} {self.pick('UNION ALL', 'UNION ALL', 'EXCEPT', 'INTERSECT')} TABLE {self.table()}",
-            f"SELECT {replaced('g.k', 'g.c')} FROM kinds {t}, (SELECT {key} AS k, count(*) AS c {rows} GROUP BY {self.maybe('ROLLUP', 0.2)} ({key})) g WHERE id = 1")
+            f"SELECT {replaced('g.k', 'g.c')} FROM kinds {t}, (SELECT {key} AS k, count(*) AS c {rows}"
+            f" GROUP BY {self.maybe('ROLLUP', 0.2)} ({key})) g WHERE id = 1")
         if self.random.random() < 0.3:
             self.ctes.append(f"w{t} AS {self.maybe('MATERIALIZED')} ({query})")
             return f"w{t}"
@@ -85,7 +91,8 @@ class TenantQueries:
                                                    f"(SELECT count(*) {rows} AND {self.key(t)} = {outer}) < 3")
 
     def where(self, aliases, depth):
-        parts = [self.maybe(self.condition(aliases, depth)), self.maybe(f"{self.key(*aliases)} = {self.pick(*['$1'] * 6, '$2', 'my_tenant()')}", 0.8 * self.routed)]
+        parts = [self.maybe(self.condition(aliases, depth)),
+                 self.maybe(f"{self.key(*aliases)} = {self.pick(*['$1'] * 6, '$2', 'my_tenant()')}", 0.8 * self.routed)]
         return "WHERE " + (" AND ".join(filter(None, parts)) or "true")
 
     def joins(self):
