@@ -30,11 +30,6 @@ impl NestedQuery {
         Ok(Self(source))
     }
 
-    #[allow(dead_code)]
-    pub fn new(text: &str, types: &[Oid]) -> Result<Self, OrochiError> {
-        Self::deparsed(Deparsed { text, check_as: Default::default() }, types)
-    }
-
     /// Hands each row to `row`, and then the query to `done`, before it ends.
     ///
     /// # Safety

@@ -135,6 +135,7 @@ def test_lists_and_settings_prune_shards(sessions):
 @pytest.mark.parametrize("query", [
     "SELECT count(*) FROM orders WHERE CASE WHEN current_setting('app.empty') = '' THEN true ELSE n = current_setting('app.empty')::int END",
     "SELECT count(*) FROM orders WHERE coalesce(id, (SELECT id FROM items)) > 3",
+    "SELECT CASE WHEN 0 = 0 THEN 1 ELSE (SELECT count(*) FROM orders WHERE tenant = 1 / 0) END",
     "SELECT count(*) FROM orders WHERE (SELECT 0) = 0 OR id > 100 / (SELECT 0)",
     "SELECT sum(n + 1 / (SELECT 0)) FILTER (WHERE id < 0) FROM orders",
     "SELECT count(*) FROM orders WHERE pg_temp.same(n) = 1 AND local_n(n) > 0 AND state::int > 100",

@@ -134,7 +134,8 @@ impl Hoisting<'_> {
         (all, conditional)
     }
 
-    fn may_fail(self, node: NodeRef) -> bool {
+    /// Whether evaluating an invariant expression could raise an error.
+    pub fn may_fail(self, node: NodeRef) -> bool {
         let is_total = |function| {
             catalog::is_leakproof(function)
                 || catalog::is_builtin(function) && functions::is_time_arithmetic(&Function::get(function))

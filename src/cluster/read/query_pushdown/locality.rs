@@ -93,16 +93,11 @@ impl Analysis {
 
     /// The value of the distribution column that a query is confined to.
     pub fn single_key_value(&self, query: Ref<Query>) -> Option<NodeRef> {
-        let mut candidates = Vec::new();
+        let (mut candidates, hoisting) = (Vec::new(), Hoisting(&in_whole_query));
         query.node().walk(|node| {
             if node.cast::<pg_sys::OpExpr>().is_some() {
-                candidates.extend(
-                    self.key
-                        .equated(node)
-                        .into_iter()
-                        .flatten()
-                        .filter(|side| Hoisting(&in_whole_query).is_invariant(*side)),
-                );
+                candidates
+                    .extend(self.key.equated(node).into_iter().flatten().filter(|side| hoisting.is_invariant(*side)));
             }
         });
         let found = candidates.into_iter().find(|value| {
@@ -110,7 +105,8 @@ impl Analysis {
             self.subquery(query, &Facts::default(), &[], false).is_some()
         });
         self.router_value.set(None);
-        found.map(|value| self.folding.fold(value))
+        // The value is evaluated before the query, even if it stands in a branch that is never taken.
+        found.filter(|value| !hoisting.may_fail(*value) || !is_in_branch(query.node(), *value))
     }
 
     /// `None` unless the rows of FROM are partitioned among the nodes.
@@ -383,6 +379,13 @@ impl Analysis {
             None => !node.any_child(&mut |child| !self.has_complete_subqueries(child, facts)),
         }
     }
+}
+
+fn is_in_branch(tree: NodeRef, value: NodeRef) -> bool {
+    tree.contains(&mut |node| {
+        matches!(node.tag(), pg_sys::NodeTag::T_CaseExpr | pg_sys::NodeTag::T_CoalesceExpr)
+            && node.any_child(&mut |branch| branch.contains(&mut |part| part.raw::<()>() == value.raw()))
+    })
 }
 
 /// Collects the items and the conditions of nested inner joins.

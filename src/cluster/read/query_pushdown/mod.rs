@@ -120,10 +120,13 @@ impl Pushdown<'_> {
         let analysis = Analysis::new(key, keys, self.folding);
         if let Some(value) = analysis.single_key_value(query) {
             let key_filter = KeyFilter { value, is_array: false };
-            let nodes =
-                key.constant_shards(key_filter, shard_count(self.map, &base.group)).nodes(self.map, &base.group);
+            let is_local = || {
+                let constant = KeyFilter { value: self.folding.fold(value), ..key_filter };
+                let shards = key.constant_shards(constant, shard_count(self.map, &base.group));
+                shards.nodes(self.map, &base.group).iter().all(|node| *node == self.map.me)
+            };
             // PostgreSQL's own plan reads the local shard.
-            if nodes.iter().all(|node| *node == self.map.me) && query.levels().len() == 1 {
+            if query.levels().len() == 1 && is_top && is_local() {
                 return None;
             }
             let base = RemoteQuery { key_filter: Some(key_filter), is_cached: true, is_router: true, ..base };

@@ -78,7 +78,8 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
         return;
     };
     let mut query = RemoteQuery::unpack(Some(packed));
-    query.parameters = query.parameters.iter().map(|value| root.fold(*value)).collect();
+    let key = query.key_filter.as_mut().map(|filter| &mut filter.value);
+    query.parameters.iter_mut().chain(key).for_each(|value| *value = root.fold(*value));
     // SAFETY: without a subroot, `set_plan_references` takes the subquery's tables from its parse tree. The reader depends on the role.
     unsafe { ((*rel.raw()).subroot, (*global.raw()).dependsOnRole) = (null_mut(), true) };
     if rel.is_dummy() {
