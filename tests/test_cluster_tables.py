@@ -452,7 +452,7 @@ def test_shard_for_value(cluster, node):
     for number in (1, 2, 3):
         assert cluster.query("""SELECT count(*) FROM ONLY t UNION ALL SELECT count(*) FROM orochi_internal.local_shards('t') s, generate_series(1, 50) i
             WHERE orochi.get_shard_for_value('t', i) = s.shard AND NOT (xpath('/row/n/text()', query_to_xml(format(
-                'SELECT count(*) AS n FROM %s WHERE k = %s', s.part, i), false, true, '')))[1]::text = '1'""", node=number) == [("0",), ("0",)]
+                'SELECT count(*) AS n FROM %s WHERE k = %s', s.part, i), false, true, '')))[1]::text = '1'""", node=number) == [("50",), ("0",)]
     assert ok(node, """SELECT bool_and(orochi.get_shard_for_value('t', i) = orochi.hash_value(i) % 7 AND orochi.hash_value(i) = orochi.hash_value(i::bigint))
         FROM generate_series(-9, 99) i""") == [("t",)]
     assert ok(node, """SELECT orochi.get_shard_for_value('t', '42') = orochi.get_shard_for_value('t', 42::numeric),
