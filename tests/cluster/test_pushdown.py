@@ -87,6 +87,7 @@ def compare(sessions, query):
     ("SELECT bit_or(n), min(state), max(marks) FROM orders", "SELECT bit_or"),
     ("SELECT id, rank() OVER (PARTITION BY tenant ORDER BY n) FROM orders ORDER BY cost, id LIMIT 9 OFFSET 2", "OVER.*LIMIT"),
     ("SELECT DISTINCT tenant, rank() OVER (PARTITION BY tenant ORDER BY n) FROM orders GROUP BY tenant, n ORDER BY 2 DESC, 1", "DISTINCT.*OVER"),
+    ("SELECT n, n, count(*) OVER (PARTITION BY tenant) FROM orders ORDER BY 1 DESC, 2, 3 LIMIT 7", "OVER.*LIMIT"),
     ("SELECT DISTINCT ON (tenant) id AS n FROM orders o ORDER BY tenant, o.n, id", "DISTINCT ON"),
     ("SELECT sum(id) FROM (SELECT id, row_number() OVER (PARTITION BY tenant ORDER BY id) AS r FROM orders) s JOIN local USING (id) WHERE r = 1", "OVER.*= 1"),
     ("SELECT o.state, sum(l.id) FROM orders o, LATERAL (SELECT id FROM items WHERE tenant = o.tenant ORDER BY id LIMIT 2) l GROUP BY 1 ORDER BY 1", "LATERAL"),

@@ -146,9 +146,13 @@ impl Tokens {
         let mut lists = vec![children!(query.groupClause), distinct_on, children!(query.sortClause)];
         lists.extend(windows.flat_map(|window| [children!(window.partitionClause), children!(window.orderClause)]));
         for (number, list) in lists.into_iter().enumerate() {
+            let mut keys = Vec::new();
             for clause in list.into_iter().filter_map(NodeRef::cast::<pg_sys::SortGroupClause>) {
+                // The parser drops a repeated key, unless it is given by another output position.
+                let known = keys.len();
+                let key = query.target_of(clause).map(Ref::value).filter(|key| key.intern(&mut keys) == known);
                 let order = (number >= 2).then_some((clause.sortop, clause.nulls_first));
-                self.add_clause(&format!("list {number} {order:?}"), query.target_of(clause).map(Ref::value));
+                self.add_clause(&format!("list {number} {order:?}"), key);
             }
         }
         self.add_clause("HAVING", child!(query.havingQual));
