@@ -2,62 +2,18 @@
 //!
 //! Every node has it in a file, which is replaced as a whole whenever the cluster agrees on a new one.
 
+mod file;
+
+pub use file::*;
+
 use crate::pg::error::OrochiError;
-use crate::pg::server::shmem::Area;
-use crate::pg::server::{self, database};
+use crate::pg::server;
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::rc::Rc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 /// The number of a node. It stays the same when another server takes over.
 pub type NodeId = u32;
-
-/// Where the map is, seen from the data directory, which is every process's working directory.
-pub const FILE: &str = "orochi_cluster/map.json";
-
-/// So long a statement waits for a map that another node has already.
-const CATCHING_UP: Duration = Duration::from_secs(2);
-
-/// A file that somebody else than this server has changed or removed goes unnoticed for so long.
-const TRUSTED: Duration = Duration::from_millis(50);
-
-/// What the server's processes know of the file. Every statement asks, several times.
-#[derive(Default)]
-pub struct Shared {
-    /// Whether there may be one: most servers belong to no cluster.
-    state: AtomicU8,
-    /// How many changes of it the server has begun, and how many it has ended.
-    begun: AtomicU64,
-    ended: AtomicU64,
-}
-
-pub static AREA: Area<Shared> = Area::new(c"orochi cluster map");
-const NOT_LOOKED: u8 = 0;
-const ABSENT: u8 = 1;
-const POSSIBLE: u8 = 2;
-
-/// True if the server is known to have had no map since it was started. Raises nothing.
-#[inline]
-pub fn is_absent() -> bool {
-    AREA.get().is_some_and(|known| known.state.load(Ordering::Acquire) == ABSENT)
-}
-
-/// Writes or removes the file by `change`, and has processes look at it anew.
-pub fn change<T>(change: impl FnOnce() -> T) -> T {
-    let Some(shared) = AREA.get() else { return change() };
-    shared.state.store(POSSIBLE, Ordering::Release);
-    shared.begun.fetch_add(1, Ordering::SeqCst);
-    let outcome = change();
-    shared.ended.fetch_add(1, Ordering::SeqCst);
-    outcome
-}
 
 /// A node as others reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,10 +21,13 @@ pub struct Node {
     pub id: NodeId,
     pub host: String,
     pub port: u16,
+    /// Increases whenever another server becomes this node, by failover or from a backup.
+    #[serde(default)]
+    pub epoch: u64,
 }
 
 /// What the cluster has agreed on, and which node this server is.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
     /// Grows with each change.
     pub version: u64,
@@ -92,7 +51,7 @@ impl ClusterMap {
 
     /// That of a server alone, which holds all shards of these groups.
     pub fn alone(groups: impl IntoIterator<Item = (String, u32)>) -> Self {
-        let node = Node { id: 1, host: "localhost".into(), port: server::port() };
+        let node = Node { id: 1, host: "localhost".into(), port: server::port(), epoch: 0 };
         let groups = groups.into_iter().map(|(group, shards)| (group, vec![1; shards as usize]));
         Self { version: 0, additions: 0, me: 1, database: String::new(), nodes: vec![node], groups: groups.collect() }
     }
@@ -121,124 +80,5 @@ impl ClusterMap {
     /// A node by its number.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
-    }
-}
-
-/// What the file has.
-#[derive(Serialize, Deserialize)]
-struct Content {
-    /// The number of the file itself, by which a copy of the data directory is known: it must not act for the node.
-    inode: Option<u64>,
-    #[serde(flatten)]
-    map: ClusterMap,
-}
-
-/// The bytes of a file with this number that has the map.
-pub fn to_bytes(map: &ClusterMap, inode: u64) -> serde_json::Result<Vec<u8>> {
-    serde_json::to_vec(&Content { inode: Some(inode), map: map.clone() })
-}
-
-/// By what a file is told from the one before: it is never written in place.
-type Identity = (u64, i64, i64);
-
-thread_local! {
-    static KNOWN: RefCell<Option<(Identity, Rc<ClusterMap>)>> = const { RefCell::new(None) };
-    /// When the file was last found to be the known one, and after how many changes.
-    static CONFIRMED: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
-}
-
-/// The map of the cluster that this database belongs to; `None` if the server is alone, and in all of its databases but the distributed one.
-pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    Ok(of_server()?.filter(|map| !database::is_other_than(&map.database)))
-}
-
-/// The same in whichever database.
-pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    if is_absent() {
-        return Ok(None);
-    }
-    let Some(shared) = AREA.get() else { return read(Path::new(FILE)) };
-    let (now, changes) = (Instant::now(), shared.begun.load(Ordering::SeqCst));
-    if CONFIRMED.get().is_some_and(|(then, before)| before == changes && now - then < TRUSTED) {
-        return Ok(KNOWN.with_borrow(|known| known.as_ref().map(|(_, map)| map.clone())));
-    }
-    let is_at_rest = shared.ended.load(Ordering::SeqCst) == changes;
-    let found = read(Path::new(FILE));
-    CONFIRMED.set((is_at_rest && matches!(found, Ok(Some(_)))).then_some((now, changes)));
-    if shared.state.load(Ordering::Relaxed) == NOT_LOOKED {
-        let state = if matches!(found, Ok(None)) { ABSENT } else { POSSIBLE };
-        // It may have been written meanwhile.
-        let _ = shared.state.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
-    }
-    found
-}
-
-/// The same once it has a version at least, or after [`CATCHING_UP`].
-fn awaited(version: u64) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    let deadline = Instant::now() + CATCHING_UP;
-    while current()?.is_some_and(|map| map.version < version) && Instant::now() < deadline {
-        server::process::wait(Duration::from_millis(2));
-    }
-    current()
-}
-
-fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    let wrong = |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read {FILE}: {error}"));
-    let found = match fs::metadata(path) {
-        Ok(found) => found,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(wrong(&error)),
-    };
-    let identity = (found.ino(), found.mtime(), found.mtime_nsec());
-    if let Some((known, map)) = KNOWN.with_borrow(Clone::clone)
-        && known == identity
-    {
-        return Ok(Some(map));
-    }
-    let text = fs::read(path).map_err(|error| wrong(&error))?;
-    let Content { inode, map } = serde_json::from_slice(&text).map_err(|error| wrong(&error))?;
-    if inode.is_some_and(|inode| inode != found.ino()) {
-        return Err(OrochiError::NotDone {
-            what: format!("this server is a copy of node {}", map.me),
-            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: "A copy of a data directory, or a standby, does not take part in the cluster.".into(),
-            hint: Some("To use it alone, remove the directory orochi_cluster from its data directory."),
-        });
-    }
-    let map = Rc::new(map);
-    KNOWN.set(Some((identity, map.clone())));
-    Ok(Some(map))
-}
-
-#[cfg(test)]
-mod unit {
-    use super::*;
-
-    #[test]
-    fn a_new_file_is_read() {
-        let path = std::env::temp_dir().join(format!("orochi-map-{}", std::process::id()));
-        assert!(matches!(read(&path), Ok(None)));
-        let node = |id| Node { id, host: "127.0.0.1".into(), port: 5432 };
-        let mut map = ClusterMap {
-            version: 1,
-            additions: 0,
-            me: 2,
-            database: "db".into(),
-            nodes: vec![node(1), node(2)],
-            groups: BTreeMap::from([("integer_ops:2".into(), vec![1, 2])]),
-        };
-        for version in 1..4 {
-            map.version = version;
-            let new = path.with_extension("new");
-            fs::write(&new, serde_json::to_vec(&map).unwrap()).unwrap();
-            fs::rename(&new, &path).unwrap();
-            assert_eq!(read(&path).unwrap().as_deref(), Some(&map));
-        }
-        assert_eq!(map.others().map(|node| node.id).collect::<Vec<_>>(), [1]);
-        let copy = path.with_extension("copy");
-        fs::write(&copy, to_bytes(&map, 1).unwrap()).unwrap();
-        assert!(matches!(read(&copy), Err(OrochiError::NotDone { .. })));
-        fs::remove_file(copy).unwrap();
-        fs::remove_file(path).unwrap();
     }
 }

@@ -153,7 +153,9 @@ mod unit {
             r#"{"version": 1, "me": 2, "database": "d", "nodes": [], "groups": {"g": [1, 3, 3]}}"#,
         )
         .unwrap();
-        map.nodes = (1..=3).map(|id| crate::cluster::map::Node { id, host: "127.0.0.1".into(), port: 5432 }).collect();
+        map.nodes = (1..=3)
+            .map(|id| crate::cluster::map::Node { id, host: "127.0.0.1".into(), port: 5432, epoch: 0 })
+            .collect();
         assert_eq!(Shards::All.nodes(&map, "g"), [1, 3].into());
         assert_eq!(Shards::Only([1, 2].into()).nodes(&map, "g"), [3].into());
         assert_eq!(Shards::Only([].into()).nodes(&map, "g"), [].into());

@@ -315,7 +315,7 @@ impl Link {
 
     /// The error that a connection is lost, or a node does not answer.
     pub(super) fn gone(&self, stopped: Stopped) -> OrochiError {
-        let Node { id, host, port } = &self.node;
+        let Node { id, host, port, .. } = &self.node;
         let detail = match stopped {
             Stopped::Lost => self.connection.message(),
             Stopped::Late => "It did not answer in time.".into(),
@@ -337,7 +337,7 @@ impl Link {
         if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
             return self.gone(Stopped::Lost);
         }
-        let Node { id, host, port } = &self.node;
+        let Node { id, host, port, .. } = &self.node;
         let place = format!("node {id} at {host}:{port}");
         report.context = Some(report.context.map_or(place.clone(), |context| format!("{context}\n{place}")));
         OrochiError::Reported(Box::new(report))

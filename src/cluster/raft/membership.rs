@@ -23,10 +23,10 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// How long the cluster may take to take a node in or to let it go.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long another server may take to answer a question.
-const QUESTION: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
+const RPC_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What has to happen to tables when servers come and go. `cluster::tables` registers it.
 pub struct Tables {
@@ -60,7 +60,7 @@ pub struct Candidate {
     way: Result<Address, String>,
 }
 
-fn refuse(
+pub fn refuse(
     what: String,
     sqlstate: PgSqlErrorCode,
     detail: impl Into<String>,
@@ -74,7 +74,7 @@ fn interrupt() {
 }
 
 /// Raises an error unless this is a superuser who may change the cluster now.
-fn require_rights(command: &'static CStr) -> Result<(), OrochiError> {
+pub fn require_privileges(command: &'static CStr) -> Result<(), OrochiError> {
     require_superuser()?;
     server::forbid_if_read_only(command);
     if let Some(map) = map::of_server().ok().flatten().filter(|map| database::is_other_than(&map.database)) {
@@ -95,9 +95,9 @@ pub fn require_superuser() -> Result<(), OrochiError> {
     if server::is_superuser() { Ok(()) } else { Err(OrochiError::Forbidden { what: what.into() }) }
 }
 
-fn connect(address: &Address, user: &str) -> Result<Remote, Failure> {
+pub fn connect(address: &Address, user: &str) -> Result<Remote, Failure> {
     let (port, database) = (address.port.to_string(), database::name(database::current()).unwrap_or_default());
-    Remote::connect(&link::parameters(address, &port, &database, user), Instant::now() + QUESTION, interrupt)
+    Remote::connect(&link::parameters(address, &port, &database, user), Instant::now() + RPC_TIMEOUT, interrupt)
 }
 
 /// Tells two servers from each other, and from copies of themselves.
@@ -139,7 +139,7 @@ pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
 
 /// Makes this server a member of the cluster that asks for it.
 pub fn join(identity: Identity) -> Result<(), OrochiError> {
-    require_rights(c"cluster_join()")?;
+    require_privileges(c"cluster_join()")?;
     let directory = Directory::default();
     // A number is given once: the cluster does without the member that this server was, which may not have heard of it, or has lost its log.
     let is_over = |known: &Identity| known.cluster == identity.cluster && known.member < identity.member;
@@ -148,21 +148,21 @@ pub fn join(identity: Identity) -> Result<(), OrochiError> {
     } else if directory.is_member()
         && directory.identity().is_ok_and(|known| is_over(&known))
         // One that has heard of the others may be needed until they have agreed to do without it. They tell it then.
-        && client::status(QUESTION)?.voters.is_empty()
+        && client::status(RPC_TIMEOUT)?.voters.is_empty()
     {
-        client::leave(QUESTION)?;
-        wait_for(Instant::now() + QUESTION, || Ok((!directory.is_member()).then_some(())))?;
+        client::leave(RPC_TIMEOUT)?;
+        wait_for(Instant::now() + RPC_TIMEOUT, || Ok((!directory.is_member()).then_some(())))?;
     }
     create(identity)?;
     credentials::ensure_role()
 }
 
-fn not_written(error: std::io::Error) -> OrochiError {
+pub fn not_written(error: std::io::Error) -> OrochiError {
     let what = "could not write what a member of a cluster needs".into();
     refuse(what, PgSqlErrorCode::ERRCODE_IO_ERROR, format!("{error}."), None)
 }
 
-fn create(identity: Identity) -> Result<(), OrochiError> {
+pub fn create(identity: Identity) -> Result<(), OrochiError> {
     let directory = Directory::default();
     if !(directory.is_member() && directory.identity().is_ok_and(|known| known == identity)) {
         directory.create(identity).map_err(not_written)?;
@@ -176,7 +176,7 @@ fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiError>
     use PgSqlErrorCode::*;
     let what = || format!("could not add the server at {address}");
     let refuse = |detail: String, hint| refuse(what(), ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint);
-    let until = Instant::now() + QUESTION;
+    let until = Instant::now() + RPC_TIMEOUT;
     let failed = |failure: Failure| refuse(format!("It says: {}.", failure.message), None);
     let query = c"SELECT extversion FROM pg_catalog.pg_extension WHERE extname = 'orochi'";
     let database = database::name(database::current()).unwrap_or_default();
@@ -209,12 +209,12 @@ fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiError>
 
 /// Makes the server at an address a node of this server's cluster, which begins with the first.
 pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
-    require_rights(c"add_node()")?;
+    require_privileges(c"add_node()")?;
     server::forbid_in_transaction_block(c"add_node()");
     let address = valid_address(host, port)?;
     // Nobody distributes a table meanwhile.
     database::lock_extension(EXTENSION, true);
-    let (user, until) = (server::user_name(), Instant::now() + PATIENCE);
+    let (user, until) = (server::user_name(), Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT);
     let what = || format!("could not add the server at {address}");
     let not_ready =
         |detail: String, hint| refuse(what(), PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint);
@@ -248,34 +248,37 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     credentials::ensure_role()?;
     adopt_groups()?;
     let secret = Some(credentials::secret()?);
-    let joining = client::propose(Command::AddNode { host: address.host.clone(), port: address.port }, PATIENCE)?;
+    let joining = client::propose(
+        Command::AddNode { host: address.host.clone(), port: address.port },
+        MEMBERSHIP_CHANGE_TIMEOUT,
+    )?;
     let (node, member) = match joining {
         Outcome::Joining { node, member } => (node, member),
         outcome => return Err(refused(outcome)),
     };
     let invitation = Identity { member, founder: None, secret, ..identity };
     let text = serde_json::to_string(&invitation).map_err(|error| OrochiError::Internal(error.to_string()))?;
-    let joined = remote.query(c"SELECT orochi_internal.cluster_join($1)", &[&text], Instant::now() + QUESTION);
+    let joined = remote.query(c"SELECT orochi_internal.cluster_join($1)", &[&text], Instant::now() + RPC_TIMEOUT);
     if let Err(failure) = joined {
-        client::propose(Command::RemoveNode { node }, PATIENCE)?;
+        client::propose(Command::RemoveNode { node }, MEMBERSHIP_CHANGE_TIMEOUT)?;
         return Err(not_ready(format!("It says: {}.", failure.message), None));
     }
     wait_for(until, || {
-        let status = client::status(QUESTION)?;
+        let status = client::status(RPC_TIMEOUT)?;
         let here = map::current()?.filter(|map| map.node(node).is_some());
         let there = status.others.iter().find(|other| other.member == member).and_then(|other| other.heard.as_ref());
         Ok(here.zip(there).filter(|(map, (beat, _))| beat.version >= map.version).map(|_| ()))
     })?;
     // It is in the map, for its tables are made as those of any node.
     subtransaction::attempt(|| tables().and_then(|tables| (tables.teach)(node)).or_raise()).or_else(|failure| {
-        client::propose(Command::RemoveNode { node }, PATIENCE)?;
+        client::propose(Command::RemoveNode { node }, MEMBERSHIP_CHANGE_TIMEOUT)?;
         failure.raise_as(format!("could not make the tables of the cluster on the server at {address}"))
     })?;
     Ok(node)
 }
 
 /// Tells a new cluster of the groups of tables that were distributed when this server was alone.
-fn adopt_groups() -> Result<(), OrochiError> {
+pub fn adopt_groups() -> Result<(), OrochiError> {
     let query =
         "SELECT DISTINCT colocation_group, shard_count FROM orochi.distributed_tables WHERE shard_count IS NOT NULL";
     let found: Result<Vec<_>, pgrx::spi::Error> = server::with_system_names(|| {
@@ -291,7 +294,7 @@ fn adopt_groups() -> Result<(), OrochiError> {
     })
 }
 
-fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
+pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
     directory.identity().map_err(|error| {
         let what = "this server cannot take part in its cluster".into();
         refuse(what, PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{error}."), None)
@@ -299,7 +302,7 @@ fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
 }
 
 /// Makes this server a cluster of one.
-fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
+pub fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
     let mut name = [0; 16];
     let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut name));
     read.map_err(|error| OrochiError::Internal(format!("no random numbers: {error}")))?;
@@ -315,7 +318,7 @@ fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
     Ok(identity)
 }
 
-fn valid_address(host: &str, port: i32) -> Result<Address, OrochiError> {
+pub fn valid_address(host: &str, port: i32) -> Result<Address, OrochiError> {
     let wrong =
         |what: String| OrochiError::InvalidOption { what, hint: "Name one host, and the port of its server.".into() };
     if host.is_empty() || host.contains(|c: char| c.is_whitespace() || matches!(c, ',' | '/' | '\0')) {
@@ -327,7 +330,7 @@ fn valid_address(host: &str, port: i32) -> Result<Address, OrochiError> {
 }
 
 /// Looks again and again until there is something.
-fn wait_for<T>(until: Instant, look: impl Fn() -> Result<Option<T>, OrochiError>) -> Result<T, OrochiError> {
+pub fn wait_for<T>(until: Instant, look: impl Fn() -> Result<Option<T>, OrochiError>) -> Result<T, OrochiError> {
     loop {
         match look()? {
             Some(found) => return Ok(found),
@@ -336,14 +339,14 @@ fn wait_for<T>(until: Instant, look: impl Fn() -> Result<Option<T>, OrochiError>
                 let hint = Some("It goes on. Look at orochi.cluster_health(), and call the function again.");
                 return Err(refuse(what, PgSqlErrorCode::ERRCODE_QUERY_CANCELED, "", hint));
             }
-            None => server::process::wait(LOOK),
+            None => server::process::wait(POLL_INTERVAL),
         }
     }
 }
 
 /// Lets a node go that holds no shards.
 pub fn remove(node: i32) -> Result<(), OrochiError> {
-    require_rights(c"remove_node()")?;
+    require_privileges(c"remove_node()")?;
     let missing =
         || OrochiError::NoSuchObject { what: format!("there is no node {node}"), hint: "orochi.nodes has all." };
     if !Directory::default().is_member() {
@@ -351,7 +354,7 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
     }
     let number = NodeId::try_from(node).map_err(|_| missing())?;
     drop_unused_groups()?;
-    match client::propose(Command::RemoveNode { node: number }, PATIENCE)? {
+    match client::propose(Command::RemoveNode { node: number }, MEMBERSHIP_CHANGE_TIMEOUT)? {
         Outcome::Done => Ok(()),
         outcome => Err(refused(outcome)),
     }
@@ -367,9 +370,9 @@ fn drop_unused_groups() -> Result<(), OrochiError> {
     let used = server::with_system_names(|| Spi::get_one::<Vec<Option<String>>>(query));
     let used = used.map_err(|error| OrochiError::Internal(error.to_string()))?.unwrap_or_default();
     let unused = map.groups.keys().filter(|group| !used.iter().flatten().any(|known| known == *group));
-    unused
-        .into_iter()
-        .try_for_each(|group| client::propose(Command::DropShards { group: group.clone() }, PATIENCE).map(drop))
+    unused.into_iter().try_for_each(|group| {
+        client::propose(Command::DropShards { group: group.clone() }, MEMBERSHIP_CHANGE_TIMEOUT).map(drop)
+    })
 }
 
 /// The error for a command that the cluster has refused.
@@ -397,6 +400,12 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             ERRCODE_CONNECTION_FAILURE,
             "This server has not heard of the others for long.",
             Some("Look at orochi.cluster_health(), then try again."),
+        ),
+        Refusal::Conflict { detail } => refuse(
+            "could not change the cluster".into(),
+            ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail,
+            Some("Check orochi.health(), then retry."),
         ),
         Refusal::LastNode => {
             refuse("could not remove the last node".into(), ERRCODE_OBJECT_IN_USE, "A cluster has at least one.", None)

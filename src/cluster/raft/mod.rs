@@ -5,20 +5,20 @@
 //! - [`member`]: a member at work. [`worker`]: its process. [`link`]: its connections to others, which carry each [`message`].
 //! - [`client`]: how sessions ask the worker. [`membership`], [`groups`]: what they want of it. [`view`], [`sql`], [`health`]: what it tells.
 
-mod client;
-mod directory;
-mod groups;
+pub mod client;
+pub mod directory;
+pub mod groups;
 mod health;
 mod link;
 mod log;
 mod machine;
 mod member;
-mod membership;
+pub mod membership;
 mod message;
 mod network;
 mod runtime;
 mod sql;
-mod state;
+pub mod state;
 mod types;
 mod view;
 mod worker;

@@ -1,6 +1,8 @@
 //! What the cluster agrees on, and the commands that change it. Free of PostgreSQL and of any input or output: the same commands give the same
 //! state on every node. A command that is repeated, because its answer was lost, changes nothing.
 
+pub mod replicas;
+
 use crate::cluster::map::{ClusterMap, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +38,9 @@ pub struct State {
     pub nodes: Vec<NodeState>,
     /// For each colocation group the node of every shard.
     pub groups: BTreeMap<String, Vec<NodeId>>,
+    /// Standbys and witnesses.
+    #[serde(default)]
+    pub replicas: replicas::Replicas,
     last_node: NodeId,
     last_member: MemberId,
     /// How many commands with a ticket have been carried out, and what has come of the last ones.
@@ -77,6 +82,8 @@ pub enum Command {
     DropShards {
         group: String,
     },
+    /// Changes which servers hold a node's data.
+    Replicas(replicas::Change),
     /// A command that is carried out once, though it may be sent again and arrive late, when others have followed. `after` is how many tickets who asks
     /// knew to be used.
     Once {
@@ -115,6 +122,10 @@ pub enum Refusal {
         shards: u32,
     },
     LastNode,
+    /// The command does not apply to the current state.
+    Conflict {
+        detail: String,
+    },
     /// Nobody knows any more whether it has been carried out before.
     TooLate,
     OtherShardCount {
@@ -129,7 +140,7 @@ pub enum Refusal {
 impl State {
     /// Carries out a command.
     pub fn apply(&mut self, command: &Command) -> Outcome {
-        if self.last_node == 0 && !matches!(command, Command::Found { .. }) {
+        if self.last_node == 0 && !matches!(command, Command::Found { .. } | Command::Replicas(_)) {
             return Outcome::Refused(Refusal::NotFounded);
         }
         match command {
@@ -144,6 +155,7 @@ impl State {
                 }
                 Outcome::Done
             }
+            Command::Replicas(change) => self.change_replicas(change),
             Command::Once { ticket, after, command } => self.once(*ticket, *after, command),
         }
     }
@@ -176,7 +188,7 @@ impl State {
         self.last_node += 1;
         self.last_member += 1;
         self.note_change();
-        let node = Node { id: self.last_node, host: host.to_owned(), port };
+        let node = Node { id: self.last_node, host: host.to_owned(), port, epoch: 0 };
         self.nodes.push(NodeState { node, member: self.last_member, active });
         Outcome::Joining { node: self.last_node, member: self.last_member }
     }
@@ -215,6 +227,7 @@ impl State {
             return Outcome::Refused(Refusal::LastNode);
         }
         self.nodes.remove(place);
+        self.forget_replicas(node);
         self.note_change();
         Outcome::Done
     }
@@ -262,7 +275,7 @@ impl State {
 
     /// The map for the backends of a member; `None` if it does not take part.
     pub fn map(&self, member: MemberId) -> Option<ClusterMap> {
-        let me = self.active().find(|node| node.member == member)?.node.id;
+        let me = self.node_served_by(member)?;
         Some(ClusterMap {
             version: self.version,
             additions: self.additions,
@@ -275,7 +288,7 @@ impl State {
 
     /// Whether a member was removed: its number has been given, and nobody has it.
     pub fn has_removed(&self, member: MemberId) -> bool {
-        member <= self.last_member && !self.nodes.iter().any(|node| node.member == member)
+        member <= self.last_member && !self.has_member(member)
     }
 }
 
