@@ -4,9 +4,10 @@
 //! is that of the partition key.
 
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::HashKey;
-use crate::pg::{OpenRel, label};
-use pgrx::pg_sys;
+use crate::pg::partition::{self, HashKey};
+use crate::pg::{OpenRel, label, server};
+use pgrx::{Spi, pg_sys, spi};
+use std::collections::BTreeMap;
 use std::fmt;
 
 pub use crate::pg::label::DISTRIBUTED as PROVIDER;
@@ -59,6 +60,50 @@ impl Distribution {
         // Plans go by it.
         OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
     }
+}
+
+/// Whether a distributed table's partitions are shards. Those of a range- or list-partitioned one are distributed tables themselves.
+#[allow(dead_code, reason = "for shard moves and resume_node")]
+pub fn has_own_shards(table: pg_sys::Oid) -> bool {
+    partition::is_by_hash(table)
+}
+
+/// The tables to which a distributed table's shards are attached: itself, or its lowest range or list partitions. None is locked.
+#[allow(dead_code, reason = "for shard moves and resume_node")]
+pub fn shard_parents(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
+    if has_own_shards(table) {
+        return vec![table];
+    }
+    partition::below(table).into_iter().filter(|member| has_own_shards(*member)).collect()
+}
+
+/// The distributed table of a shard, or of a chunk in a shard.
+#[allow(dead_code, reason = "for shard moves and resume_node")]
+pub fn table_of_shard(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    let is_labeled = |table: &pg_sys::Oid| label::get(*table, 0, PROVIDER).is_some();
+    partition::ancestors(relation).find(is_labeled).filter(|_| !is_labeled(&relation))
+}
+
+/// Each co-location group with its shard count and the shards attached on this server. Reads only the catalog, so it needs no cluster map.
+///
+/// A group that consists of partitioned tables without partitions has no shard on any node.
+#[allow(dead_code, reason = "for shard moves and resume_node")]
+pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
+    const QUERY: &str = r"SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* (\d+)\)$')::int
+        FROM pg_seclabel l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid
+        WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 ORDER BY 1, 2";
+    let rows: Result<Vec<(String, Option<i32>)>, spi::Error> = server::with_system_names(|| {
+        Spi::connect(|client| {
+            client.select(QUERY, None, &[])?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?))).collect()
+        })
+    });
+    let mut groups: BTreeMap<(String, u32), Vec<u32>> = BTreeMap::new();
+    for (text, shard) in rows.map_err(|error| OrochiError::Internal(error.to_string()))? {
+        if let Distribution::Hash { shards, group } = Distribution::parse(&text)? {
+            groups.entry((group, shards)).or_default().extend(shard.map(i32::unsigned_abs));
+        }
+    }
+    Ok(groups.into_iter().map(|((group, shards), held)| (group, shards, held)).collect())
 }
 
 /// Registers the label provider. Once, in `_PG_init`.

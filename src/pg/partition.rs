@@ -60,6 +60,31 @@ pub fn topmost(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
     }
 }
 
+/// The parent of a partition, its parent, and so on.
+pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
+    // SAFETY: a catalog lookup that accepts any OID.
+    let above =
+        |relation: &pg_sys::Oid| unsafe { pg_sys::get_rel_relispartition(*relation) }.then(|| parent(*relation));
+    std::iter::successors(above(&relation), above)
+}
+
+/// Whether a relation is hash-partitioned. It need not be locked.
+pub fn is_by_hash(table: pg_sys::Oid) -> bool {
+    /// Anum_pg_partitioned_table_partstrat
+    const STRATEGY: i16 = 2;
+    let cache = pg_sys::SysCacheIdentifier::PARTRELID as i32;
+    // SAFETY: the column is a "char" that is never null, and is read before the row is released.
+    unsafe {
+        let row = pg_sys::SearchSysCache1(cache, table.into());
+        if row.is_null() {
+            return false;
+        }
+        let strategy = pg_sys::SysCacheGetAttr(cache, row, STRATEGY, &mut false).value() as u8;
+        pg_sys::ReleaseSysCache(row);
+        strategy == b'h'
+    }
+}
+
 /// A table with those that inherit from it, its partitions among them, theirs and so on; all are locked that way.
 pub fn family(table: pg_sys::Oid, lock: u32) -> Vec<pg_sys::Oid> {
     // SAFETY: within a transaction; the list is one of OIDs.
