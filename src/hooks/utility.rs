@@ -51,7 +51,12 @@ pub unsafe extern "C-unwind" fn process_utility(
             columnar::rewrites::check_copy(node.cast());
         }
         if tag == NodeTag::T_TransactionStmt
-            && (*node.cast::<TransactionStmt>()).kind == TransactionStmtKind::TRANS_STMT_PREPARE
+            && matches!(
+                (*node.cast::<TransactionStmt>()).kind,
+                TransactionStmtKind::TRANS_STMT_PREPARE
+                    | TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED
+                    | TransactionStmtKind::TRANS_STMT_ROLLBACK_PREPARED
+            )
         {
             reserve::require();
             cluster::transaction::before_prepare(node.cast());
