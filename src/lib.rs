@@ -45,6 +45,8 @@ pub extern "C-unwind" fn _PG_init() {
     objects::init();
     tiers::init();
     hooks::init();
+    // Last, because it discards the configured values of settings that are not defined yet.
+    pg::server::reserve_setting_prefix(c"orochi");
 }
 
 #[cfg(test)]

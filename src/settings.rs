@@ -138,7 +138,7 @@ fn boolean(text: Text, setting: &'static GucSetting<bool>, context: GucContext) 
     GucRegistry::define_bool_guc(text.name, text.short, text.long, setting, context, GucFlags::default());
 }
 
-/// Defines every setting but those that modules have defined before. Once, in `_PG_init`.
+/// Defines every setting but those that subsystems define themselves. Once, in `_PG_init`.
 pub fn init() {
     define_storage();
     define_execution();
@@ -147,7 +147,6 @@ pub fn init() {
     define_tiers();
     define_mover();
     define_workers();
-    crate::pg::server::reserve_setting_prefix(c"orochi");
     // Sessions then need not ask the operating system.
     found_processors();
 }
