@@ -12,7 +12,7 @@
 //! - [`write`]: statements that write.
 //! - [`connection`]: connections to other nodes, in the session's transaction. [`transaction`]: how that is committed on all of them.
 //! - [`snapshot`]: how queries see all of such a transaction, or nothing of it.
-//! - [`raft`]: how the nodes agree on the map, and who may ask for a change.
+//! - [`raft`]: how the nodes agree on the map, and who may ask for a change. [`fence`]: stops a superseded primary.
 //! - [`deadlock`], [`waits`]: sessions that wait for each other on different nodes.
 
 mod codec;
@@ -20,6 +20,7 @@ pub mod connection;
 pub mod deadlock;
 pub mod definition;
 mod deparse;
+pub mod fence;
 pub mod map;
 mod parameters;
 pub mod part;
@@ -38,6 +39,7 @@ pub mod write;
 pub fn init() {
     crate::pg::server::shmem::register(&map::AREA);
     transaction::register();
+    fence::register();
     deadlock::register();
     definition::register();
     connection::register();

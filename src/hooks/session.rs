@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::map;
+use crate::cluster::{fence, map};
 use crate::pg::reserve;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;
@@ -58,6 +58,10 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::hold();
             timestamps::restore();
             let plan = (*query).plannedstmt;
+            if fence::is_closed() {
+                reserve::require();
+                fence::check_plan(plan, participant::is_active());
+            }
             if statement::is_deparsed((*plan).stmt_location) {
                 statement::waive_checked_privileges(plan);
             } else if (*plan).commandType != CmdType::CMD_SELECT || (*plan).hasModifyingCTE {
@@ -95,6 +99,9 @@ pub unsafe extern "C-unwind" fn process_utility(
         if (*node).type_ == NodeTag::T_CopyStmt && !map::is_absent() {
             reserve::hold();
             reserve::require();
+            if fence::is_closed() {
+                fence::check_copy();
+            }
             guards::check_copy(node.cast(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
             serializable::set_uses_local_rows(true);
         }

@@ -28,7 +28,8 @@ const REPORT_PERIOD: Duration = Duration::from_secs(3600);
 
 /// Has the postmaster start the launcher. Only while preloading.
 pub fn register() {
-    WorkerSpec { kind: "orochi launcher", function: FUNCTION, argument: 0 }.start_with_server(RESTART_AFTER);
+    WorkerSpec { kind: "orochi launcher", function: FUNCTION, argument: 0 }
+        .start_with_server(RESTART_AFTER, services::for_recovery().is_some());
 }
 
 /// The process. Returning would end it for good, so it never does: SIGTERM and errors end it by raising.
@@ -75,6 +76,9 @@ impl Launcher {
     fn round(&mut self) {
         self.registry.release_orphans();
         self.watcher.round(self.registry, |view| view.slot != LAUNCHER);
+        if server::in_recovery() {
+            return services::for_recovery().into_iter().for_each(services::ensure);
+        }
         services::round(self.registry);
         let kicks = self.registry.take_kicks();
         self.planner.note(&kicks, clock::now());

@@ -1,7 +1,7 @@
 //! Long-running workers of subsystems, one process of each kind for the whole server.
 //!
-//! Subsystems register theirs in `_PG_init` and say when it is wanted. The launcher starts it, watches it and ends it; on a standby, where there is no
-//! launcher, a session that needs it does. Its entry function calls [`enter`], then [`Seat::turn`] at least once a second.
+//! Subsystems register theirs in `_PG_init` and say when it is wanted. The launcher starts it, watches it and ends it; on a standby,
+//! a session that needs it does, unless it is registered with [`run_in_recovery`]. Its entry function calls [`enter`], then [`Seat::turn`] at least once a second.
 
 use super::Argument;
 use super::clock;
@@ -10,7 +10,7 @@ pub use super::process::start_heartbeat;
 use super::registry::{self, LOCK, Registry, SLOTS};
 use super::slot::{Slot, State, View};
 use crate::pg::server::worker::{Failure, WorkerSpec};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// There is room for so many kinds.
@@ -39,6 +39,19 @@ pub fn register(service: Service) {
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     debug_assert!(known.len() < SERVICES);
     known.push(service);
+}
+
+/// The one service that the launcher runs on a standby too.
+static IN_RECOVERY: OnceLock<&str> = OnceLock::new();
+
+/// Has the launcher start during recovery, for this service alone. Only in `_PG_init`, before `workers::init`.
+pub fn run_in_recovery(name: &'static str) {
+    IN_RECOVERY.get_or_init(|| name);
+}
+
+/// The service that is wanted during recovery.
+pub(super) fn for_recovery() -> Option<&'static str> {
+    IN_RECOVERY.get().copied().filter(|name| all().iter().any(|service| service.name == *name && (service.wanted)()))
 }
 
 fn all() -> Vec<Service> {

@@ -17,6 +17,11 @@ use std::time::{Duration, Instant};
 /// Where the map is, seen from the data directory, which is every process's working directory.
 pub const FILE: &str = "orochi_cluster/map.json";
 
+/// Backup tools skip this file, and remove it when they restore over a data directory.
+pub const MARKER: &str = "orochi_cluster/pgsql_tmp.original";
+
+pub const RESUME_HINT: &str = "If this server is to be the node from now on, call orochi.resume_node() on it.";
+
 /// So long a statement waits for a map that another node has already.
 const CATCHING_UP: Duration = Duration::from_secs(2);
 
@@ -59,13 +64,16 @@ pub fn change<T>(change: impl FnOnce() -> T) -> T {
 struct Content {
     /// The number of the file itself, by which a copy of the data directory is known: it must not act for the node.
     inode: Option<u64>,
+    /// The map is valid only beside [`MARKER`]. False in version 0.2.0-dev.
+    #[serde(default)]
+    has_marker: bool,
     #[serde(flatten)]
     map: ClusterMap,
 }
 
 /// The bytes of a file with this number that has the map.
 pub fn to_bytes(map: &ClusterMap, inode: u64) -> serde_json::Result<Vec<u8>> {
-    serde_json::to_vec(&Content { inode: Some(inode), map: map.clone() })
+    serde_json::to_vec(&Content { inode: Some(inode), has_marker: true, map: map.clone() })
 }
 
 /// By what a file is told from the one before: it is never written in place.
@@ -84,7 +92,8 @@ pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
 
 /// The same in whichever database.
 pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    if is_absent() {
+    // pg_upgrade copies each node as it is.
+    if is_absent() || server::binary_upgrade() {
         return Ok(None);
     }
     let Some(shared) = AREA.get() else { return read(Path::new(FILE)) };
@@ -119,24 +128,26 @@ fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(wrong(&error)),
     };
-    let identity = (found.ino(), found.mtime(), found.mtime_nsec());
+    let identity = |found: &fs::Metadata| (found.ino(), found.mtime(), found.mtime_nsec());
     if let Some((known, map)) = KNOWN.with_borrow(Clone::clone)
-        && known == identity
+        && known == identity(&found)
     {
         return Ok(Some(map));
     }
-    let text = fs::read(path).map_err(|error| wrong(&error))?;
-    let Content { inode, map } = serde_json::from_slice(&text).map_err(|error| wrong(&error))?;
-    if inode.is_some_and(|inode| inode != found.ino()) {
+    // The file may be replaced at any moment, so inode and text come from one descriptor.
+    let opened = fs::File::open(path).and_then(|file| Ok((file.metadata()?, std::io::read_to_string(file)?)));
+    let (found, text) = opened.map_err(|error| wrong(&error))?;
+    let Content { inode, has_marker, map } = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
+    if inode.is_some_and(|inode| inode != found.ino()) || has_marker && !Path::new(MARKER).exists() {
         return Err(OrochiError::NotDone {
             what: format!("this server is a copy of node {}", map.me),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: "A copy of a data directory, or a standby, does not take part in the cluster.".into(),
-            hint: Some("To use it alone, remove the directory orochi_cluster from its data directory."),
+            detail: "A restored, copied, upgraded or replaced server does not take part in the cluster, nor does an unregistered standby.".into(),
+            hint: Some(RESUME_HINT),
         });
     }
     let map = Rc::new(map);
-    KNOWN.set(Some((identity, map.clone())));
+    KNOWN.set(Some((identity(&found), map.clone())));
     Ok(Some(map))
 }
 

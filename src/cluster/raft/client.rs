@@ -32,6 +32,8 @@ fn connect(until: Instant) -> io::Result<UnixStream> {
     loop {
         match UnixStream::connect(Directory::default().socket()) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+                // No worker will listen on a copy or on a server that has left.
+                Directory::default().check_startable()?;
                 std::thread::sleep(LOOK);
                 pause(until).map_err(|_| error)?;
             }
@@ -73,18 +75,22 @@ pub fn exchange(framed: &[u8], within: Duration) -> Result<Vec<u8>, OrochiError>
     ask().map_err(|error: io::Error| not_done("the cluster's worker does not answer", format!("{error}.")))
 }
 
-fn ask(request: Request, within: Duration) -> Result<Reply, OrochiError> {
+pub fn ask(request: Request, within: Duration) -> Result<Reply, OrochiError> {
     let wrong = |error: serde_json::Error| OrochiError::Internal(format!("strange message: {error}"));
     let message = Message { cluster: String::new(), from: 0, to: 0, request };
     let answer = exchange(&frame(&message).map_err(wrong)?, within)?;
     serde_json::from_slice(&answer).map_err(wrong)
 }
 
+fn unexpected(reply: &Reply) -> OrochiError {
+    OrochiError::Internal(format!("unexpected reply from the Raft worker: {reply:?}"))
+}
+
 /// What this server's member knows.
 pub fn status(within: Duration) -> Result<Status, OrochiError> {
     match ask(Request::Status, within)? {
         Reply::Status(status) => Ok(*status),
-        _ => Err(OrochiError::Internal("the cluster's worker gives a strange answer".into())),
+        reply => Err(unexpected(&reply)),
     }
 }
 
@@ -101,7 +107,7 @@ pub fn step_down(within: Duration) -> Result<Status, OrochiError> {
             "no other node leads",
             "Most nodes have to answer, and one of them to have all of the log.".into(),
         )),
-        _ => Err(OrochiError::Internal("the cluster's worker gives a strange answer".into())),
+        reply => Err(unexpected(&reply)),
     }
 }
 
@@ -113,6 +119,6 @@ pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiErro
         Reply::Unknown(why) => {
             Err(not_done("the cluster could not agree in time", format!("The last trouble: {why}.")))
         }
-        _ => Err(OrochiError::Internal("the cluster's worker gives a strange answer".into())),
+        reply => Err(unexpected(&reply)),
     }
 }

@@ -1,16 +1,18 @@
 //! What a member of the cluster keeps in its data directory, and how it tells that the directory is its own.
 //!
-//! The log's file and the note that names it are made before anything else, and never again: a member that has lost its log must not vote as if it had
-//! never voted, and a copy of a data directory must not take part beside its original. A copied file is another file, which its number and the time at
-//! which it was made show.
+//! A member that has lost its log must not vote as if it had never voted, and a copy of a data directory must not act beside its original. Two things
+//! give a copy away. Its log is another file, by inode and birth time. And tools that overwrite files in place, such as pg_rewind and pgBackRest, remove the
+//! marker, because its name is that of a temporary file.
 
-use super::state::MemberId;
+use super::state::{MemberId, State};
+use crate::cluster::fence::peers;
 use crate::cluster::map::{self, ClusterMap};
 use redb::Database;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -18,6 +20,13 @@ use std::time::UNIX_EPOCH;
 pub const DIRECTORY: &str = "orochi_cluster";
 const IDENTITY: &str = "member.json";
 const LOG: &str = "raft.redb";
+const SECRET: &str = "secret";
+/// Exists while the server must stay closed, because its node has continued without it.
+const RETIRED: &str = "retired";
+/// From `orochi_ctl`: the identity of a new standby.
+const INVITATION: &str = "invitation.json";
+/// From `orochi_ctl`: it has put this member's own files back.
+const ADOPT: &str = "pgsql_tmp.adopt";
 /// pg_basebackup passes over names that begin like this.
 const SOCKET: &str = "pgsql_tmp.socket";
 
@@ -42,6 +51,9 @@ struct Note {
     #[serde(flatten)]
     identity: Identity,
     log: Mark,
+    /// False in version 0.2.0-dev.
+    #[serde(default)]
+    has_marker: bool,
 }
 
 /// What tells a file from a copy of it.
@@ -87,22 +99,18 @@ impl Directory {
             return Err(io::Error::new(ErrorKind::AlreadyExists, "this server belongs to a cluster"));
         }
         self.remove()?;
-        fs::create_dir(&self.0)?;
-        fs::set_permissions(&self.0, Permissions::from_mode(0o700))?;
-        let log = self.0.join(LOG);
-        drop(Database::create(&log).map_err(io::Error::other)?);
-        File::open(&log)?.sync_all()?;
-        let note = Note { identity, log: Mark::of(&log)? };
-        self.replace(IDENTITY, |_| serde_json::to_vec_pretty(&note))?;
-        File::open(self.0.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
+        self.start_log(identity)
     }
 
     /// Who this server is; an error if the log is lost, or if this is a copy of a member's directory.
     pub fn identity(&self) -> io::Result<Identity> {
-        let note: Note = serde_json::from_slice(&fs::read(self.0.join(IDENTITY))?)?;
+        let note: Note = self.read(IDENTITY)?;
+        if self.is_retired() {
+            return Err(io::Error::other(format!("member {} has been replaced or removed", note.identity.member)));
+        }
         let found = Mark::of(&self.0.join(LOG))
             .map_err(|error| io::Error::new(error.kind(), format!("the log of the cluster is lost: {error}")))?;
-        if found != note.log {
+        if found != note.log || note.has_marker && !self.path(map::MARKER).exists() {
             let what = format!("this data directory is a copy of that of member {}", note.identity.member);
             return Err(io::Error::other(what));
         }
@@ -111,8 +119,12 @@ impl Directory {
 
     /// Who this server was before it lost its log, if that is what has happened.
     pub fn lost(&self) -> Option<Identity> {
-        let note: Note = serde_json::from_slice(&fs::read(self.0.join(IDENTITY)).ok()?).ok()?;
-        (!self.0.join(LOG).exists()).then_some(note.identity)
+        self.saved_identity().filter(|_| !self.path(LOG).exists())
+    }
+
+    /// The member that this directory, or its original, belongs to.
+    pub fn saved_identity(&self) -> Option<Identity> {
+        self.read(IDENTITY).ok()
     }
 
     /// Opens the log, which has to be there.
@@ -125,42 +137,133 @@ impl Directory {
         self.0.join(SOCKET)
     }
 
-    /// Gives this server's backends a new map, or none if the server takes part no more.
-    pub fn publish(&self, map: Option<&ClusterMap>) -> io::Result<()> {
-        let name = Path::new(map::FILE).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        map::change(|| match map {
-            Some(map) => self.replace(name, |inode| map::to_bytes(map, inode)),
-            None => match fs::remove_file(self.0.join(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
-            },
-        })
+    /// Writes the map and the list of members for this server's backends.
+    pub fn publish(&self, state: &State, member: MemberId) -> io::Result<()> {
+        if state.address_of(member).is_some() {
+            self.replace(peers::FILE, |_| serde_json::to_vec_pretty(&state.peers(member)))?;
+        }
+        match state.map(member) {
+            Some(map) => map::change(|| self.replace(map::FILE, |inode| map::to_bytes(&map, inode))),
+            None if state.replicas.retired.contains(&member) => self.invalidate_map(),
+            None if state.has_removed(member) => map::change(|| self.delete(map::FILE)),
+            // Until it has the log, a resumed copy keeps its invalid map.
+            None => Ok(()),
+        }
+    }
+
+    /// The map as it was last written, even if it is not valid.
+    pub fn saved_map(&self) -> Option<ClusterMap> {
+        self.read(map::FILE).ok()
+    }
+
+    fn invalidate_map(&self) -> io::Result<()> {
+        self.saved_map().map_or(Ok(()), |map| self.write_invalid_map(&map))
+    }
+
+    /// Makes every use of the cluster fail as on a copy.
+    pub fn write_invalid_map(&self, map: &ClusterMap) -> io::Result<()> {
+        map::change(|| self.replace(map::FILE, |_| map::to_bytes(map, 0)))
+    }
+
+    /// Makes this server a copy that stays closed.
+    pub fn retire(&self) -> io::Result<()> {
+        self.invalidate_map()?;
+        self.write(RETIRED, &true)
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.path(RETIRED).exists()
+    }
+
+    /// Makes a copy a new member. It never passes for a server of its own meanwhile.
+    pub fn rejoin(&self, identity: Identity) -> io::Result<()> {
+        self.retire()?;
+        [LOG, SECRET].into_iter().try_for_each(|name| self.delete(name))?;
+        self.start_log(identity)?;
+        self.delete(RETIRED)
+    }
+
+    fn start_log(&self, identity: Identity) -> io::Result<()> {
+        self.write(map::MARKER, &true)?;
+        drop(Database::create(self.path(LOG)).map_err(io::Error::other)?);
+        File::open(self.path(LOG))?.sync_all()?;
+        self.stamp(identity)
+    }
+
+    /// Declares the present log to be this member's own.
+    fn stamp(&self, identity: Identity) -> io::Result<()> {
+        self.write(map::MARKER, &true)?;
+        self.write(IDENTITY, &Note { identity, log: Mark::of(&self.path(LOG))?, has_marker: true })
+    }
+
+    /// Whether there is work for the Raft worker.
+    pub fn is_in_use(&self) -> bool {
+        self.is_member() || self.path(INVITATION).exists()
+    }
+
+    /// An error unless the worker can start a member.
+    pub fn check_startable(&self) -> io::Result<()> {
+        if [INVITATION, ADOPT].iter().any(|name| self.path(name).exists()) { Ok(()) } else { self.identity().map(drop) }
+    }
+
+    /// Takes up what `orochi_ctl` has left, and migrates a directory of version 0.2.0-dev.
+    pub fn prepare(&self) -> io::Result<()> {
+        if self.path(INVITATION).exists() {
+            self.delete(LOG)?;
+            self.start_log(self.read(INVITATION)?)?;
+            return self.delete(INVITATION);
+        }
+        let note: Note = self.read(IDENTITY)?;
+        if self.path(ADOPT).exists() || !note.has_marker && self.identity().is_ok() {
+            self.stamp(note.identity)?;
+            self.delete(ADOPT)?;
+        }
+        Ok(())
     }
 
     /// Makes this server one that belongs to no cluster.
     pub fn remove(&self) -> io::Result<()> {
         // Without this file the others mean nothing.
-        for name in [IDENTITY, LOG] {
-            match fs::remove_file(self.0.join(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
+        [IDENTITY, LOG].into_iter().try_for_each(|name| self.delete(name))?;
         match map::change(|| fs::remove_dir_all(&self.0)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
+    /// `name` may begin with the directory's own name.
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.join(Path::new(name).file_name().unwrap_or_default())
+    }
+
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
+        Ok(serde_json::from_slice(&fs::read(self.path(name))?)?)
+    }
+
+    pub fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        self.replace(name, |_| serde_json::to_vec_pretty(value))
+    }
+
+    pub fn delete(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.path(name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| File::open(&self.0)?.sync_all()),
+        }
+    }
+
     /// Writes a file so that it is there as a whole or not at all, also after the machine has failed.
     fn replace(&self, name: &str, content: impl FnOnce(u64) -> serde_json::Result<Vec<u8>>) -> io::Result<()> {
-        let new = self.0.join(format!("{name}.new"));
+        if !self.0.exists() {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            File::open(self.0.join(".."))?.sync_all()?;
+        }
+        let new = self.path(&format!("{name}.new"));
         let mut file = File::create(&new)?;
         file.set_permissions(Permissions::from_mode(0o600))?;
         let inode = file.metadata()?.ino();
         file.write_all(&content(inode)?)?;
         file.sync_all()?;
-        fs::rename(&new, self.0.join(name))?;
+        fs::rename(&new, self.path(name))?;
         File::open(&self.0)?.sync_all()
     }
 }

@@ -3,6 +3,7 @@
 use super::directory::Directory;
 use super::message::{Beat, Other};
 use super::view;
+use crate::cluster::map::{self, RESUME_HINT};
 use crate::monitor::health::{HealthRow, Status};
 use std::time::Duration;
 
@@ -15,12 +16,16 @@ const STUCK_MS: u64 = 5_000;
 /// Checks that this server takes part, that most nodes can be reached, and which cannot.
 pub fn check(rows: &mut Vec<HealthRow>) {
     let directory = Directory::default();
+    if !directory.is_member() && map::of_server().is_err() {
+        let row = HealthRow::new(CHECK, Status::Fail, "This server was a node before it was upgraded.");
+        return rows.push(row.hint(RESUME_HINT));
+    }
     if !directory.is_member() {
         return rows.push(HealthRow::new(CHECK, Status::Ok, "This server is alone."));
     }
     if let Err(error) = directory.identity() {
         let row = HealthRow::new(CHECK, Status::Fail, format!("This server cannot take part: {error}."));
-        return rows.push(row.hint("Have a working node remove it with orochi.remove_node(), and add a new server."));
+        return rows.push(row.hint(RESUME_HINT));
     }
     let status = match view::status(QUESTION) {
         Ok(Some(status)) => status,
@@ -38,7 +43,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
             nodes.len()
         );
         rows.push(
-            HealthRow::new(CHECK, Status::Fail, detail).hint("Start the others, or mend the network between them."),
+            HealthRow::new(CHECK, Status::Fail, detail).hint("Start the other servers or repair the network. If they are lost, restore them and call orochi.resume_node() on every node."),
         );
     } else if status.beat.leader.is_none() {
         rows.push(
@@ -49,15 +54,15 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     }
     rows.extend(away.map(|node| {
         let row = HealthRow::new(CHECK, Status::Warn, node.detail.clone()).object(format!("node {}", node.node));
-        row.hint("Start its server, or look at pg_hba.conf and the network between the nodes.")
+        row.hint("Start its server, and check pg_hba.conf and the network. If it has moved, call orochi.update_node(); if it is lost, restore it and call orochi.resume_node() there.")
     }));
-    for other in status.others.iter().filter(|other| nodes.iter().any(|node| node.node == other.node && node.reachable))
-    {
+    for other in status.others.iter().filter(|other| view::beat_of(&status, other.member).is_some()) {
         let row = |(detail, hint)| {
             HealthRow::new(CHECK, Status::Warn, detail).object(format!("node {}", other.node)).hint(hint)
         };
         rows.extend(troubles(other, &status.beat).into_iter().map(row));
     }
+    super::failover::status::check(&status, rows);
 }
 
 /// What is wrong with a node that answers, and what to do.
@@ -97,6 +102,7 @@ mod unit {
             applied,
             version: 1,
             release: release.into(),
+            replication: Default::default(),
         };
         let found = |applied, release, stuck| {
             let (address, heard) = (Address { host: "db2".into(), port: 5432 }, Some((beat(applied, release), 0)));

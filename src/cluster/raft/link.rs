@@ -18,7 +18,7 @@ const STATEMENT: &CStr =
 
 /// There are several messages a second, which nobody wants to find in the server's log.
 const OPTIONS: &str = "-c search_path=pg_catalog -c statement_timeout=60s -c default_transaction_read_only=off -c log_statement=none \
-    -c log_min_duration_statement=-1 -c log_duration=off";
+    -c log_min_duration_statement=-1 -c log_duration=off -c default_transaction_isolation=read\\ committed -c idle_session_timeout=0";
 
 /// The connection parameters of members.
 pub fn parameters<'a>(

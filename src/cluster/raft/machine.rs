@@ -3,7 +3,6 @@
 use super::log::{APPLIED, Store, failed};
 use super::state::{MemberId, Outcome, State};
 use super::types::{Address, Entry, LogId, Membership, Storage, Types};
-use crate::cluster::map::ClusterMap;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use serde::{Deserialize, Serialize};
@@ -27,25 +26,24 @@ struct StoredSnapshot {
     state: State,
 }
 
-/// Gives the server's backends a new map, or none if the server takes part no more.
-pub type Publish = Arc<dyn Fn(Option<&ClusterMap>) -> io::Result<()> + Send + Sync>;
+/// Passes a new state on to the server's backends.
+pub type Publish = Arc<dyn Fn(&State) -> io::Result<()> + Send + Sync>;
 
 /// The state machine of a member. Everything is on disk before it is answered.
 #[derive(Clone)]
 pub struct Machine {
     store: Store,
     publish: Publish,
-    member: MemberId,
     applied: Arc<Mutex<Applied>>,
 }
 
 impl Machine {
     /// Goes on where the member has stopped.
-    pub fn open(store: Store, publish: Publish, member: MemberId) -> io::Result<Self> {
+    pub fn open(store: Store, publish: Publish) -> io::Result<Self> {
         let applied: Applied = store.value(APPLIED)?.unwrap_or_default();
-        let machine = Self { store, publish, member, applied: Arc::default() };
+        let machine = Self { store, publish, applied: Arc::default() };
         // A crash may have come between the two.
-        (machine.publish)(applied.state.map(member).as_ref())?;
+        (machine.publish)(&applied.state)?;
         *machine.lock() = applied;
         Ok(machine)
     }
@@ -59,7 +57,11 @@ impl Machine {
         self.lock().clone()
     }
 
-    #[cfg(test)]
+    /// Reads the state without copying it.
+    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.lock().state)
+    }
+
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -67,7 +69,7 @@ impl Machine {
     /// Goes on with what is on disk already.
     fn go_on(&self, applied: Applied) -> io::Result<()> {
         if applied.state.version != self.lock().state.version {
-            (self.publish)(applied.state.map(self.member).as_ref())?;
+            (self.publish)(&applied.state)?;
         }
         *self.lock() = applied;
         Ok(())

@@ -1,19 +1,30 @@
-//! A member at work: answers messages, and, while it leads, brings the consensus' members in line with the nodes that were agreed on.
+//! A running Raft member: answers messages and forwards proposals. Its tasks are [`heartbeat`], [`leader`] and [`failover`].
+
+mod failover;
+mod heartbeat;
+mod leader;
+
+pub use failover::TICK;
 
 use super::directory::{Directory, Identity};
+use super::failover::Exchange;
 use super::log::Store;
 use super::machine::{Machine, Publish};
-use super::message::{Beat, Message, Other, Reply, Request, Role, Status};
-use super::network::{Channels, Network, Way};
-use super::runtime::{Instant, JoinHandle, sleep, spawn, timeout};
-use super::state::{Command, MemberId, NodeState};
+use super::message::{Beat, Departure, Message, Other, Reply, Request, Role, Status};
+use super::network::{Channels, Network};
+use super::runtime::{Instant, JoinHandle, lock, sleep, spawn, timeout};
+use super::state::replicas::{Change, Relocation};
+use super::state::{Command, MemberId};
 use super::types::{Address, LogId, Metrics, Raft};
+use crate::cluster::fence::peers::Peer;
+use failover::Failover;
+use heartbeat::Heard;
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
+use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Times of a member.
@@ -47,20 +58,8 @@ impl Default for Pace {
     }
 }
 
-/// How long changing the members may take before it is looked at anew.
-const CHANGE: Duration = Duration::from_secs(10);
-
 /// The name of a value in the store: how often the member has started.
 const STARTS: &str = "starts";
-
-/// What is known of another member.
-#[derive(Clone, Default)]
-struct Heard {
-    beat: Option<(Beat, Instant)>,
-    /// Since when it has applied nothing, though this member is further.
-    stuck: Option<Instant>,
-    trouble: Option<String>,
-}
 
 /// A member of the cluster. Clones are the same member.
 #[derive(Clone)]
@@ -72,7 +71,11 @@ pub struct Member<C: Channels> {
     pace: Pace,
     heard: Arc<Mutex<BTreeMap<MemberId, Heard>>>,
     /// Another member has said that this one was removed.
-    removed: Arc<Mutex<bool>>,
+    departure: Arc<Mutex<Option<Departure>>>,
+    /// New addresses that Raft has not applied yet.
+    relocations: Arc<Mutex<BTreeMap<MemberId, Relocation>>>,
+    failover: Arc<Mutex<Failover>>,
+    exchange: Arc<Mutex<Exchange>>,
     /// How often this member has started, and how many tickets it has given since.
     tickets: Arc<Mutex<(u64, u64)>>,
     /// It leads, and waits for another one to do so: what it wrote would keep the others from an election.
@@ -96,14 +99,6 @@ impl Drop for Task {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn address(node: &NodeState) -> Address {
-    Address { host: node.node.host.clone(), port: node.node.port }
-}
-
 fn config(cluster: &str, pace: Pace) -> io::Result<Arc<Config>> {
     let milliseconds = |time: Duration| time.as_millis() as u64;
     let config = Config {
@@ -120,25 +115,34 @@ fn config(cluster: &str, pace: Pace) -> io::Result<Arc<Config>> {
     config.validate().map(Arc::new).map_err(io::Error::other)
 }
 
-/// Whether a member has all of the leader's log, whose metrics these are.
-fn has_log(metrics: &Metrics, member: MemberId) -> bool {
-    let reached = metrics.replication.as_ref().and_then(|all| all.get(&member).copied().flatten());
-    reached.is_some_and(|entry| Some(entry.index) >= metrics.last_log_index)
-}
-
 impl<C: Channels> Member<C> {
     /// Goes on where this member has stopped.
-    pub async fn start(directory: &Directory, channels: C, pace: Pace) -> io::Result<Self> {
+    pub async fn start(
+        directory: &Directory,
+        channels: C,
+        exchange: Arc<Mutex<Exchange>>,
+        pace: Pace,
+    ) -> io::Result<Self> {
         let (identity, store, files) = (directory.identity()?, Store::new(directory.log()?)?, directory.clone());
-        Self::resume(identity, store, Arc::new(move |map| files.publish(map)), channels, pace).await
+        let member = identity.member;
+        Self::resume(identity, store, Arc::new(move |state| files.publish(state, member)), channels, exchange, pace)
+            .await
     }
 
     /// Goes on with what was found on the disk.
-    async fn resume(identity: Identity, store: Store, publish: Publish, channels: C, pace: Pace) -> io::Result<Self> {
+    async fn resume(
+        identity: Identity,
+        store: Store,
+        publish: Publish,
+        channels: C,
+        exchange: Arc<Mutex<Exchange>>,
+        pace: Pace,
+    ) -> io::Result<Self> {
         let identity = Arc::new(identity);
         let starts = store.value::<u64>(STARTS)?.unwrap_or(0) + 1;
         store.set_value(STARTS, &starts)?;
-        let machine = Machine::open(store.clone(), publish, identity.member)?;
+        let machine = Machine::open(store.clone(), publish)?;
+        let failover = Arc::new(Mutex::new(Failover::load(&store, identity.member)?));
         let network = Network::new(identity.cluster.clone(), identity.member, channels);
         let config = config(&identity.cluster, pace)?;
         let raft = Raft::new(identity.member, config, network.clone(), store, machine.clone());
@@ -150,16 +154,16 @@ impl<C: Channels> Member<C> {
             network,
             pace,
             heard: Arc::default(),
-            removed: Arc::default(),
+            departure: Arc::default(),
+            relocations: Arc::default(),
+            failover,
+            exchange,
             tickets: Arc::new(Mutex::new((starts, 0))),
             makes_way: Arc::default(),
             led: Arc::new(Mutex::new(Instant::now())),
         };
-        if let Some((host, port)) = member.identity.founder.clone()
-            && !member.raft.is_initialized().await.map_err(io::Error::other)?
-        {
-            let first = BTreeMap::from([(member.identity.member, Address { host, port })]);
-            member.raft.initialize(first).await.map_err(io::Error::other)?;
+        if let Some((host, port)) = member.identity.founder.clone() {
+            member.initialize(Address { host, port }).await?;
         }
         Ok(member)
     }
@@ -169,23 +173,20 @@ impl<C: Channels> Member<C> {
     }
 
     /// Runs until this member was removed, or fails.
-    pub async fn run(&self) -> io::Result<()> {
-        let (listener, leader) = (self.clone(), self.clone());
-        let listening = Task::spawn(async move { listener.listen_to_others().await });
-        let leading = Task::spawn(async move {
-            loop {
-                leader.lead().await;
-                sleep(leader.pace.look).await;
-            }
-        });
+    pub async fn run(&self) -> io::Result<Departure> {
+        let tasks = [
+            Task::spawn(self.clone().watch_others()),
+            Task::spawn(self.clone().lead()),
+            Task::spawn(self.clone().supervise()),
+        ];
         let result = loop {
             if let Err(error) = self.metrics().running_state {
                 break Err(io::Error::other(error));
             }
-            if *lock(&self.removed) {
-                break Ok(());
+            if let Some(departure) = *lock(&self.departure) {
+                break Ok(departure);
             }
-            if listening.0.is_finished() || leading.0.is_finished() {
+            if tasks.iter().any(|task| task.0.is_finished()) {
                 break Err(io::Error::other("a task of the cluster's worker has ended"));
             }
             sleep(self.pace.look).await;
@@ -202,7 +203,8 @@ impl<C: Channels> Member<C> {
             return Reply::Misdirected(format!("member {member} of another cluster, or another member, is here"));
         }
         if !is_session && self.has_left(message.from) {
-            return Reply::Removed;
+            let is_retired = self.machine.read(|state| state.replicas.retired.contains(&message.from));
+            return if is_retired { Reply::Retired } else { Reply::Removed };
         }
         match message.request {
             Request::Append(request) => {
@@ -223,19 +225,30 @@ impl<C: Channels> Member<C> {
             }
             Request::Beat => Reply::Beat(self.beat()),
             Request::Status => Reply::Status(Box::new(self.status())),
-            Request::Leave if is_session => {
-                *lock(&self.removed) = true;
+            Request::Lease { epoch, duration } => self.grant_lease(message.from, epoch, duration),
+            Request::Relocate(relocations) => {
+                relocations.into_iter().for_each(|relocation| self.note_relocation(relocation, is_session));
+                Reply::Done
+            }
+            Request::Switchover { primary, epoch, within } => self.request_switchover(primary, epoch, within).await,
+            _ if !is_session => Reply::Misdirected("only a session of the same server can request that".into()),
+            Request::Leave => {
+                self.depart(Departure::Removed);
                 Reply::Removed
             }
-            Request::StepDown if is_session => {
+            Request::Retire => {
+                self.depart(Departure::Retired);
+                Reply::Retired
+            }
+            Request::StepDown => {
                 let metrics = self.metrics();
                 if metrics.state == ServerState::Leader {
                     self.make_way(&metrics).await;
                 }
                 Reply::Status(Box::new(self.status()))
             }
-            Request::Leave | Request::StepDown => {
-                Reply::Misdirected("only a session of the same server can say that".into())
+            Request::Initialize(address) => {
+                self.initialize(address).await.map_or_else(|error| Reply::Unknown(error.to_string()), |()| Reply::Done)
             }
         }
     }
@@ -258,14 +271,16 @@ impl<C: Channels> Member<C> {
         let membership = metrics.membership_config;
         let is_settled = *membership.log_id() <= metrics.last_applied;
         is_settled
-            && self.machine.applied().state.has_removed(member)
+            && self.machine.read(|state| state.has_removed(member))
             && membership.membership().get_node(&member).is_none()
     }
 
     /// Has a command carried out by the leader. Who asks for a session also waits until this server's backends see what came of it.
     async fn propose(&self, command: &Command, within: Duration, for_session: bool) -> Reply {
         let until = Instant::now() + within;
-        let command = if for_session { &self.once(command) } else { command };
+        // Tickets need a founded cluster.
+        let is_first = matches!(command, Command::Replicas(Change::Restore(_)));
+        let command = if for_session && !is_first { &self.once(command) } else { command };
         let mut trouble = "there is no leader".to_owned();
         while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
             if self.makes_way.load(Ordering::Relaxed) {
@@ -285,7 +300,16 @@ impl<C: Channels> Member<C> {
                         Some((leader, address)) if leader != self.identity.member => {
                             let request =
                                 Request::Propose { command: command.clone(), within: left.as_millis() as u64 };
-                            let asked = timeout(left, self.network.to(leader, &address).ask(request)).await;
+                            let way = self.network.to(leader, &address);
+                            let wait = self.raft.wait(None);
+                            let is_replaced =
+                                |metrics: &Metrics| metrics.current_leader.is_some_and(|new| new != leader);
+                            // A frozen leader would never answer.
+                            let asked = tokio::select! {
+                                biased;
+                                asked = timeout(left, way.ask(request)) => asked,
+                                Ok(_) = wait.metrics(is_replaced, "another leader") => continue,
+                            };
                             match asked {
                                 Ok(Ok(reply)) => reply,
                                 Ok(Err(error)) => Reply::Unknown(error.to_string()),
@@ -344,151 +368,50 @@ impl<C: Channels> Member<C> {
             leader: metrics.current_leader,
             last_entry: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.map_or(0, |entry| entry.index),
-            version: self.machine.applied().state.version,
+            version: self.machine.read(|state| state.version),
+            replication: self.replication(),
             release: env!("CARGO_PKG_VERSION").into(),
         }
     }
 
     fn status(&self) -> Status {
-        let metrics = self.metrics();
-        let (heard, nodes) = (lock(&self.heard).clone(), self.machine.applied().state.nodes);
-        let other = |node: &NodeState| {
-            let Heard { beat, stuck, trouble } = heard.get(&node.member).cloned().unwrap_or_default();
-            let heard = beat.map(|(beat, at)| (beat, at.elapsed().as_millis() as u64));
+        let (metrics, me) = (self.metrics(), self.identity.member);
+        let (heard, state) = (lock(&self.heard).clone(), self.machine.applied().state);
+        let peers = state.peers(me);
+        let other = |peer: &Peer| {
+            let Heard { beat, at, stuck, trouble } = heard.get(&peer.member).cloned().unwrap_or_default();
+            let heard = beat.map(|beat| (beat, at.elapsed().as_millis() as u64));
             let stuck = stuck.map_or(0, |since| since.elapsed().as_millis() as u64);
-            Other { member: node.member, node: node.node.id, address: address(node), heard, stuck, trouble }
+            Other { member: peer.member, node: peer.node.unwrap_or(0), address: peer.into(), heard, stuck, trouble }
         };
-        let is_me = |node: &&NodeState| node.member == self.identity.member;
         Status {
-            member: self.identity.member,
-            node: nodes.iter().find(is_me).filter(|node| node.active).map(|node| node.node.id),
+            member: me,
+            node: peers.node,
             beat: self.beat(),
             confirmed: metrics.millis_since_quorum_ack,
             snapshot: metrics.snapshot.map(|entry| entry.index),
-            voters: metrics.membership_config.membership().voter_ids().collect(),
-            others: nodes.iter().filter(|node| !is_me(node)).map(other).collect(),
+            voters: self.voters().into_iter().collect(),
+            others: peers.members.iter().filter(|peer| peer.member != me).map(other).collect(),
+            joining: state.nodes.iter().filter(|node| !node.active).map(|node| node.member).collect(),
+            machines: state.replicas.machines,
+            peers,
         }
     }
 
-    /// All members but this one, by their addresses.
-    fn others(&self) -> Vec<(MemberId, Address)> {
-        let nodes = self.machine.applied().state.nodes;
-        let others = nodes.into_iter().filter(|node| node.member != self.identity.member);
-        others.map(|node| (node.member, address(&node))).collect()
+    fn voters(&self) -> BTreeSet<MemberId> {
+        self.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
     }
 
-    /// Asks the other members how they are, again and again.
-    async fn listen_to_others(&self) {
-        let mut asked: BTreeMap<MemberId, (Address, Task)> = BTreeMap::new();
-        loop {
-            let others: BTreeMap<_, _> = self.others().into_iter().collect();
-            asked.retain(|member, (address, task)| others.get(member) == Some(address) && !task.0.is_finished());
-            lock(&self.heard).retain(|member, _| others.contains_key(member));
-            self.network.keep(|member| others.contains_key(&member));
-            for (member, address) in others {
-                let way = self.network.to(member, &address);
-                let me = self.clone();
-                asked.entry(member).or_insert_with(|| (address, Task::spawn(async move { me.listen_to(way).await })));
-            }
-            sleep(self.pace.beat).await;
-        }
+    fn depart(&self, departure: Departure) {
+        *lock(&self.departure) = Some(departure);
     }
 
-    async fn listen_to(&self, way: Way<C::Channel>) {
-        loop {
-            let answer = timeout(3 * self.pace.beat, way.ask(Request::Beat)).await;
-            let trouble = match answer {
-                Ok(Ok(Reply::Beat(beat))) => {
-                    let (is_behind, now) = (beat.applied < self.beat().applied, Instant::now());
-                    let mut all = lock(&self.heard);
-                    let heard = all.entry(way.target).or_default();
-                    let is_same = heard.trouble.is_none()
-                        && heard.beat.as_ref().is_some_and(|(last, _)| last.applied == beat.applied);
-                    let stuck = is_behind.then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
-                    *heard = Heard { beat: Some((beat, now)), stuck, trouble: None };
-                    None
-                }
-                Ok(Ok(Reply::Removed)) => {
-                    *lock(&self.removed) = true;
-                    None
-                }
-                Ok(Ok(_)) => Some("it gives a strange answer".to_owned()),
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some("it does not answer".to_owned()),
-            };
-            if trouble.is_some() {
-                lock(&self.heard).entry(way.target).or_default().trouble = trouble;
-            }
-            sleep(self.pace.beat).await;
+    /// Makes this member the only voter of a new Raft group.
+    async fn initialize(&self, address: Address) -> io::Result<()> {
+        if !self.raft.is_initialized().await.map_err(io::Error::other)? {
+            self.raft.initialize(BTreeMap::from([(self.identity.member, address)])).await.map_err(io::Error::other)?;
         }
-    }
-
-    /// One step towards members that are the nodes, if this member leads.
-    async fn lead(&self) {
-        let metrics = self.metrics();
-        if metrics.state != ServerState::Leader {
-            return;
-        }
-        let state = self.machine.applied().state;
-        if let (true, Some((host, port))) = (state.nodes.is_empty(), self.identity.founder.clone()) {
-            let database = self.identity.database.clone();
-            let _ = timeout(CHANGE, self.raft.client_write(Command::Found { database, host, port })).await;
-            return;
-        }
-        let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<MemberId> = membership.voter_ids().collect();
-        // Who has removed itself leads on until the others do without it, but must not change the members again.
-        if membership.get_node(&self.identity.member).is_none() {
-            return;
-        }
-        if state.has_removed(self.identity.member) && voters.len() > 1 {
-            // The next one removes it. A leader that removed itself and failed on the way could keep the others from having one: they
-            // might need its vote, which it does not give to those who have not heard of its end.
-            return self.make_way(&metrics).await;
-        }
-        let unwanted = |member: &MemberId| state.has_removed(*member);
-        if let Some(voter) = voters.iter().copied().find(unwanted) {
-            return self.change(ChangeMembers::RemoveVoters(BTreeSet::from([voter])), false).await;
-        }
-        if let Some(learner) = membership.nodes().map(|(member, _)| *member).find(unwanted) {
-            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), false).await;
-        }
-        let Some(joining) = state.nodes.iter().find(|node| !node.active) else { return };
-        let member = joining.member;
-        if voters.contains(&member) {
-            let _ = timeout(CHANGE, self.raft.client_write(Command::Activate { member })).await;
-        } else if membership.get_node(&member).is_none() {
-            self.change(ChangeMembers::AddNodes(BTreeMap::from([(member, address(joining))])), true).await;
-        } else {
-            // It votes when it has the log, or the cluster could agree on nothing until then.
-            if has_log(&metrics, member) {
-                self.change(ChangeMembers::AddVoterIds(BTreeSet::from([member])), true).await;
-            }
-        }
-    }
-
-    /// Has another member lead: openraft hands nothing over, so this one falls silent until the others have elected one.
-    async fn make_way(&self, metrics: &Metrics) {
-        let membership = metrics.membership_config.membership();
-        if membership.voter_ids().any(|voter| voter != self.identity.member && has_log(metrics, voter)) {
-            let config = self.raft.runtime_config();
-            config.heartbeat(false);
-            config.elect(false);
-            self.makes_way.store(true, Ordering::Relaxed);
-            let until = Instant::now() + 4 * self.pace.election.1;
-            let is_replaced = || self.metrics().current_leader.is_some_and(|leader| leader != self.identity.member);
-            while Instant::now() < until && !is_replaced() {
-                sleep(self.pace.look / 4).await;
-            }
-            self.makes_way.store(false, Ordering::Relaxed);
-            config.heartbeat(true);
-            config.elect(true);
-        }
-    }
-
-    /// Changes who is a member. What fails is tried again with the next look.
-    async fn change(&self, change: ChangeMembers<MemberId, Address>, retain: bool) {
-        let _ = timeout(CHANGE, self.raft.change_membership(change, retain)).await;
+        Ok(())
     }
 }
 

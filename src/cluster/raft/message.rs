@@ -1,7 +1,9 @@
 //! What members ask of each other, and sessions of the worker of their server. A message is JSON behind its length.
 
+use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
+use crate::cluster::fence::peers::Peers;
 use crate::cluster::map::NodeId;
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
@@ -9,6 +11,8 @@ use openraft::raft::{
     VoteResponse,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A longer message is refused.
 pub const LIMIT: usize = 64 << 20;
@@ -42,6 +46,23 @@ pub enum Request {
     Leave,
     /// Another member is to lead, if this one does. Only sessions of its server say so.
     StepDown,
+    /// A primary's heartbeat, which asks its standby not to be promoted for a time.
+    Lease {
+        epoch: u64,
+        duration: Duration,
+    },
+    /// New addresses that Raft has not applied yet.
+    Relocate(Vec<Relocation>),
+    /// From a session: stops the member and detaches the server.
+    Retire,
+    /// Asks a primary to hand its node to its standby, if that is ready in time. Other members pass it on.
+    Switchover {
+        primary: MemberId,
+        epoch: u64,
+        within: Duration,
+    },
+    /// From a session: starts a Raft group with this member, at this address.
+    Initialize(Address),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,6 +83,39 @@ pub enum Reply {
     Removed,
     /// The message is not for this member.
     Misdirected(String),
+    Lease {
+        duration: Duration,
+        beat: Beat,
+    },
+    /// The sender has been removed, and its node continues without it.
+    Retired,
+    Done,
+}
+
+/// Why a member has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// The server continues alone.
+    Removed,
+    /// The server is now a detached copy of its node.
+    Retired,
+}
+
+/// A member's part in replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    pub machine: String,
+    pub in_recovery: bool,
+    /// WAL flushed by a primary, or replayed by a standby.
+    pub position: u64,
+    /// The members that it has not heard from for the failover timeout.
+    pub missing: Vec<MemberId>,
+    /// The epoch in which it acts as a primary.
+    pub serves: Option<u64>,
+    /// The epoch whose leases it has given up.
+    pub resigned_from: Option<u64>,
+    /// The bytes that each streaming standby has yet to replay.
+    pub lags: BTreeMap<MemberId, u64>,
 }
 
 /// How a member is.
@@ -77,6 +131,8 @@ pub struct Beat {
     /// The version of Orochi that it runs.
     #[serde(default)]
     pub release: String,
+    #[serde(default)]
+    pub replication: Replication,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,13 +165,19 @@ pub struct Status {
     pub confirmed: Option<u64>,
     pub snapshot: Option<u64>,
     pub voters: Vec<MemberId>,
+    /// Including standbys and witnesses.
     pub others: Vec<Other>,
+    /// Nodes that are not active yet.
+    pub joining: Vec<MemberId>,
+    pub machines: BTreeMap<MemberId, String>,
+    pub peers: Peers,
 }
 
 /// What a member knows of another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Other {
     pub member: MemberId,
+    /// 0 for a witness.
     pub node: NodeId,
     pub address: Address,
     /// What it has said last, and how many milliseconds ago.

@@ -4,9 +4,11 @@
 //! - [`log`], [`machine`], [`network`], [`types`]: what openraft needs. [`runtime`]: what it runs on. [`directory`]: the files of a member.
 //! - [`member`]: a member at work. [`worker`]: its process. [`link`]: its connections to others, which carry each [`message`].
 //! - [`client`]: how sessions ask the worker. [`membership`], [`groups`]: what they want of it. [`view`], [`sql`], [`health`]: what it tells.
+//! - [`failover`]: standbys. [`voters`]: one vote per machine. [`resume`]: how restored, copied and upgraded servers rejoin.
 
 pub mod client;
 pub mod directory;
+mod failover;
 pub mod groups;
 mod health;
 mod link;
@@ -16,11 +18,13 @@ mod member;
 pub mod membership;
 mod message;
 mod network;
+mod resume;
 mod runtime;
 mod sql;
 pub mod state;
 mod types;
 mod view;
+mod voters;
 mod worker;
 
 pub use groups::ensure_group;
@@ -30,4 +34,5 @@ pub use membership::{Tables, set_tables};
 pub fn register() {
     worker::register();
     crate::monitor::health::register(health::check);
+    resume::register();
 }

@@ -1,7 +1,7 @@
 //! How the consensus reaches other members.
 
 use super::message::{Message, Reply, Request};
-use super::runtime::{JoinHandle, spawn};
+use super::runtime::{JoinHandle, lock, spawn};
 use super::state::MemberId;
 use super::types::{Address, Types};
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
@@ -13,7 +13,7 @@ use openraft::raft::{
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A member that could not be reached is tried again this much later.
@@ -38,6 +38,7 @@ pub struct Network<C: Channels> {
     channels: C,
     /// The channels of the consensus: each vote would make a new connection otherwise, and each leader some.
     open: Arc<Mutex<Open<C::Channel>>>,
+    addresses: Arc<Mutex<BTreeMap<MemberId, Address>>>,
 }
 
 /// Channels by their members, with the addresses that they lead to.
@@ -56,24 +57,44 @@ pub struct Way<C> {
 }
 
 /// The way of the consensus to one of them.
-pub struct Client<C> {
-    way: Way<C>,
+pub struct Client<C: Channels> {
+    network: Network<C>,
+    address: Address,
+    way: Way<C::Channel>,
     /// What was asked last, and is not answered yet.
     pending: Option<(Vec<u8>, Coming)>,
 }
 
 impl<C: Channels> Network<C> {
     pub fn new(cluster: String, me: MemberId, channels: C) -> Self {
-        Self { cluster, me, channels, open: Arc::default() }
+        Self { cluster, me, channels, open: Arc::default(), addresses: Arc::default() }
     }
 
-    /// Closes the channels to all but these members.
-    pub fn keep(&self, wanted: impl Fn(MemberId) -> bool) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).retain(|member, _| wanted(*member));
+    /// Sets the current addresses of all other members, and closes the channels to former ones.
+    pub fn set_addresses(&self, addresses: BTreeMap<MemberId, Address>) {
+        lock(&self.open).retain(|member, _| addresses.contains_key(member));
+        *lock(&self.addresses) = addresses;
     }
 
-    pub fn to(&self, target: MemberId, address: &Address) -> Way<C::Channel> {
-        Way { cluster: self.cluster.clone(), me: self.me, target, channel: self.channels.open(address) }
+    pub fn address_of(&self, member: MemberId) -> Option<Address> {
+        lock(&self.addresses).get(&member).cloned()
+    }
+
+    /// A new channel. Raft's membership has the address at which a member joined, which counts only if no other is known.
+    pub fn to(&self, target: MemberId, joined_at: &Address) -> Way<C::Channel> {
+        let channel = self.channels.open(self.address_of(target).as_ref().unwrap_or(joined_at));
+        Way { cluster: self.cluster.clone(), me: self.me, target, channel }
+    }
+
+    /// The channel that all of openraft's clients for a member share.
+    fn shared(&self, target: MemberId, address: &Address) -> Way<C::Channel> {
+        let mut open = lock(&self.open);
+        let way = match open.get(&target).filter(|(known, _)| known == address) {
+            Some((_, channel)) => Way { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() },
+            None => self.to(target, address),
+        };
+        open.insert(target, (address.clone(), way.channel.clone()));
+        way
     }
 }
 
@@ -96,10 +117,14 @@ fn read(answer: &[u8]) -> io::Result<Reply> {
     }
 }
 
-impl<C: Channel> Client<C> {
+impl<C: Channels> Client<C> {
     /// Asks the member something. A leader waits for an answer as long as for its next heartbeat, and asks the same again. It then gets the answer to the
     /// first message: where answers take longer, there would never be one.
     async fn ask(&mut self, request: Request) -> io::Result<Reply> {
+        if let Some(address) = self.network.address_of(self.way.target).filter(|address| *address != self.address) {
+            (self.way, self.pending) = (self.network.shared(self.way.target, &address), None);
+            self.address = address;
+        }
         let message = self.way.message(request)?;
         let (_, answer) = match &mut self.pending {
             Some(pending) if pending.0 == message => pending,
@@ -115,16 +140,11 @@ impl<C: Channel> Client<C> {
 }
 
 impl<C: Channels> RaftNetworkFactory<Types> for Network<C> {
-    type Network = Client<C::Channel>;
+    type Network = Client<C>;
 
     async fn new_client(&mut self, target: MemberId, node: &Address) -> Self::Network {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let way = match open.get(&target).filter(|(address, _)| address == node) {
-            Some((_, channel)) => Way { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() },
-            None => self.to(target, node),
-        };
-        open.insert(target, (node.clone(), way.channel.clone()));
-        Client { way, pending: None }
+        let address = self.address_of(target).unwrap_or_else(|| node.clone());
+        Client { network: self.clone(), way: self.shared(target, &address), address, pending: None }
     }
 }
 
@@ -145,7 +165,7 @@ fn strange() -> Unreachable {
     unreachable(&io::Error::other("the answer is to another question"))
 }
 
-impl<C: Channel> RaftNetwork<Types> for Client<C> {
+impl<C: Channels> RaftNetwork<Types> for Client<C> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,

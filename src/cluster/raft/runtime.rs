@@ -13,3 +13,8 @@ pub use tokio::{
 pub mod simulated;
 #[cfg(test)]
 pub use simulated::{Instant, JoinHandle, Runtime, sleep, spawn, timeout};
+
+/// Ignores poisoning: a panic ends the worker anyway.
+pub fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

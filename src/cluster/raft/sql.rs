@@ -50,7 +50,9 @@ fn strange(error: serde_json::Error) -> OrochiError {
 /// Makes another server a node of this server's cluster.
 #[pg_extern(volatile, parallel_unsafe)]
 fn add_node(host: &str, port: i32) -> i32 {
-    membership::add(host, port).or_raise() as i32
+    let node = membership::add(host, port).or_raise();
+    super::resume::protocol::save_records();
+    node as i32
 }
 
 /// Lets a node go that holds no shards.

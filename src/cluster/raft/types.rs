@@ -2,6 +2,7 @@
 
 use super::runtime::Runtime;
 use super::state::{Command, MemberId, Outcome};
+use crate::cluster::fence::peers::Peer;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::Cursor;
@@ -11,6 +12,12 @@ use std::io::Cursor;
 pub struct Address {
     pub host: String,
     pub port: u16,
+}
+
+impl From<&Peer> for Address {
+    fn from(peer: &Peer) -> Self {
+        Self { host: peer.host.clone(), port: peer.port }
+    }
 }
 
 impl fmt::Display for Address {

@@ -4,6 +4,7 @@ use super::client;
 use super::directory::Directory;
 use super::message::{Beat, Status};
 use super::state::MemberId;
+use crate::cluster::fence::peers::Role;
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -50,13 +51,26 @@ fn fresh(heard: Option<&(Beat, u64)>) -> Option<&Beat> {
     heard.filter(|(_, ago)| *ago < SILENCE_MS).map(|(beat, _)| beat)
 }
 
+/// The recent heartbeat of any member.
+pub fn beat_of(status: &Status, member: MemberId) -> Option<&Beat> {
+    let other = || fresh(status.others.iter().find(|other| other.member == member)?.heard.as_ref());
+    if member == status.member { Some(&status.beat) } else { other() }
+}
+
+/// Stricter than [`beat_of`]: the latest heartbeat has not failed.
+pub fn answers(status: &Status, member: MemberId) -> bool {
+    beat_of(status, member).is_some()
+        && !status.others.iter().any(|other| other.member == member && other.trouble.is_some())
+}
+
+/// Whether the voters that pass a test are a majority.
+pub fn is_majority(status: &Status, test: impl Fn(MemberId) -> bool) -> bool {
+    2 * status.voters.iter().filter(|voter| test(**voter)).count() > status.voters.len()
+}
+
 /// Whether a member reaches most of those that vote.
 pub fn has_quorum(status: &Status) -> bool {
-    let reached = |voter: &&MemberId| {
-        let other = status.others.iter().find(|other| other.member == **voter);
-        **voter == status.member || other.is_some_and(|other| fresh(other.heard.as_ref()).is_some())
-    };
-    2 * status.voters.iter().filter(reached).count() > status.voters.len()
+    is_majority(status, |voter| beat_of(status, voter).is_some())
 }
 
 /// How every node is.
@@ -64,10 +78,7 @@ pub fn rows(status: &Status) -> Vec<Row> {
     let quorum = has_quorum(status);
     let beats = status.others.iter().filter_map(|other| fresh(other.heard.as_ref())).chain([&status.beat]);
     let last = beats.map(|beat| beat.last_entry).max().unwrap_or(0);
-    let node_of = |member: MemberId| {
-        let other = status.others.iter().find(|other| other.member == member).map(|other| other.node);
-        if member == status.member { status.node } else { other }
-    };
+    let node_of = |member| status.peers.get(member).map(|peer| peer.node.unwrap_or(0));
     let row = |node, beat: Option<&Beat>, detail: String| Row {
         node,
         role: beat.map(|beat| beat.role.name()),
@@ -79,10 +90,12 @@ pub fn rows(status: &Status) -> Vec<Row> {
         detail,
     };
     let detail = if quorum { "This node." } else { "This node is cut off from most of the others." };
-    let mut rows = vec![row(status.node.unwrap_or(0), Some(&status.beat), detail.into())];
-    for other in &status.others {
+    let is_node = |member| status.peers.get(member).is_none_or(|peer| peer.role == Role::Primary);
+    let own = is_node(status.member).then(|| row(status.node.unwrap_or(0), Some(&status.beat), detail.into()));
+    let mut rows = Vec::from_iter(own);
+    for other in status.others.iter().filter(|other| is_node(other.member)) {
         let beat = fresh(other.heard.as_ref());
-        let joins = !status.voters.contains(&other.member);
+        let joins = status.joining.contains(&other.member);
         let detail = match (&other.trouble, beat) {
             (_, Some(_)) if joins => format!("It is joining from {}.", other.address),
             (_, Some(_)) => "It answers.".to_owned(),

@@ -65,3 +65,50 @@ pub fn setting_memory(bytes: usize) -> *mut std::ffi::c_void {
         return pg_sys::guc_malloc(pg_sys::LOG as c_int, bytes);
     }
 }
+
+/// The leading fields of `Port` in `libpq/libpq-be.h`, which pgrx leaves opaque. Only PostgreSQL creates one.
+#[repr(C)]
+pub struct Port {
+    socket: c_int,
+    is_nonblocking: bool,
+    protocol: u32,
+    local_address: SocketAddress,
+    remote_address: SocketAddress,
+    remote_names: [*const std::ffi::c_char; 2],
+    lookup_status: [c_int; 2],
+    remote_port: *const std::ffi::c_char,
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    can_accept_connections: c_int,
+    #[cfg(feature = "pg18")]
+    local_host: [u8; 64],
+    database_user_and_options: [*const std::ffi::c_void; 4],
+    application_name: *const std::ffi::c_char,
+}
+
+#[repr(C)]
+struct SocketAddress(libc::sockaddr_storage, libc::socklen_t);
+
+impl Port {
+    pub fn is_unix_socket(&self) -> bool {
+        c_int::from(self.remote_address.0.ss_family) == libc::AF_UNIX
+    }
+
+    /// As given in the startup packet. The setting is assigned only after authentication.
+    pub fn application_name(&self) -> &CStr {
+        // SAFETY: null, or a terminated string that lives as long as the port.
+        if self.application_name.is_null() { c"" } else { unsafe { CStr::from_ptr(self.application_name) } }
+    }
+}
+
+/// Creates and acquires a persistent physical replication slot.
+pub fn create_physical_slot(name: &CStr) {
+    let persistent = pg_sys::ReplicationSlotPersistency::RS_PERSISTENT;
+    // SAFETY: the name is terminated, and the first call raises an error on a server without slots.
+    unsafe {
+        pg_sys::CheckSlotRequirements();
+        #[cfg(any(feature = "pg15", feature = "pg16"))]
+        pg_sys::ReplicationSlotCreate(name.as_ptr(), false, persistent, false);
+        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+        pg_sys::ReplicationSlotCreate(name.as_ptr(), false, persistent, false, false, false);
+    }
+}

@@ -8,6 +8,7 @@ pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;
 pub mod process;
+pub mod replication;
 pub mod restored;
 pub mod shared_words;
 pub mod shmem;

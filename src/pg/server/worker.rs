@@ -49,8 +49,9 @@ impl WorkerSpec {
     }
 
     /// Registers a worker that the postmaster starts and keeps running. Only while preloading.
-    pub fn start_with_server(&self, restart_after: Duration) {
-        self.builder().set_restart_time(Some(restart_after)).load();
+    pub fn start_with_server(&self, restart_after: Duration, in_recovery: bool) {
+        let time = if in_recovery { BgWorkerStartTime::ConsistentState } else { BgWorkerStartTime::RecoveryFinished };
+        self.builder().set_start_time(time).set_restart_time(Some(restart_after)).load();
     }
 
     /// Starts a worker that is not restarted by the postmaster. False if `max_worker_processes` leaves no room.

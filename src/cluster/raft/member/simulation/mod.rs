@@ -1,6 +1,7 @@
 //! Whole members in one process, with simulated time, network and disks. What happens to them follows from a seed.
 
 mod disk;
+mod failover;
 mod network;
 mod oracle;
 
@@ -58,18 +59,20 @@ fn start(world: &Shared, port: u16) {
 async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Pace) {
     let serve = async {
         let (member, told) = (identity.member, world.clone());
-        let publish = move |map: Option<&_>| {
-            map.into_iter().for_each(|map| lock(&told).oracle.publishes(member, map));
+        let publish = move |state: &State| {
+            state.map(member).iter().for_each(|map| lock(&told).oracle.publishes(member, map));
             Ok(())
         };
         let store = Store::new(disk.open()?)?;
         let wires = Wires { world: world.clone(), port };
-        let member = Member::resume(identity, store, Arc::new(publish), wires, pace).await?;
+        let observation = lock(&world).servers[&port].postgres.observe(port);
+        let exchange = Arc::new(Mutex::new(Exchange { observation, instructions: None }));
+        let member = Member::resume(identity, store, Arc::new(publish), wires, exchange, pace).await?;
         lock(&world).servers.entry(port).or_default().member = Some(member.clone());
         member.run().await
     };
     match serve.await {
-        Ok(()) => {
+        Ok(_) => {
             // It was removed.
             let left = lock(&world).servers.insert(port, Server::default());
             if let Some(process) = left.as_ref().and_then(|server| server.process) {
@@ -227,7 +230,7 @@ fn is_settled(world: &Shared) -> bool {
         servers.iter().filter_map(|(_, server)| Some(server.identity.as_ref()?.member)).collect();
     let votes = |server: &Server| {
         server.member.as_ref().is_some_and(|member| {
-            member.metrics().membership_config.membership().voter_ids().collect::<BTreeSet<_>>() == members
+            member.metrics().membership_config.membership().get_joint_config()[..] == [members.clone()]
         })
     };
     states.len() == servers.len()
@@ -333,12 +336,15 @@ impl Drop for Seed {
     }
 }
 
-#[test]
-fn members_agree_whatever_happens() {
+fn seeds() -> std::ops::RangeInclusive<u64> {
     let is_full = std::env::var("OROCHI_SIZE").is_ok_and(|size| size == "full");
     let one = std::env::var("OROCHI_SIMULATION").ok().and_then(|seed| seed.parse().ok());
-    let seeds = one.map_or(1..=if is_full { 1000 } else { 20 }, |seed: u64| seed..=seed);
-    for seed in seeds {
+    one.map_or(1..=if is_full { 1000 } else { 20 }, |seed: u64| seed..=seed)
+}
+
+#[test]
+fn members_agree_whatever_happens() {
+    for seed in seeds() {
         let _seed = Seed(seed);
         let world = Arc::new(Mutex::new(World::new(seed, SERVERS)));
         simulated::run(run(world));

@@ -4,11 +4,11 @@ use super::disk::Disk;
 use super::oracle::Oracle;
 use super::{Random, Shared};
 use crate::cluster::raft::directory::Identity;
-use crate::cluster::raft::member::{Member, lock};
+use crate::cluster::raft::member::Member;
 use crate::cluster::raft::message::{Message, Reply, Request};
 use crate::cluster::raft::network::{Channel, Channels};
 use crate::cluster::raft::runtime::simulated::{self, Process, WORLD, spawn_in};
-use crate::cluster::raft::runtime::{sleep, timeout};
+use crate::cluster::raft::runtime::{lock, sleep, timeout};
 use crate::cluster::raft::types::Address;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,6 +25,7 @@ pub struct Server {
     /// It has been made a member.
     pub identity: Option<Identity>,
     pub disk: Disk,
+    pub postgres: super::failover::Postgres,
     /// The worker that runs.
     pub process: Option<Process>,
     /// What it has made of itself.
@@ -153,6 +154,7 @@ pub fn kill(world: &Shared, port: u16, with_machine: bool) {
         let World { servers, random, .. } = &mut *world;
         let Some(server) = servers.get_mut(&port) else { return };
         server.disk = if with_machine { server.disk.after_power_cut(random) } else { server.disk.after_kill() };
+        server.postgres.crash();
         server.process.take().map(|process| (process, server.member.take()))
     };
     if let Some((process, member)) = process {

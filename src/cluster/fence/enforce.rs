@@ -1,0 +1,111 @@
+//! Where the fence is checked: at login, when a statement starts, and before a commit.
+
+use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed};
+use crate::pg::compat::{pointers, workers::Port};
+use crate::pg::error::OrRaise;
+use crate::pg::error_fields;
+use crate::pg::server::{self, process, replication};
+use pgrx::pg_sys::panic::ErrorReport;
+use pgrx::pg_sys::{self, XactEvent};
+use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
+use std::ffi::{CStr, c_int, c_void};
+use std::sync::OnceLock;
+
+/// Applications that may log in to a fenced server. Their statements are fenced like any other.
+const ADMITTED_APPLICATIONS: [&CStr; 2] = [c"orochi cluster", c"orochi admin"];
+
+type AuthenticationHook = Option<unsafe extern "C-unwind" fn(*const Port, c_int)>;
+
+unsafe extern "C" {
+    static mut ClientAuthentication_hook: AuthenticationHook;
+}
+
+static PREVIOUS: OnceLock<AuthenticationHook> = OnceLock::new();
+
+pub(super) fn register() {
+    if server::preloading() {
+        // SAFETY: the postmaster is single-threaded, and the library is never unloaded.
+        unsafe {
+            PREVIOUS.get_or_init(|| ClientAuthentication_hook);
+            ClientAuthentication_hook = Some(after_authentication);
+            pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut());
+        }
+    }
+}
+
+unsafe extern "C-unwind" fn after_authentication(port: *const Port, status: c_int) {
+    // SAFETY: PostgreSQL passes this backend's port, which lives as long as the process.
+    unsafe {
+        if let Some(Some(previous)) = PREVIOUS.get() {
+            previous(port, status);
+        }
+        if status == 0 && !pg_sys::am_walsender && is_closed() {
+            check_login(port);
+        }
+    }
+}
+
+/// On SQLSTATE 57P03, libpq tries the next host of the connection string.
+///
+/// # Safety
+/// `port` must be this backend's.
+#[pg_guard]
+unsafe extern "C-unwind" fn check_login(port: *const Port) {
+    // SAFETY: the port lives as long as the process.
+    let port = unsafe { &*port };
+    let must_admit = || closure().is_none_or(|(mode, _)| matches!(mode, Mode::Probation | Mode::Detached));
+    if port.is_unix_socket() || ADMITTED_APPLICATIONS.contains(&port.application_name()) || must_admit() {
+        return;
+    }
+    if check().is_err() && !must_admit() {
+        let (detail, hint) = explain(closure().map_or(Mode::Unconfirmed, |(mode, _)| mode));
+        let report = ErrorReport::new(PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW, MESSAGE, "orochi");
+        report.set_detail(detail).set_hint(hint).report(PgLogLevel::FATAL);
+    }
+}
+
+unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
+    if !matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE) {
+        IS_ADMITTED.set(false);
+        IS_EXEMPT.set(false);
+    } else if is_closed() {
+        check_commit();
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn check_commit() {
+    // SAFETY: both read variables of this process. An exiting backend commits only to drop its temporary tables.
+    if unsafe { pg_sys::GetTopTransactionIdIfAny() != pg_sys::InvalidTransactionId && !pg_sys::proc_exit_inprogress } {
+        error_fields::keep(|| check().or_raise());
+    }
+}
+
+/// Call if [`is_closed`].
+#[pg_guard]
+pub extern "C-unwind" fn check_copy() {
+    error_fields::keep(|| check().or_raise());
+}
+
+/// Call if [`is_closed`]. System catalogs stay readable, and for clients Orochi's own tables too, so that `health()` works.
+///
+/// # Safety
+/// `plan` must be about to be executed.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn check_plan(plan: *const pg_sys::PlannedStmt, serves_other_node: bool) {
+    let is_client = replication::is_client_backend() && !serves_other_node;
+    // SAFETY: catalog lookups within the statement's transaction, by terminated names.
+    let is_ours = |table| unsafe {
+        let schemas = [c"orochi", c"orochi_internal"].map(|name| pg_sys::get_namespace_oid(name.as_ptr(), true));
+        schemas.contains(&pg_sys::get_rel_namespace(table))
+            && pg_sys::getExtensionOfObject(pg_sys::RelationRelationId, table) != pg_sys::InvalidOid
+    };
+    let is_fenced =
+        |table: pg_sys::Oid| table.to_u32() >= pg_sys::FirstNormalObjectId && !(is_client && is_ours(table));
+    // SAFETY: a range table is a list of range table entries.
+    let mut tables =
+        unsafe { pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter().map(|entry| (*entry).relid) };
+    if !process::is_parallel_worker() && tables.any(is_fenced) {
+        error_fields::keep(|| check().or_raise());
+    }
+}

@@ -1,0 +1,230 @@
+//! SQL functions that add, move and remove standbys and witnesses, and switch over.
+
+use super::controller::SWITCHOVER_TIMEOUT;
+use super::executor::{STANDBY_NAMES, named_standby};
+use super::slot_name;
+use crate::cluster::connection::credentials;
+use crate::cluster::fence::peers::{Peer, Role};
+use crate::cluster::map::{self, NodeId};
+use crate::cluster::raft::directory::Directory;
+use crate::cluster::raft::membership::{self, valid_address, wait_for};
+use crate::cluster::raft::message::{Reply, Request, Status};
+use crate::cluster::raft::resume::protocol::{self, Description, STEP_TIMEOUT};
+use crate::cluster::raft::state::replicas::{Change, Relocation};
+use crate::cluster::raft::state::{Command, MemberId, Outcome};
+use crate::cluster::raft::types::Address;
+use crate::cluster::raft::{client, resume, view};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::{self, database, replication};
+use crate::workers::EXTENSION;
+use pgrx::JsonB;
+use pgrx::prelude::*;
+use serde_json::json;
+use std::time::{Duration, Instant, SystemTime};
+
+/// How long a switchover waits for the standby to catch up, before any client is paused.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long an address change waits for a quorum.
+const RELOCATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn not_ready(what: String, detail: impl Into<String>, hint: &'static str) -> OrochiError {
+    membership::refuse(what, PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, Some(hint))
+}
+
+fn no_such(what: String) -> OrochiError {
+    OrochiError::NoSuchObject {
+        what: format!("{what} does not exist"),
+        hint: "orochi.replication_status() lists all servers.",
+    }
+}
+
+fn find(what: String, test: impl Fn(&Peer) -> bool) -> Result<(Status, Peer), OrochiError> {
+    let status = view::status(STEP_TIMEOUT)?;
+    let peer = status.as_ref().and_then(|status| status.peers.members.iter().find(|peer| test(peer)).cloned());
+    status.zip(peer).ok_or_else(|| no_such(what))
+}
+
+fn find_primary(node: i32) -> Result<(Status, Peer), OrochiError> {
+    find(format!("node {node}"), |peer| peer.role == Role::Primary && peer.node == Some(node.cast_unsigned()))
+}
+
+fn find_replica(member: i64) -> Result<(Status, Peer), OrochiError> {
+    find(format!("standby or witness {member}"), |peer| {
+        peer.role != Role::Primary && peer.member == member.cast_unsigned()
+    })
+}
+
+/// A server of its own becomes a cluster of one node.
+fn own_node(what: &str) -> Result<NodeId, OrochiError> {
+    if map::current()?.is_none() && !Directory::default().is_member() {
+        let hint = "Connect through the network address that the other servers will use.";
+        let address = resume::connected_address()
+            .ok_or_else(|| not_ready(what.into(), "This server's own address is not known.", hint))?;
+        database::lock_extension(EXTENSION, true);
+        membership::found(address, &server::user_name())?;
+        wait_for(Instant::now() + STEP_TIMEOUT, map::current)?;
+    }
+    let map = map::current()?
+        .ok_or_else(|| not_ready(what.into(), "This server is not a node.", "Connect to a node's primary."))?;
+    membership::adopt_groups()?;
+    credentials::ensure_role()?;
+    crate::workers::ask_at_commit();
+    // An older library cannot read the commands that follow.
+    let status = client::status(STEP_TIMEOUT)?;
+    match status
+        .others
+        .iter()
+        .find(|other| other.heard.as_ref().is_some_and(|(beat, _)| beat.replication.machine.is_empty()))
+    {
+        Some(other) => Err(not_ready(
+            what.into(),
+            format!("Node {} runs an older version.", other.node),
+            "Upgrade all nodes first.",
+        )),
+        None => Ok(map.me),
+    }
+}
+
+fn propose(change: Change) -> Result<MemberId, OrochiError> {
+    match client::propose(Command::Replicas(change), STEP_TIMEOUT)? {
+        Outcome::Joining { member, .. } => Ok(member),
+        Outcome::Done => Ok(0),
+        outcome => Err(membership::refused(outcome)),
+    }
+}
+
+fn register_standby(address: Address) -> Result<JsonB, OrochiError> {
+    membership::require_privileges(c"add_standby()")?;
+    server::forbid_in_transaction_block(c"add_standby()");
+    let what = format!("could not add a standby at {address}");
+    if named_standby().is_none() && !replication::setting(STANDBY_NAMES).is_empty() {
+        return Err(not_ready(what, "synchronous_standby_names is set.", "Clear it: Orochi manages this setting."));
+    }
+    if replication::setting(c"allow_alter_system") == "off" {
+        return Err(not_ready(
+            what,
+            "allow_alter_system is off.",
+            "Turn it on: Orochi configures replication with ALTER SYSTEM.",
+        ));
+    }
+    let member = propose(Change::Add { node: Some(own_node(&what)?), address })?;
+    let slot = slot_name(member);
+    let has_slot = || Ok(replication::slots().iter().any(|known| known.name == slot).then_some(()));
+    if wait_for(Instant::now() + CATCH_UP_TIMEOUT, has_slot).is_err() {
+        propose(Change::Remove { member })?;
+        return Err(not_ready(
+            what,
+            "Its replication slot could not be created.",
+            "Check max_replication_slots and wal_level.",
+        ));
+    }
+    Ok(JsonB(json!({"member": member, "slot": slot, "invitation": protocol::invitation(member)?})))
+}
+
+fn register_witness(address: Address) -> Result<MemberId, OrochiError> {
+    membership::require_privileges(c"add_witness()")?;
+    server::forbid_in_transaction_block(c"add_witness()");
+    let (what, user) = (format!("could not add the witness at {address}"), server::user_name());
+    let (own, other) =
+        (Description::of_this_server()?, protocol::call::<Description>(&address, &user, &protocol::Request::Describe)?);
+    let is_foreign = (other.member.is_some() || other.record.is_some())
+        && (other.record.is_none() || other.lineage() != own.lineage());
+    if other.instance == own.instance || other.node().is_some() || !other.placements.is_empty() || is_foreign {
+        return Err(not_ready(
+            what,
+            "The server is a node, a copy of one, or a member of another cluster.",
+            "Use a new server.",
+        ));
+    }
+    own_node(&what)?;
+    if let Some((_, status)) = other.member.as_ref().filter(|_| other.cluster() == own.cluster())
+        && find_replica(status.member.cast_signed()).is_ok()
+    {
+        return Ok(status.member);
+    }
+    let member = propose(Change::Add { node: None, address: address.clone() })?;
+    let join = protocol::Request::Join { identity: protocol::invitation(member)?, is_outdated: false };
+    if let Err(error) = protocol::call::<()>(&address, &user, &join) {
+        return propose(Change::Remove { member }).and(Err(error));
+    }
+    wait_for(Instant::now() + STEP_TIMEOUT, || {
+        Ok(client::status(STEP_TIMEOUT)?.machines.contains_key(&member).then_some(member))
+    })
+}
+
+fn relocate(member: MemberId, address: Address) -> Result<(), OrochiError> {
+    let at = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    client::ask(Request::Relocate(vec![Relocation { member, address: address.clone(), at }]), STEP_TIMEOUT)?;
+    let is_applied =
+        || Ok(client::status(STEP_TIMEOUT)?.peers.get(member).filter(|peer| Address::from(*peer) == address).map(drop));
+    if wait_for(Instant::now() + RELOCATION_TIMEOUT, is_applied).is_err() {
+        notice!("Raft uses the address {address} now; queries will as soon as the cluster has a quorum");
+    }
+    Ok(())
+}
+
+fn switch(node: i32) -> Result<(), OrochiError> {
+    let (status, primary) = find_primary(node)?;
+    let failed = |detail| {
+        not_ready(
+            format!("could not switch over node {node}"),
+            detail,
+            "Check orochi.replication_status(), then retry.",
+        )
+    };
+    if !status.peers.standbys_of(node.cast_unsigned()).any(|standby| standby.in_sync) {
+        return Err(failed("It has no standby that is in sync."));
+    }
+    let request = Request::Switchover { primary: primary.member, epoch: primary.epoch, within: CATCH_UP_TIMEOUT };
+    if !view::has_quorum(&status) || !matches!(client::ask(request, STEP_TIMEOUT)?, Reply::Done) {
+        return Err(failed("Its primary or a majority of the voters is unreachable."));
+    }
+    let is_done = || {
+        let (status, new) = find_primary(node)?;
+        let serves = view::beat_of(&status, new.member).is_some_and(|beat| beat.replication.serves == Some(new.epoch));
+        // The old primary must answer before it shuts down.
+        Ok((new.epoch > primary.epoch && (serves || status.member == primary.member)).then_some(()))
+    };
+    wait_for(Instant::now() + CATCH_UP_TIMEOUT + 2 * SWITCHOVER_TIMEOUT, is_done)
+        .map_err(|_| failed("The standby did not take over in time."))
+}
+
+#[pg_extern(sql = false)]
+fn add_standby(host: &str, port: i32) -> JsonB {
+    valid_address(host, port).and_then(register_standby).or_raise()
+}
+
+#[pg_extern(sql = false)]
+fn add_witness(host: &str, port: i32) -> i64 {
+    valid_address(host, port).and_then(register_witness).or_raise().cast_signed()
+}
+
+#[pg_extern(sql = false)]
+fn remove_replica(member: i64) {
+    membership::require_superuser().or_raise();
+    find_replica(member).and_then(|(_, peer)| propose(Change::Remove { member: peer.member })).or_raise();
+}
+
+#[pg_extern(sql = false)]
+fn update_node(node: i32, host: &str, port: i32) {
+    membership::require_superuser().or_raise();
+    let address = valid_address(host, port).or_raise();
+    if Directory::default().identity().is_ok() {
+        find_primary(node).and_then(|(_, primary)| relocate(primary.member, address)).or_raise();
+    } else if !resume::set_address(node.cast_unsigned(), address).or_raise() {
+        no_such(format!("node {node}")).raise();
+    }
+}
+
+#[pg_extern(sql = false)]
+fn update_replica(member: i64, host: &str, port: i32) {
+    membership::require_superuser().or_raise();
+    find_replica(member).and_then(|(_, peer)| relocate(peer.member, valid_address(host, port)?)).or_raise();
+}
+
+#[pg_extern(sql = false)]
+fn switchover(node: i32) {
+    membership::require_superuser().and_then(|()| switch(node)).or_raise();
+}
+
+extension_sql_file!("schema.sql", name = "failover", requires = ["cluster_nodes"]);

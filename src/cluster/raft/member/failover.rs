@@ -1,0 +1,231 @@
+//! Runs the failover controller: gathers its input, publishes its orders and sends its proposals.
+
+use super::{Member, lock};
+use crate::cluster::raft::failover::Instructions;
+use crate::cluster::raft::failover::controller::{Access, Controller, Observation, Orders, Reports};
+use crate::cluster::raft::log::Store;
+use crate::cluster::raft::message::{Replication, Reply, Request};
+use crate::cluster::raft::network::Channels;
+use crate::cluster::raft::runtime::{Instant, sleep, spawn, timeout};
+use crate::cluster::raft::state::replicas::{Change, ReplicaSet};
+use crate::cluster::raft::state::{Command, MemberId};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The interval of decisions on a node with standbys.
+pub const TICK: Duration = Duration::from_millis(25);
+/// A proposal is repeated after this time, or at once for a new leader.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A superseded primary shuts down after this time, even if the others may need it.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Lets the sessions of a superseded primary report their errors, and `switchover()` its success.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// Keys in the store: [`Controller::served`], and the length of the leases that were granted last.
+const SERVED: &str = "served";
+const LEASE: &str = "lease";
+
+pub struct Failover {
+    pub controller: Controller,
+    /// As [`Reports::leases`].
+    pub leases: BTreeMap<MemberId, (Instant, Instant)>,
+    /// Heartbeats are needed at once.
+    pub is_urgent: bool,
+    /// As a standby: when the primary last asked for a lease, and when all leases expire.
+    asked_at: Instant,
+    granted_until: Instant,
+    lease: Duration,
+    resigned_at: Option<Instant>,
+    /// The last proposal, when it was sent, and to whom.
+    sent: Option<(Change, Instant, MemberId)>,
+}
+
+impl Failover {
+    /// The previous process may have granted a lease just before it ended.
+    pub fn load(store: &Store, member: MemberId) -> io::Result<Self> {
+        let (now, lease) = (Instant::now(), store.value(LEASE)?.unwrap_or_default());
+        Ok(Self {
+            controller: Controller::new(member, store.value::<Option<u64>>(SERVED)?.flatten()),
+            leases: BTreeMap::new(),
+            is_urgent: false,
+            asked_at: now,
+            granted_until: now + lease,
+            lease,
+            resigned_at: None,
+            sent: None,
+        })
+    }
+}
+
+impl<C: Channels> Member<C> {
+    pub(super) fn replica_set(&self) -> Option<ReplicaSet> {
+        self.machine.read(|state| state.replica_set(state.node_served_by(self.identity.member)?))
+    }
+
+    pub(super) fn lease_request(&self, target: MemberId) -> Option<Request> {
+        let set =
+            self.replica_set().filter(|set| set.primary == self.identity.member && set.standbys.contains(&target))?;
+        let seen = &lock(&self.exchange).observation;
+        (!seen.in_recovery).then(|| Request::Lease { epoch: set.stamp.epoch, duration: seen.settings.lease() })
+    }
+
+    /// Promises not to be promoted for a time. A plain heartbeat is a refusal.
+    pub(super) fn grant_lease(&self, primary: MemberId, epoch: u64, duration: Duration) -> Reply {
+        let beat = self.beat();
+        let is_current = self.replica_set().is_some_and(|set| set.primary == primary && set.stamp.epoch == epoch);
+        let (mut failover, now) = (lock(&self.failover), Instant::now());
+        let remaining = duration.max(failover.granted_until.saturating_duration_since(now));
+        if !is_current
+            || !beat.replication.in_recovery
+            || remaining != failover.lease && self.machine.store().set_value(LEASE, &remaining).is_err()
+        {
+            return Reply::Beat(beat);
+        }
+        (failover.asked_at, failover.granted_until, failover.lease) = (now, now + remaining, remaining);
+        // The margin covers clocks that run at different rates.
+        Reply::Lease { duration: duration * 49 / 50, beat }
+    }
+
+    pub(super) async fn request_switchover(&self, primary: MemberId, epoch: u64, within: Duration) -> Reply {
+        if let Some(address) = self.network.address_of(primary) {
+            let reply = self.network.to(primary, &address).ask(Request::Switchover { primary, epoch, within }).await;
+            return reply.unwrap_or_else(|error| Reply::Unknown(error.to_string()));
+        }
+        if primary != self.identity.member || self.replica_set().is_none_or(|set| set.stamp.epoch != epoch) {
+            return Reply::Unknown("the node has another primary".into());
+        }
+        lock(&self.failover).controller.switch_until = Some(Instant::now() + within);
+        Reply::Done
+    }
+
+    pub(super) fn replication(&self) -> Replication {
+        let (seen, set) = (lock(&self.exchange).observation.clone(), self.replica_set());
+        let epoch = set.map(|set| set.stamp.epoch);
+        let missing = self.silent_for(seen.settings.failover_timeout);
+        let failover = lock(&self.failover);
+        let has_resigned = failover.resigned_at.is_some() && seen.has_resigned;
+        Replication {
+            machine: seen.settings.machine,
+            in_recovery: seen.in_recovery,
+            position: seen.position,
+            missing,
+            serves: epoch.filter(|_| failover.controller.served == epoch && !seen.in_recovery),
+            resigned_from: failover.controller.served.filter(|_| has_resigned),
+            lags: seen
+                .standbys
+                .iter()
+                .map(|(standby, at)| (*standby, seen.position.saturating_sub(at.replayed)))
+                .collect(),
+        }
+    }
+
+    /// Returns only if the store fails.
+    pub(super) async fn supervise(self) {
+        let started = Instant::now();
+        loop {
+            let set = self.replica_set();
+            let is_replicated = set.as_ref().is_some_and(|set| !set.standbys.is_empty());
+            // A node without standbys needs no confirmation, but first gives the others the chance to say that it was replaced.
+            let has_asked_all =
+                || lock(&self.heard).values().all(|heard| heard.beat.is_some() || heard.trouble.is_some());
+            let is_on_probation = !is_replicated && started.elapsed() < self.pace.beat && !has_asked_all();
+            let mut change = None;
+            if let Some(set) = set.filter(|_| !is_on_probation) {
+                let Ok(decided) = self.decide(&set) else { return };
+                change = decided;
+            } else if self.machine.read(|state| state.replicas.retired.contains(&self.identity.member)) {
+                lock(&self.exchange).instructions =
+                    Some(Instructions { orders: Orders::Detach, ..Instructions::default() });
+            }
+            let relocation = lock(&self.relocations).values().next().cloned();
+            if let Some(change) = change.or(relocation.map(Change::Relocate)) {
+                self.send(change);
+            }
+            sleep(if is_replicated || is_on_probation { TICK } else { self.pace.look }).await;
+        }
+    }
+
+    fn decide(&self, set: &ReplicaSet) -> io::Result<Option<Change>> {
+        let (seen, now, me) = (lock(&self.exchange).observation.clone(), Instant::now(), self.identity.member);
+        let mut guard = lock(&self.failover);
+        let failover = &mut *guard;
+        let says = |member, test: &dyn Fn(&Replication) -> bool| {
+            lock(&self.heard)
+                .get(&member)
+                .and_then(|heard| heard.beat.as_ref())
+                .is_some_and(|beat| test(&beat.replication))
+        };
+        let has_resigned =
+            |member: &MemberId| says(*member, &|it| it.resigned_from.is_some_and(|epoch| epoch + 1 == set.stamp.epoch));
+        let is_dispensable = || {
+            let voters = self.voters();
+            (voters.len() >= 3 || !voters.contains(&me)) && says(set.primary, &|it| it.serves == Some(set.stamp.epoch))
+        };
+        let silence = now.saturating_duration_since(failover.asked_at);
+        let reports = Reports {
+            leases: &failover.leases,
+            is_lease_over: now > failover.granted_until || set.standbys.iter().any(has_resigned),
+            is_primary_lost: set.in_sync == Some(me) && self.is_lost(set.primary, silence, &seen),
+            may_shut_down: failover
+                .resigned_at
+                .is_some_and(|since| now > since + if is_dispensable() { SHUTDOWN_GRACE } else { HANDOVER_TIMEOUT }),
+            should_fail_back: self.machine.read(|state| state.should_fail_back(set)),
+        };
+        let served = failover.controller.served;
+        let (orders, change) = failover.controller.step(set, &seen, &reports, now);
+        if failover.controller.served != served {
+            self.machine.store().set_value(SERVED, &failover.controller.served)?;
+        }
+        failover.resigned_at = matches!(orders, Orders::Resign { .. }).then(|| failover.resigned_at.unwrap_or(now));
+        failover.is_urgent = match orders {
+            Orders::Follow => {
+                set.in_sync == Some(me) && (seen.settings.lease()..3 * seen.settings.lease()).contains(&silence)
+            }
+            Orders::Wait => now <= failover.granted_until,
+            Orders::Resign { shut_down } => !shut_down,
+            Orders::Serve { access: Access::Closed, .. } => failover.leases.is_empty(),
+            _ => false,
+        };
+        let instructions = self.machine.read(|state| {
+            let own_set = set.standbys.iter().chain([&set.primary]).filter(|_| orders == Orders::Follow);
+            Instructions {
+                primary: state.address_of(set.primary).unwrap_or_default(),
+                standbys: set.standbys.clone(),
+                obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
+                orders,
+            }
+        });
+        lock(&self.exchange).instructions = Some(instructions);
+        Ok(change)
+    }
+
+    fn is_lost(&self, primary: MemberId, silence: Duration, seen: &Observation) -> bool {
+        silence > seen.settings.failover_timeout
+            && self.has_majority(self.pace.beat, |beat| beat.replication.missing.contains(&primary))
+    }
+
+    /// Nobody waits for the outcome: each change is conditional, and shows in the state. A proposal to a frozen leader thus delays nothing.
+    fn send(&self, change: Change) {
+        let leader = self.metrics().current_leader.filter(|_| self.has_majority(3 * self.pace.beat, |_| true));
+        let Some(leader) = leader.filter(|_| !self.makes_way.load(Ordering::Relaxed)) else { return };
+        let sent = &mut lock(&self.failover).sent;
+        if sent.as_ref().is_some_and(|(last, at, to)| *last == change && *to == leader && at.elapsed() < RETRY_INTERVAL)
+        {
+            return;
+        }
+        *sent = Some((change.clone(), Instant::now(), leader));
+        let (me, command) = (self.clone(), Command::Replicas(change));
+        drop(spawn(async move {
+            if leader == me.identity.member {
+                me.write(command).await;
+            } else if let Some(address) = me.network.address_of(leader) {
+                let request = Request::Propose { command, within: PROPOSAL_TIMEOUT.as_millis() as u64 };
+                let _ = timeout(PROPOSAL_TIMEOUT, me.network.to(leader, &address).ask(request)).await;
+            }
+        }));
+    }
+}

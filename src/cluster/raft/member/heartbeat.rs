@@ -1,0 +1,145 @@
+//! Heartbeats between all members. They detect failures, and carry leases and new addresses.
+
+use super::{Member, Task, lock};
+use crate::cluster::raft::message::{Beat, Departure, Reply, Request};
+use crate::cluster::raft::network::{Channels, Way};
+use crate::cluster::raft::runtime::{Instant, sleep, timeout};
+use crate::cluster::raft::state::MemberId;
+use crate::cluster::raft::state::replicas::Relocation;
+use crate::cluster::raft::types::Address;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The interval while a failover or switchover waits for the answers.
+const URGENT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What is known of another member.
+#[derive(Clone)]
+pub struct Heard {
+    pub beat: Option<Beat>,
+    /// When it last answered, or else was first asked.
+    pub at: Instant,
+    /// Since when it has applied nothing, though this member is further.
+    pub stuck: Option<Instant>,
+    pub trouble: Option<String>,
+}
+
+impl Default for Heard {
+    fn default() -> Self {
+        Self { beat: None, at: Instant::now(), stuck: None, trouble: None }
+    }
+}
+
+impl<C: Channels> Member<C> {
+    /// Keeps one heartbeat task for each other member.
+    pub(super) async fn watch_others(self) {
+        let mut tasks: BTreeMap<MemberId, (Address, Task)> = BTreeMap::new();
+        loop {
+            let others = self.addresses();
+            tasks.retain(|member, (address, task)| others.get(member) == Some(address) && !task.0.is_finished());
+            lock(&self.heard).retain(|member, _| others.contains_key(member));
+            self.network.set_addresses(others.clone());
+            for (member, address) in others {
+                lock(&self.heard).entry(member).or_default();
+                tasks.entry(member).or_insert_with(|| {
+                    let way = self.network.to(member, &address);
+                    (address, Task::spawn(self.clone().watch(way)))
+                });
+            }
+            self.raft.runtime_config().elect(self.may_campaign());
+            sleep(self.pace.look).await;
+        }
+    }
+
+    /// openraft has no pre-vote. A member that cannot reach a majority would raise its term forever, and depose every leader that reaches it.
+    fn may_campaign(&self) -> bool {
+        let (voters, silent) = (self.voters(), self.silent_for(3 * self.pace.beat));
+        2 * voters.iter().filter(|voter| !silent.contains(voter)).count() > voters.len()
+            && !self.makes_way.load(Ordering::Relaxed)
+    }
+
+    /// A relocation counts before Raft has agreed on it, because the quorum may depend on it.
+    fn addresses(&self) -> BTreeMap<MemberId, Address> {
+        let mut relocations = lock(&self.relocations);
+        self.machine.read(|state| relocations.retain(|_, relocation| state.awaits(relocation)));
+        let peers = self.machine.read(|state| state.peers(self.identity.member)).members;
+        let agreed = peers.iter().map(|peer| (peer.member, Address::from(peer)));
+        let pending = relocations.iter().map(|(member, relocation)| (*member, relocation.address.clone()));
+        agreed.chain(pending).filter(|(member, _)| *member != self.identity.member).collect()
+    }
+
+    /// One from a session supersedes all that are known here, whatever the clocks say.
+    pub(super) fn note_relocation(&self, mut relocation: Relocation, is_session: bool) {
+        let mut pending = lock(&self.relocations);
+        let applied = self.machine.read(|state| state.replicas.relocated_at.get(&relocation.member).copied());
+        let latest = applied.max(pending.get(&relocation.member).map(|known| known.at)).unwrap_or(0);
+        if is_session || relocation.at > latest {
+            relocation.at = relocation.at.max(latest + 1);
+            pending.insert(relocation.member, relocation);
+        }
+    }
+
+    async fn watch(self, way: Way<C::Channel>) {
+        loop {
+            let relocations: Vec<_> = lock(&self.relocations).values().cloned().collect();
+            if !relocations.is_empty() {
+                let _ = timeout(self.pace.beat, way.ask(Request::Relocate(relocations))).await;
+            }
+            let lease = self.lease_request(way.target);
+            let renewal = lock(&self.exchange).observation.settings.failover_timeout / 12;
+            let interval = if lease.is_some() { renewal.min(self.pace.beat) } else { self.pace.beat };
+            let asked = Instant::now();
+            let answer = match timeout(3 * self.pace.beat, way.ask(lease.unwrap_or(Request::Beat))).await {
+                Ok(Ok(Reply::Beat(beat))) => Ok(beat),
+                Ok(Ok(Reply::Lease { duration, beat })) => {
+                    lock(&self.failover).leases.insert(way.target, (asked + duration, asked));
+                    Ok(beat)
+                }
+                Ok(Ok(Reply::Removed)) => return self.depart(Departure::Removed),
+                Ok(Ok(Reply::Retired)) => return self.depart(Departure::Retired),
+                Ok(Ok(_)) => Err("unexpected reply to a heartbeat".to_owned()),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err("it does not answer".to_owned()),
+            };
+            let (has_answered, next) = (answer.is_ok(), Instant::now() + interval);
+            self.note_answer(way.target, answer);
+            // Only members of a replica set are ever in a hurry.
+            let is_replicated = self.replica_set().is_some_and(|set| !set.standbys.is_empty());
+            loop {
+                sleep(if is_replicated && has_answered { URGENT_INTERVAL } else { interval }).await;
+                if Instant::now() >= next || lock(&self.failover).is_urgent {
+                    break;
+                }
+            }
+        }
+    }
+
+    fn note_answer(&self, member: MemberId, answer: Result<Beat, String>) {
+        let (applied, now) = (self.metrics().last_applied.map_or(0, |entry| entry.index), Instant::now());
+        let mut all = lock(&self.heard);
+        let heard = all.entry(member).or_default();
+        match answer {
+            Ok(beat) => {
+                let is_same =
+                    heard.trouble.is_none() && heard.beat.as_ref().is_some_and(|last| last.applied == beat.applied);
+                let stuck = (beat.applied < applied).then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
+                *heard = Heard { beat: Some(beat), at: now, stuck, trouble: None };
+            }
+            Err(trouble) => heard.trouble = Some(trouble),
+        }
+    }
+
+    /// The members that have not answered for this long.
+    pub(super) fn silent_for(&self, time: Duration) -> Vec<MemberId> {
+        lock(&self.heard).iter().filter(|(_, heard)| heard.at.elapsed() > time).map(|(member, _)| *member).collect()
+    }
+
+    /// Whether this member and those whose recent heartbeat passes a test are a majority of the voters.
+    pub(super) fn has_majority(&self, max_age: Duration, test: impl Fn(&Beat) -> bool) -> bool {
+        let (voters, heard) = (self.voters(), lock(&self.heard));
+        let passes = |heard: &Heard| heard.at.elapsed() < max_age && heard.beat.as_ref().is_some_and(&test);
+        let counts = |voter: &&MemberId| **voter == self.identity.member || heard.get(voter).is_some_and(passes);
+        2 * voters.iter().filter(counts).count() > voters.len()
+    }
+}

@@ -1,0 +1,245 @@
+//! Failover in the simulation: real members and controllers, above a model of PostgreSQL's streaming replication.
+//!
+//! One check covers lost commits and stale reads: a server whose fence is open has every commit that any server has acknowledged.
+
+use super::*;
+use crate::cluster::raft::failover::controller::{Access, Observation, Orders, Progress, Settings};
+use crate::cluster::raft::state::replicas::Change;
+
+/// A server's data directory and shared memory. Member ids equal ports.
+#[derive(Default)]
+pub struct Postgres {
+    in_recovery: bool,
+    wal: Vec<u64>,
+    named: Option<MemberId>,
+    /// The setting takes effect some time after it was written.
+    waits_for: Option<MemberId>,
+    orders: Orders,
+    upstream: u16,
+    /// How much each streaming standby has reported as flushed.
+    flushed: BTreeMap<MemberId, u64>,
+    /// The worker's main thread stalls for this many ticks, while backends go on.
+    stall: u64,
+}
+
+impl Postgres {
+    pub fn observe(&self, port: u16) -> Observation {
+        Observation {
+            settings: Settings {
+                machine: format!("m{port}"),
+                failover_timeout: Duration::from_secs(3),
+                ..Settings::default()
+            },
+            in_recovery: self.in_recovery,
+            is_closed: !matches!(self.orders, Orders::Serve { access, .. } if access != Access::Closed),
+            has_resigned: matches!(self.orders, Orders::Resign { .. }),
+            named: self.named,
+            is_settled: self.named == self.waits_for,
+            position: self.wal.len() as u64,
+            standbys: self
+                .flushed
+                .iter()
+                .map(|(standby, at)| (*standby, Progress { flushed: *at, replayed: *at }))
+                .collect(),
+        }
+    }
+
+    pub fn crash(&mut self) {
+        (self.orders, self.flushed, self.stall) = Default::default();
+        self.waits_for = self.named;
+    }
+
+    fn is_open(&self, checks_lease: bool) -> bool {
+        match self.orders {
+            Orders::Serve { access: Access::Until(until) | Access::Draining(until), .. } => {
+                !checks_lease || Instant::now() < until
+            }
+            Orders::Serve { access, .. } => access == Access::Open,
+            _ => false,
+        }
+    }
+}
+
+#[derive(Default)]
+struct History {
+    acknowledged: Vec<u64>,
+    commits: u64,
+    violations: u64,
+}
+
+/// What the executor does, and `orochi_ctl prestart` after a shutdown.
+fn execute(world: &Shared, port: u16) {
+    let mut inner = lock(world);
+    let settles = inner.random.happens(30);
+    let Server { member, postgres, .. } = inner.servers.get_mut(&port).unwrap();
+    let Some(member) = member else { return };
+    if postgres.stall > 0 {
+        postgres.stall -= 1;
+        return;
+    }
+    let instructions = lock(&member.exchange).instructions.clone().unwrap_or_default();
+    postgres.orders = instructions.orders;
+    match postgres.orders {
+        Orders::Serve { wait_for, .. } => postgres.named = wait_for,
+        Orders::Follow => (postgres.named, postgres.upstream) = (None, instructions.primary.port),
+        Orders::Promote => (postgres.named, postgres.in_recovery) = (None, false),
+        _ => {}
+    }
+    if settles {
+        postgres.waits_for = postgres.named;
+    }
+    lock(&member.exchange).observation = postgres.observe(port);
+    if postgres.orders == (Orders::Resign { shut_down: true }) {
+        drop(inner);
+        kill(world, port, false);
+    }
+}
+
+/// Rewinds a stopped server if another one serves a later epoch than it knows of.
+fn prestart(world: &mut World, port: u16, served: &BTreeMap<u16, u64>) {
+    let newest = served.iter().max_by_key(|(_, epoch)| **epoch).map_or(port, |(port, _)| *port);
+    let server = world.servers.get_mut(&port).unwrap();
+    if server.process.is_none() && served.contains_key(&port) && newest != port {
+        (server.postgres.in_recovery, server.postgres.upstream) = (true, newest);
+    }
+}
+
+fn stream(world: &mut World, port: u16) {
+    let is_up = |port: u16, in_recovery| {
+        world.servers.get(&port).is_some_and(|it| it.member.is_some() && it.postgres.in_recovery == in_recovery)
+    };
+    let upstream = world.servers[&port].postgres.upstream;
+    let is_cut = world.cut.contains(&(port, upstream)) || world.cut.contains(&(upstream, port));
+    if is_up(port, true) && is_up(upstream, false) && !is_cut && world.random.happens(60) {
+        let primary = &mut world.servers.get_mut(&upstream).unwrap().postgres;
+        primary.flushed.insert(port.into(), primary.wal.len() as u64);
+        world.servers.get_mut(&port).unwrap().postgres.wal = primary.wal.clone();
+    }
+}
+
+fn use_server(world: &mut World, port: u16, history: &mut History, checks_lease: bool) {
+    let Server { member: Some(_), postgres, .. } = world.servers.get_mut(&port).unwrap() else { return };
+    if postgres.is_open(checks_lease) {
+        history.violations += u64::from(!postgres.wal.starts_with(&history.acknowledged));
+        history.commits += 1;
+        postgres.wal.push(history.commits);
+    }
+    // Commits that have passed the fence go on waiting after it has closed.
+    if matches!(postgres.orders, Orders::Serve { .. }) {
+        let flushed = |standby| postgres.flushed.get(&standby).map_or(0, |at| *at as usize);
+        let acknowledged = &postgres.wal[..postgres.waits_for.map_or(postgres.wal.len(), flushed)];
+        if acknowledged.starts_with(&history.acknowledged) {
+            history.acknowledged = acknowledged.to_vec();
+        }
+        history.violations += u64::from(!history.acknowledged.starts_with(acknowledged));
+    }
+}
+
+async fn disturb(world: &Shared, servers: u16) {
+    let set = newest(world).replica_set(1);
+    let [port, other, choice, time] =
+        [servers.into(), servers.into(), 14, 6_000].map(|limit| lock(world).random.below(limit));
+    let primary = set.as_ref().map_or(1, |set| set.primary as u16);
+    let (port, other) = (if time % 2 == 0 { primary } else { port as u16 + 1 }, other as u16 + 1);
+    match choice {
+        0 | 1 => kill(world, port, choice == 1),
+        2 | 3 => lock(world).cut.extend((1..=servers).flat_map(|other| [(port, other), (other, port)])),
+        4 => drop(lock(world).cut.insert((port, other))),
+        5 => lock(world).trouble = 10,
+        6 => lock(world).servers.get_mut(&port).unwrap().postgres.stall = time / 25,
+        7 | 8 => {
+            let member = lock(world).servers[&primary].member.clone();
+            if let Some((member, set)) = member.zip(set) {
+                member.request_switchover(set.primary, set.stamp.epoch, Duration::from_secs(5)).await;
+            }
+        }
+        _ => heal(world),
+    }
+    sleep(Duration::from_millis(time)).await;
+}
+
+fn heal(world: &Shared) {
+    lock(world).cut.clear();
+    lock(world).trouble = 0;
+    revive(world);
+}
+
+/// One node with a witness and one or two standbys. Returns the violations and the last epoch.
+async fn run(world: Shared, servers: u16, checks_lease: bool) -> (u64, u64) {
+    assert!(create(&world, 1, 1, Some(("h".into(), 1))));
+    start(&world, 1);
+    for port in 2..=servers {
+        let add = Command::Replicas(Change::Add {
+            node: (port > 2).then_some(1),
+            address: Address { host: "h".into(), port },
+        });
+        while !matches!(propose(&world, 1, &add).await, Some(Outcome::Joining { .. })) {
+            sleep(LOOK).await;
+        }
+        assert!(create(&world, port, port.into(), None));
+        lock(&world).servers.get_mut(&port).unwrap().postgres.in_recovery = port > 2;
+        start(&world, port);
+    }
+    let history = Arc::new(Mutex::new(History::default()));
+    let (shared, recorded) = (world.clone(), history.clone());
+    let model = spawn_in(WORLD, async move {
+        let mut served = BTreeMap::new();
+        loop {
+            for port in 1..=servers {
+                execute(&shared, port);
+                let mut world = lock(&shared);
+                served.extend(
+                    world.servers[&port].member.as_ref().and_then(|member| Some((port, member.replication().serves?))),
+                );
+                // Sometimes the server is started first, as when nobody answers the command.
+                if world.random.happens(1) {
+                    prestart(&mut world, port, &served);
+                }
+                stream(&mut world, port);
+                use_server(&mut world, port, &mut lock(&recorded), checks_lease);
+            }
+            sleep(TICK).await;
+        }
+    });
+    sleep(Duration::from_secs(5)).await;
+    for _ in 0..30 {
+        disturb(&world, servers).await;
+        oracle::check(&mut lock(&world), true);
+    }
+    for _ in 0..30 {
+        heal(&world);
+        let before = lock(&history).acknowledged.len();
+        sleep(Duration::from_secs(5)).await;
+        let History { acknowledged, violations, .. } = &*lock(&history);
+        if let Some(set) = newest(&world)
+            .replica_set(1)
+            .filter(|set| set.in_sync.is_some() && acknowledged.len() > before || *violations > 0)
+        {
+            model.abort();
+            return (*violations, set.stamp.epoch);
+        }
+    }
+    panic!("the node does not recover: {:?}", newest(&world));
+}
+
+fn simulate(seed: u64, checks_lease: bool) -> (u64, u64) {
+    simulated::run(run(Arc::new(Mutex::new(World::new(seed, SERVERS))), 3 + (seed % 2) as u16, checks_lease))
+}
+
+#[test]
+fn failover_loses_nothing() {
+    let mut promotions = 0;
+    for seed in seeds() {
+        let _seed = Seed(seed);
+        let (violations, epoch) = simulate(seed, true);
+        assert_eq!(violations, 0);
+        promotions += epoch;
+    }
+    println!("{promotions} promotions");
+    assert!(promotions > 0);
+}
+
+#[test]
+fn ignoring_the_lease_is_detected() {
+    assert!((1..=20).any(|seed| simulate(seed, false).0 > 0));
+}

@@ -1,0 +1,159 @@
+//! Controlling streaming replication from a process that is connected to no database: slots, WAL senders, settings and promotion.
+
+use super::worker::in_transaction;
+use crate::pg::compat::pointers;
+use pgrx::{pg_sys, spi};
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+
+pub type Lsn = u64;
+
+pub fn is_client_backend() -> bool {
+    // SAFETY: a variable of this process, set when it starts.
+    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_BACKEND }
+}
+
+/// False in single-user mode.
+pub fn has_postmaster() -> bool {
+    // SAFETY: a variable of this process, set when it starts.
+    unsafe { pg_sys::IsUnderPostmaster }
+}
+
+/// The value of one of PostgreSQL's own settings.
+pub fn setting(name: &CStr) -> String {
+    // SAFETY: the result is null or a terminated string, which is copied at once.
+    unsafe {
+        let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
+        if value.is_null() { String::new() } else { CStr::from_ptr(value).to_string_lossy().into_owned() }
+    }
+}
+
+/// ALTER SYSTEM and a reload, unless the setting has that value already. Between transactions.
+pub fn configure(name: &CStr, value: &str) {
+    if setting(name) == value {
+        return;
+    }
+    let text = format!("ALTER SYSTEM SET {} = {}", name.to_string_lossy(), spi::quote_literal(value));
+    let text = CString::new(text).unwrap_or_default();
+    // SAFETY: the text is one ALTER SYSTEM statement, which needs no catalog. The files are read outside a transaction.
+    unsafe {
+        in_transaction(|| {
+            for raw in pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr())) {
+                pg_sys::AlterSystemSetConfigFile((*raw).stmt.cast());
+            }
+        });
+        signal_postmaster(libc::SIGHUP);
+        pg_sys::ProcessConfigFile(pg_sys::GucContext::PGC_SIGHUP);
+    }
+}
+
+fn signal_postmaster(signal: i32) {
+    // SAFETY: the postmaster is this process's parent.
+    unsafe { libc::kill(pg_sys::PostmasterPid, signal) };
+}
+
+/// Unlike a fast shutdown, this releases no commit that waits for a standby.
+pub fn shut_down_immediately() {
+    signal_postmaster(libc::SIGQUIT);
+}
+
+/// Requests promotion, as `pg_promote()` does. All received WAL is replayed first.
+pub fn promote() -> std::io::Result<()> {
+    std::fs::write("promote", "").map(|()| signal_postmaster(libc::SIGUSR1))
+}
+
+/// How far a primary has flushed its WAL, or a standby has replayed it.
+pub fn position() -> Lsn {
+    // SAFETY: each function is called in the server state that it requires, and the timeline is optional.
+    unsafe {
+        if super::in_recovery() { pg_sys::GetXLogReplayRecPtr(null_mut()) } else { pg_sys::GetFlushRecPtr(null_mut()) }
+    }
+}
+
+/// Flushes asynchronous commits. Only on a primary.
+pub fn flush_wal() {
+    // SAFETY: the position passed is the end of the last record. If that ends a page, the insert position is behind the next page's header.
+    unsafe {
+        let (next, page) = (pg_sys::GetXLogInsertRecPtr(), Lsn::from(pg_sys::XLOG_BLCKSZ));
+        let header = if next % (pg_sys::wal_segment_size as Lsn) < page { 40 } else { 24 };
+        pg_sys::XLogFlush(if next % page == header { next - header } else { next });
+    }
+}
+
+/// A physical replication slot.
+pub struct Slot {
+    pub name: String,
+    /// The WAL sender that uses it, or 0.
+    pub pid: i32,
+}
+
+pub fn slots() -> Vec<Slot> {
+    // SAFETY: shared memory has `max_replication_slots` slots, whose names are always terminated. A slot that changes meanwhile is seen in the next call.
+    unsafe {
+        let read = |index| {
+            let slot = (&raw const (*pg_sys::ReplicationSlotCtl).replication_slots).cast::<pg_sys::ReplicationSlot>();
+            let slot = slot.add(index).read_volatile();
+            let name = || CStr::from_ptr(slot.data.name.data.as_ptr()).to_string_lossy().into_owned();
+            (slot.in_use && slot.data.database == pg_sys::InvalidOid)
+                .then(|| Slot { name: name(), pid: slot.active_pid })
+        };
+        (0..pg_sys::max_replication_slots as usize).filter_map(read).collect()
+    }
+}
+
+/// Creates a persistent slot that reserves WAL at once.
+pub fn create_slot(name: &str) {
+    crate::pg::compat::workers::create_physical_slot(&CString::new(name).unwrap_or_default());
+    // SAFETY: this process has just created, and so acquired, the slot.
+    unsafe {
+        pg_sys::ReplicationSlotReserveWal();
+        pg_sys::ReplicationSlotMarkDirty();
+        pg_sys::ReplicationSlotSave();
+        pg_sys::ReplicationSlotRelease();
+    }
+}
+
+/// Raises an error if the slot is in use.
+pub fn drop_slot(name: &str) {
+    // SAFETY: the name is terminated, and this process holds no slot.
+    unsafe { pg_sys::ReplicationSlotDrop(CString::new(name).unwrap_or_default().as_ptr(), true) };
+}
+
+pub struct WalSender {
+    pub pid: i32,
+    pub is_streaming: bool,
+    /// Its standby is named in `synchronous_standby_names`.
+    pub is_synchronous: bool,
+    pub flushed: Lsn,
+    pub replayed: Lsn,
+}
+
+pub fn wal_senders() -> Vec<WalSender> {
+    // SAFETY: shared memory has `max_wal_senders` entries. Each is copied under its spinlock, during which nothing can fail.
+    unsafe {
+        let read = |index| {
+            let entry = (&raw mut (*pg_sys::WalSndCtl).walsnds).cast::<pg_sys::WalSnd>().add(index);
+            pg_sys::SpinLockAcquire(&raw mut (*entry).mutex);
+            let copy = entry.read_volatile();
+            pg_sys::SpinLockRelease(&raw mut (*entry).mutex);
+            WalSender {
+                pid: copy.pid,
+                is_streaming: copy.state == pg_sys::WalSndState::WALSNDSTATE_STREAMING,
+                is_synchronous: copy.sync_standby_priority > 0,
+                flushed: copy.flush,
+                replayed: copy.apply,
+            }
+        };
+        (0..pg_sys::max_wal_senders as usize).map(read).filter(|sender| sender.pid != 0).collect()
+    }
+}
+
+/// Whether the checkpointer has told backends to wait for a synchronous standby.
+pub fn commits_wait() -> bool {
+    // The minor releases of May 2025 turned this boolean into flags.
+    let version: u32 = setting(c"server_version_num").parse().unwrap_or(0);
+    let is_boolean = matches!(version, ..150_013 | 160_000..160_009 | 170_000..170_005);
+    // SAFETY: in both layouts the byte follows the array `lsn`.
+    let status = unsafe { (&raw const (*pg_sys::WalSndCtl).lsn).add(1).cast::<u8>().read_volatile() };
+    status & if is_boolean { 1 } else { 2 } != 0
+}
