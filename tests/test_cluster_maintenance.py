@@ -91,9 +91,8 @@ def test_index_that_fails(cluster, node, table):
     assert perform(node, f"SELECT 1; {create}").error[0] == "25001"
     ok(node, create)
     assert on_each(cluster, valid) == [("1",)] * 3
-    # PostgreSQL refuses it for partitioned tables.
-    dropped = perform(node, f"DROP INDEX CONCURRENTLY {table}_k_idx")
-    assert (dropped.error is None, on_each(cluster, valid)) == ((True, [("0",)] * 3) if table == "r" else (False, [("1",)] * 3))
+    ok(node, f"DROP INDEX CONCURRENTLY {table}_k_idx")
+    assert on_each(cluster, valid) == [("0",)] * 3
 
 
 def test_index_of_a_hypertable(server, database):

@@ -131,7 +131,7 @@ def test_wrong_arguments(db):
     """Mistakes in the call have errors of their own."""
     ok(db, """CREATE TABLE t (k int); CREATE TABLE other (k int); CREATE TABLE texts (k text); CREATE TABLE p (k int) PARTITION BY HASH (k);
         SELECT orochi.create_distributed_table('other', 'k', 3)""")
-    for arguments, code in (("'t', 'k', 0", "22023"), ("'t', 'k', 1025", "22023"), ("'t', NULL", "22004"), ("'t', 'k', colocate_with => 'nobody'", "42704"),
+    for arguments, code in (("'t', 'k', 0", "22023"), ("'t', 'k', 1025", "22023"), ("'t', NULL, 2", "22023"), ("'t', 'k', colocate_with => 'nobody'", "42704"),
                             ("'t', 'k', colocate_with => 't'", "42809"), ("'t', 'k', 4, 'other'", "22023"), ("'texts', 'k', colocate_with => 'other'", "0A000"),
                             ("'other', 'k'", "42710"), ("'p', 'k'", "0A000"), ("'pg_class', 'oid'", "0A000")):
         outcome = perform(db, f"SELECT orochi.create_distributed_table({arguments})")
@@ -298,12 +298,12 @@ def test_foreign_keys(cluster, node):
 
 
 #: Tables that only a server alone can distribute.
-ALONE = ["id int DEFAULT nextval('numbers'), k int", "id int REFERENCES here, k int"]
+ALONE = ["id int DEFAULT nextval('numbers'), k int"]
 
 
 def test_refused_on_a_cluster(cluster, node):
     """What other nodes could not have is refused by name, and what they have already is not touched."""
-    ok(node, "CREATE TABLE here (id int PRIMARY KEY); CREATE SEQUENCE numbers CYCLE")
+    ok(node, "CREATE SEQUENCE numbers CYCLE")
     for columns in ALONE:
         ok(node, f"CREATE TABLE t ({columns})")
         assert perform(node, "SELECT orochi.create_distributed_table('t', 'k')").error[0] == "0A000"
@@ -314,7 +314,7 @@ def test_refused_on_a_cluster(cluster, node):
     assert ok(node, "SELECT relkind FROM pg_class WHERE relname = 't'") == [("r",)]
     assert cluster.query("SELECT to_regclass('t')", node=1) == [(None,)]
     cluster.query("DROP TABLE t", node=3)
-    ok(node, "DROP TABLE t, here; DROP SEQUENCE numbers")
+    ok(node, "DROP TABLE t; DROP SEQUENCE numbers")
 
 
 #: Statements that leave another table behind, on all nodes the same.

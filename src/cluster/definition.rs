@@ -1,7 +1,9 @@
 //! What a table says of itself: that it is distributed, and with which others, or that it is whole on every node.
 //!
 //! It is a security label of the provider `orochi_cluster`, because pg_dump keeps those: `shards=32, group=integer_ops:32` or `reference`. The column
-//! is that of the partition key.
+//! is that of the partition key, which is a constant for a single-shard table.
+//!
+//! A range- or list-partitioned table has the same label as all its partitions, and its distribution column has the label `key`.
 
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
@@ -13,6 +15,8 @@ use std::fmt;
 pub use crate::pg::label::DISTRIBUTED as PROVIDER;
 
 const REFERENCE: &str = "reference";
+/// The label of the distribution column of a range- or list-partitioned table.
+pub const KEY: &str = "key";
 
 /// How a table lies on the nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,13 +67,11 @@ impl Distribution {
 }
 
 /// Whether a distributed table's partitions are shards. Those of a range- or list-partitioned one are distributed tables themselves.
-#[allow(dead_code, reason = "for shard moves and resume_node")]
 pub fn has_own_shards(table: pg_sys::Oid) -> bool {
     partition::is_by_hash(table)
 }
 
 /// The tables to which a distributed table's shards are attached: itself, or its lowest range or list partitions. None is locked.
-#[allow(dead_code, reason = "for shard moves and resume_node")]
 pub fn shard_parents(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
     if has_own_shards(table) {
         return vec![table];
@@ -78,7 +80,6 @@ pub fn shard_parents(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
 }
 
 /// The distributed table of a shard, or of a chunk in a shard.
-#[allow(dead_code, reason = "for shard moves and resume_node")]
 pub fn table_of_shard(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
     let is_labeled = |table: &pg_sys::Oid| label::get(*table, 0, PROVIDER).is_some();
     partition::ancestors(relation).find(is_labeled).filter(|_| !is_labeled(&relation))
@@ -87,7 +88,6 @@ pub fn table_of_shard(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
 /// Each co-location group with its shard count and the shards attached on this server. Reads only the catalog, so it needs no cluster map.
 ///
 /// A group that consists of partitioned tables without partitions has no shard on any node.
-#[allow(dead_code, reason = "for shard moves and resume_node")]
 pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
     const QUERY: &str = r"SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* (\d+)\)$')::int
         FROM pg_seclabel l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid
@@ -112,13 +112,28 @@ pub fn register() {
 }
 
 fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
-    if object.classId != pg_sys::RelationRelationId || object.objectSubId != 0 {
+    let is_column = object.objectSubId != 0;
+    if object.classId != pg_sys::RelationRelationId || is_column && text.is_some_and(|text| text != KEY) {
         OrochiError::WrongObject { what: "a distribution belongs to a table".into() }.raise();
     }
-    let Some(distribution) = text.map(Distribution::parse).transpose().or_raise() else { return };
+    let Some(text) = text else { return };
+    let distribution = (!is_column).then(|| Distribution::parse(text).or_raise());
     let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
-    let is_hashed = HashKey::of(table.rel()).is_some();
-    if is_hashed == (distribution == Distribution::Reference) {
+    let fits = match distribution {
+        Some(Distribution::Reference) => !table.rel().is_partitioned(),
+        Some(Distribution::Hash { shards, .. }) if has_own_shards(object.objectId) => {
+            HashKey::of(table.rel()).is_some_and(|key| key.column() != 0 || shards == 1)
+        }
+        // A partition with rows of its own would not be distributed.
+        _ => {
+            table.rel().is_partitioned()
+                && !has_own_shards(object.objectId)
+                && partition::leaves(object.objectId)
+                    .into_iter()
+                    .all(|leaf| partition::ancestors(leaf).any(has_own_shards))
+        }
+    };
+    if !fits {
         let what = format!("table \"{}\" is not partitioned as the distribution says", table.rel().name());
         OrochiError::WrongObject { what }.raise();
     }

@@ -3,7 +3,7 @@
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::partition::HashKey;
-use crate::pg::{OpenRel, catalog, compat};
+use crate::pg::{OpenRel, catalog};
 use pgrx::pg_sys::{self, Const, Datum, NodeTag, Oid, OpExpr, ScalarArrayOpExpr, Var};
 use std::collections::BTreeSet;
 
@@ -13,6 +13,7 @@ const HASHEXTENDED_PROC: i16 = 2;
 /// The distribution column of a table.
 #[derive(Clone, Copy)]
 pub struct DistributionKey {
+    /// 0 for a single-shard table, whose key is a boolean constant.
     pub column: i16,
     /// Values that are equal by an operator of this family have the same hash, even if their types differ.
     pub family: Oid,
@@ -32,9 +33,22 @@ impl DistributionKey {
     pub fn of(table: Oid) -> Option<Self> {
         let table = OpenRel::table(table, pg_sys::NoLock);
         let key = HashKey::of(table.rel())?;
-        // SAFETY: the descriptor is valid while the table is open.
-        let collation = unsafe { compat::attributes(table.rel().desc()) }.get(key.column() as usize - 1)?.attcollation;
-        Some(Self { column: key.column(), family: key.family(), hashed_type: key.value_type(), collation })
+        Some(Self {
+            column: key.column(),
+            family: key.family(),
+            hashed_type: key.value_type(),
+            collation: key.collation(),
+        })
+    }
+
+    pub fn is_single_shard(&self) -> bool {
+        self.column == 0
+    }
+
+    /// The key of all rows of a single-shard table.
+    pub fn constant_value(&self) -> Option<NodeRef> {
+        // SAFETY: makeBoolConst returns a new node.
+        self.is_single_shard().then(|| unsafe { NodeRef::new(pg_sys::makeBoolConst(true, false)) })?
     }
 
     /// Whether values that an operator calls equal are in the same shard.

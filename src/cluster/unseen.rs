@@ -45,6 +45,8 @@ pub fn is_any() -> bool {
 
 /// `None` if it has been dropped.
 fn name(table: Oid) -> Option<String> {
+    // A write to a partition is one to its table.
+    let table = crate::pg::partition::topmost(table).unwrap_or(table);
     // SAFETY: within a transaction; a name that is there is terminated.
     unsafe {
         let own = pg_sys::get_rel_name(table);

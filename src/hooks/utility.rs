@@ -1,7 +1,7 @@
 //! The hook around statements that are not planned.
 
 use super::PREVIOUS;
-use crate::cluster::tables::{alter_table, indexes, only, statements};
+use crate::cluster::tables::{alter_table, drop_index, indexes, only, partitions, single_shard, statements};
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self, am};
@@ -67,6 +67,12 @@ pub unsafe extern "C-unwind" fn process_utility(
                 return;
             }
         }
+        if tag == NodeTag::T_DropStmt && (*node.cast::<DropStmt>()).concurrent {
+            reserve::require();
+            if drop_index::concurrently(node.cast(), context) {
+                return;
+            }
+        }
         let pending = match statements::may_concern(tag) {
             true => statements::before(statement, text, context),
             false => std::ptr::null_mut(),
@@ -79,6 +85,11 @@ pub unsafe extern "C-unwind" fn process_utility(
         let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
         let run = |statement| next(statement, text, read_only, context, params, environment, destination, completion);
         let execute = || run(statement);
+        let run_with_any_keys = |statement| {
+            if !single_shard::execute_with_any_keys(statement, &alter_table::Next(&run)) {
+                run(statement);
+            }
+        };
         match tag {
             NodeTag::T_CopyStmt => guard::names::translated(|| {
                 if !copies(node.cast(), text, environment, completion) {
@@ -96,8 +107,8 @@ pub unsafe extern "C-unwind" fn process_utility(
                 }
             }
             NodeTag::T_AlterTableStmt if !is_subcommand => guard::names::translated(|| {
-                if !alter_table::execute(statement, text, &alter_table::Next(&run)) {
-                    execute();
+                if !alter_table::execute(statement, text, &alter_table::Next(&run_with_any_keys)) {
+                    run_with_any_keys(statement);
                 }
             }),
             // Only such a one can be concurrent, and an error in it is one of the whole transaction.
@@ -108,6 +119,7 @@ pub unsafe extern "C-unwind" fn process_utility(
                 execute();
                 columnar::reindex::end();
             }
+            NodeTag::T_IndexStmt if !is_subcommand => guard::names::translated(|| run_with_any_keys(statement)),
             NodeTag::T_IndexStmt => guard::names::translated(execute),
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
@@ -304,6 +316,7 @@ unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
     // SAFETY: the caller's promise.
     unsafe {
         identity::after_alter_table(&*statement);
+        partitions::after_alter_table(&*statement);
         columnar::statements::after_alter_table(statement);
     }
 }

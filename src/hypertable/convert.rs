@@ -35,6 +35,10 @@ pub struct Conversion {
 pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     let (name, column) = names(table, wanted.column);
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
+    if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
+        let what = format!("cannot make table {name} a hypertable, because it is partitioned or a partition");
+        OrochiError::Unsupported { what, hint: Some("Use a table without partitions of your own.") }.raise();
+    }
     let time = TimeColumn { number: wanted.column, kind: wanted.kind, in_shards };
     if !in_shards {
         drop_default_parameter(table)?;

@@ -48,16 +48,17 @@ pub fn drop_default_parameter(table: Oid) -> Result<(), spi::Error> {
 
 /// The foreign keys of a table.
 fn foreign_keys(table: Oid) -> Result<Vec<Oid>, spi::Error> {
-    let query = "SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND contype = 'f'";
-    Spi::connect(|client| {
-        let found = client.select(query, None, &[table.into()])?;
-        found.map(|row| row.get::<Oid>(1).map(|oid| oid.unwrap_or(pg_sys::InvalidOid))).collect()
-    })
+    oids("SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND contype = 'f'", &[table.into()])
 }
 
 /// The text that a query finds, if it finds a row.
 pub fn one(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Option<String>, spi::Error> {
     select::one(query, arguments)
+}
+
+/// The OIDs in the first column of a query's rows.
+pub fn oids(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Vec<Oid>, spi::Error> {
+    Spi::connect(|client| client.select(query, None, arguments)?.filter_map(|row| row.get(1).transpose()).collect())
 }
 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub trait Parts {
     /// The table.
     fn table(&self) -> Oid;
-    /// The column that decides.
+    /// The column that decides; 0 if none does.
     fn column(&self) -> pg_sys::AttrNumber;
     /// The number of a row with this value there, `None` for NULL; and none if there can be no partition for it.
     fn number(&self, value: Option<Datum>) -> Option<i64>;
@@ -156,8 +156,9 @@ impl<P: Parts> Mover<'_, P> {
     }
 
     fn take(&mut self, values: &[pg_sys::Datum], nulls: &[bool], row: Option<&Row>) {
-        let column = usize::from(self.wanted.column().unsigned_abs()) - 1;
-        let Some(number) = self.wanted.number((!nulls[column]).then_some(values[column])) else {
+        let column = usize::from(self.wanted.column().unsigned_abs()).checked_sub(1);
+        let Some(number) = self.wanted.number(column.filter(|column| !nulls[*column]).map(|column| values[column]))
+        else {
             self.wanted.refuse(row.is_none_or(|row| row.is_alive))
         };
         self.rows += 1;

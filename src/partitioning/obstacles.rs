@@ -127,7 +127,13 @@ pub fn check_all<'a>(
 /// Raises an error if a table has something that keeps it from what it is to become.
 pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
     check_all(&KINDS, table, column, aim)?;
-    check_all(&OBSTACLES, table, column, aim)?;
+    check_definition(table, column, aim)
+}
+
+/// The same for its columns, indexes, constraints and triggers. With column 0 all rows will be in one partition, so any key is possible.
+pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+    let applies = |obstacle: &&Obstacle| column != 0 || !obstacle.problem.contains("COLUMN");
+    check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
     if let Some(name) = one(WIDE_PUBLICATION, &[table.into()])? {
         pgrx::warning!(
             "publication \"{name}\" will publish the partitions of the table by their own names, unless publish_via_partition_root is set"

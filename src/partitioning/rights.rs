@@ -38,7 +38,7 @@ fn is_ours(relation: Oid) -> bool {
     let kind = unsafe { pg_sys::get_rel_relkind(relation) };
     let has_label = |provider| label::get(relation, 0, provider).is_some();
     kind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
-        && [label::HYPERTABLE, label::DISTRIBUTED].into_iter().any(has_label)
+        && (has_label(label::HYPERTABLE) || partition::is_by_hash(relation) && has_label(label::DISTRIBUTED))
 }
 
 /// Those of our tables that a GRANT or REVOKE names.
@@ -52,7 +52,9 @@ unsafe fn granted(statement: &pg_sys::GrantStmt) -> Vec<Oid> {
             pointers::<RangeVar>(statement.objects).into_iter().filter_map(|name| ours(name)).collect()
         },
         // Partitions need not be in the schema of their table.
-        pg_sys::GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA => all(),
+        pg_sys::GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA => {
+            all().into_iter().filter(|table| is_ours(*table)).collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -91,6 +91,16 @@ pub fn root(mut constraint: Oid) -> Oid {
     constraint
 }
 
+/// Whether PostgreSQL derived a foreign key for a partition of the referenced table.
+pub fn is_for_referenced_partition(constraint: Oid) -> bool {
+    referenced_table(constraint) != referenced_table(root(constraint))
+}
+
+/// The table that has a constraint.
+pub fn table(constraint: Oid) -> Option<Oid> {
+    oid_column(constraint, c"conrelid")
+}
+
 /// The table that a foreign key references.
 pub fn referenced_table(constraint: Oid) -> Option<Oid> {
     oid_column(constraint, c"confrelid")

@@ -1,9 +1,8 @@
 //! Tables partitioned by ranges of one column: the column, which values have a partition, and where a statement sends its rows.
 
-use super::Rel;
-use super::compat;
 use super::externs::guarded;
 use super::memory::ScratchContext;
+use super::{Rel, compat, label};
 use pgrx::pg_sys;
 use pgrx::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
 
@@ -11,7 +10,7 @@ use pgrx::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionT
 #[repr(C)]
 pub struct Key {
     strategy: compat::PartitionStrategy,
-    columns: i16,
+    pub(super) columns: i16,
     /// Their numbers, 0 for expressions.
     numbers: *const pg_sys::AttrNumber,
     expressions: *mut pg_sys::List,
@@ -193,9 +192,19 @@ pub fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<
     }
 }
 
-/// The column by whose hash a table is partitioned, if it is by one alone.
+/// The partition key of a single-shard table. PostgreSQL rejects constant keys, but does not fold row comparisons.
+pub const CONSTANT_KEY: &str = "(ROW(0, 0) <= ROW(0, 0))";
+
+/// The column by whose hash a table is partitioned, or by which the partitions of a distributed table are.
 #[derive(Clone, Copy)]
-pub struct HashKey<'a>(&'a Key);
+pub struct HashKey<'a> {
+    column: pg_sys::AttrNumber,
+    family: pg_sys::Oid,
+    value_type: pg_sys::Oid,
+    function: *mut pg_sys::FmgrInfo,
+    collation: pg_sys::Oid,
+    table: std::marker::PhantomData<&'a Key>,
+}
 
 impl HashKey<'_> {
     /// That of a table, which has to stay open as long as the value is used.
@@ -205,38 +214,74 @@ impl HashKey<'_> {
         if !table.is_partitioned() {
             return None;
         }
-        // SAFETY: the table is open; its key stays as long, and never changes.
+        // SAFETY: the key stays valid while the table is open, and each of its arrays has at least one member.
         unsafe {
             let key = RelationGetPartitionKey(table.raw()).as_ref()?;
-            (key.strategy as u8 == HASH && key.columns == 1 && *key.numbers > 0).then_some(Self(key))
+            if key.strategy as u8 != HASH {
+                return Self::from_labels(table);
+            }
+            let is_constant = || !pg_sys::contain_var_clause(key.expressions.cast());
+            (key.columns <= 1 && (*key.numbers > 0 || is_constant())).then(|| Self {
+                column: *key.numbers,
+                family: *key.families,
+                value_type: *key.types,
+                function: key.functions,
+                collation: *key.collations,
+                table: std::marker::PhantomData,
+            })
         }
     }
 
-    /// The column.
+    /// A range- or list-partitioned table may have no partition to take the key from, so its distribution column has a label.
+    fn from_labels(table: Rel) -> Option<Self> {
+        let is_labeled = |column: i16| label::get(table.oid(), column.into(), label::DISTRIBUTED).is_some();
+        // SAFETY: the table is open. A type cache entry lives as long as the process, and its function is checked before use.
+        unsafe {
+            let last = is_labeled(0).then(|| (*table.desc()).natts as i16)?;
+            let (column, kind, collation) = match (1..=last).find(|column| is_labeled(*column)) {
+                Some(column) => (column, table.column_type(column), table.column_collation(column)),
+                None => (0, pg_sys::BOOLOID, pg_sys::InvalidOid),
+            };
+            let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as std::ffi::c_int;
+            let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(kind), flags);
+            ((*entry).hash_extended_proc != pg_sys::InvalidOid).then(|| Self {
+                column,
+                family: (*entry).hash_opf,
+                value_type: (*entry).hash_opintype,
+                function: &raw mut (*entry).hash_extended_proc_finfo,
+                collation,
+                table: std::marker::PhantomData,
+            })
+        }
+    }
+
+    /// The column; 0 for [`CONSTANT_KEY`].
     pub fn column(&self) -> pg_sys::AttrNumber {
-        // SAFETY: there is one.
-        unsafe { *self.0.numbers }
+        self.column
     }
 
     /// The operator family by which its values are equal.
     pub fn family(&self) -> pg_sys::Oid {
-        // SAFETY: as above.
-        unsafe { *self.0.families }
+        self.family
     }
 
     /// The type that is hashed, which may be the base of the column's.
     pub fn value_type(&self) -> pg_sys::Oid {
-        // SAFETY: as above.
-        unsafe { *self.0.types }
+        self.value_type
+    }
+
+    pub fn collation(&self) -> pg_sys::Oid {
+        self.collation
     }
 
     /// The remainder by which the partition of a value is known; `None` is NULL.
     pub fn remainder(&self, value: Option<pg_sys::Datum>, modulus: u32) -> u32 {
         let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
-        let Key { functions, collations, .. } = *self.0;
+        let Self { function, mut collation, .. } = *self;
         // SAFETY: the caller's value is one of the column.
-        let hash =
-            unsafe { pg_sys::compute_partition_hash_value(1, functions, collations, &raw mut value, &raw mut is_null) };
+        let hash = unsafe {
+            pg_sys::compute_partition_hash_value(1, function, &raw mut collation, &raw mut value, &raw mut is_null)
+        };
         (hash % u64::from(modulus.max(1))) as u32
     }
 }
@@ -269,7 +314,7 @@ unsafe fn described(table: Rel) -> pg_sys::PartitionDesc {
 
 /// The partition of a table that has the rows with this remainder, if it is partitioned by hash with this modulus.
 pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::Oid> {
-    HashKey::of(table)?;
+    is_by_hash(table.oid()).then(|| HashKey::of(table))??;
     // SAFETY: the table is open and partitioned by hash: there is an index for each remainder of the greatest modulus, negative without a partition.
     unsafe {
         let partitions = described(table);

@@ -75,7 +75,7 @@ fn of_partition(part: Oid, index: Oid, lock: u32) -> Option<Oid> {
     unsafe {
         pg_sys::LockRelationOid(part, lock as pg_sys::LOCKMODE);
         let open = OpenRel::locked(part).filter(|open| !open.rel().is_foreign())?;
-        let is_attached = partition::topmost(part) == Some(pg_sys::IndexGetRelation(index, false));
+        let is_attached = partition::ancestors(part).next() == Some(pg_sys::IndexGetRelation(index, false));
         is_attached.then(|| index_get_partition(open.rel().raw(), index))
     }
 }

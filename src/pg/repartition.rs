@@ -3,10 +3,14 @@
 //! PostgreSQL has no statement for it. In the catalog a partitioned table is one without storage that has a partition key, and its indexes are
 //! without storage, too. All that happens in the transaction, and is undone with it.
 
+pub mod cached_key;
+
+use super::partition::CONSTANT_KEY;
 use super::stand_in::{address, change_class, change_row, entry};
 use super::{OpenRel, Rel, compat};
 use pgrx::pg_sys::{self, Oid};
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
 
 /// By what rows are told apart.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +34,7 @@ impl Strategy {
 /// OID of pg_constraint.
 const CONSTRAINTS: u32 = 2606;
 
-/// Makes a table one that is partitioned by a column. Its rows are gone afterwards. It must be locked with ACCESS EXCLUSIVE, in use by nobody, and
+/// Makes a table one that is partitioned by a column, or by [`CONSTANT_KEY`] for column 0. Its rows are gone afterwards. It must be locked with ACCESS EXCLUSIVE, in use by nobody, and
 /// have nothing that partitioned tables cannot have. `function` is what it is done for.
 pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
     let open = OpenRel::table(table, pg_sys::NoLock);
@@ -57,6 +61,44 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
             drop_storage(toast);
         }
         store_key(table, strategy, column);
+        pg_sys::CommandCounterIncrement();
+    }
+    cached_key::reload(OpenRel::table(table, pg_sys::NoLock).rel());
+}
+
+/// Gives a partitioned table another key. It must have no partitions, and be locked as for [`partition_by`].
+pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    let (class, internal) = (pg_sys::RelationRelationId, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
+    // SAFETY: nobody uses the table, and its catalog rows become visible together. Only key columns depend internally on a user's table.
+    unsafe {
+        pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+        pg_sys::RemovePartitionKeyByRelId(table);
+        pg_sys::deleteDependencyRecordsForClass(class, table, class, internal as _);
+        store_key(table, strategy, column);
+        pg_sys::CommandCounterIncrement();
+    }
+    cached_key::reload(open.rel());
+}
+
+/// Marks the identity columns of a table that was just attached in its own partitions too, which must be locked. Since version 17
+/// PostgreSQL marks only the table, and then fails to detach it.
+pub fn inherit_identity_columns(table: Oid) {
+    if pg_sys::PG_VERSION_NUM < 170_000 {
+        return;
+    }
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    // SAFETY: the table is open, and its partitions have columns of the same names. The fixed part of a copy of each row is changed.
+    unsafe {
+        let catalog = OpenRel::table(pg_sys::AttributeRelationId, pg_sys::RowExclusiveLock);
+        let columns = compat::attributes(open.rel().desc()).to_vec();
+        for column in columns.iter().filter(|column| column.attidentity != 0 && !column.attisdropped) {
+            for member in super::partition::below(table) {
+                let row = pg_sys::SearchSysCacheCopyAttName(member, column.attname.data.as_ptr());
+                (*pg_sys::GETSTRUCT(row).cast::<pg_sys::FormData_pg_attribute>()).attidentity = column.attidentity;
+                pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, row);
+            }
+        }
         pg_sys::CommandCounterIncrement();
     }
 }
@@ -155,11 +197,23 @@ unsafe fn store_key(table: Oid, strategy: Strategy, mut column: pg_sys::AttrNumb
     let open = OpenRel::table(table, pg_sys::NoLock);
     // SAFETY: the caller's promise.
     unsafe {
-        let mut class = pg_sys::GetDefaultOpClass(open.rel().column_type(column), strategy.method());
-        let mut collation = open.rel().column_collation(column);
-        let nothing = std::ptr::null_mut();
+        let (kind, mut collation, expressions) = match column {
+            0 => (pg_sys::BOOLOID, pg_sys::InvalidOid, compat::list([constant_key()])),
+            _ => (open.rel().column_type(column), open.rel().column_collation(column), null_mut()),
+        };
+        let mut class = pg_sys::GetDefaultOpClass(kind, strategy.method());
         let letter = strategy.letter() as _;
-        pg_sys::StorePartitionKey(open.rel().raw(), letter, 1, &mut column, nothing, &mut class, &mut collation);
+        pg_sys::StorePartitionKey(open.rel().raw(), letter, 1, &mut column, expressions, &mut class, &mut collation);
     }
     open.rel().invalidate();
+}
+
+fn constant_key() -> *mut pg_sys::Expr {
+    let text = CString::new(format!("SELECT {CONSTANT_KEY}")).unwrap_or_default();
+    // SAFETY: the text is one SELECT with one column and no parameters.
+    super::server::with_system_names(|| unsafe {
+        let raw = compat::pointers(pg_sys::pg_parse_query(text.as_ptr()))[0];
+        let query = pg_sys::parse_analyze_fixedparams(raw, text.as_ptr(), std::ptr::null(), 0, null_mut());
+        (*compat::pointers::<pg_sys::TargetEntry>((*query).targetList)[0]).expr
+    })
 }

@@ -61,7 +61,14 @@ pub unsafe fn adapt(node: *mut Node) {
                     drop.objects = shared(drop.objects, |name| named::table_of_statistics(name));
                 }
             }
-            NodeTag::T_AlterTableStmt => added::adapt(&mut *node.cast()),
+            NodeTag::T_AlterTableStmt => {
+                let alter = &mut *node.cast::<pg_sys::AlterTableStmt>();
+                // Only one node has a pending foreign key.
+                for command in pointers::<pg_sys::AlterTableCmd>(alter.cmds) {
+                    (*command).missing_ok |= (*command).subtype == pg_sys::AlterTableType::AT_DropConstraint;
+                }
+                added::adapt(alter);
+            }
             NodeTag::T_TruncateStmt => {
                 let truncate = &mut *node.cast::<pg_sys::TruncateStmt>();
                 truncate.relations = shared(truncate.relations, |name| name);

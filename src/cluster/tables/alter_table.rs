@@ -6,7 +6,7 @@
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
 use super::{alter_index, foreign_keys, named};
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrRaise;
@@ -19,6 +19,11 @@ use std::ptr::null_mut;
 thread_local! {
     /// Set while an ALTER TABLE runs that every node executes.
     static IS_ON_ALL_NODES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether every node is executing the current ALTER TABLE.
+pub fn is_on_all_nodes() -> bool {
+    IS_ON_ALL_NODES.get()
 }
 
 /// Passes a statement to the next utility hook. It is not guarded.
@@ -77,13 +82,16 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         if distribution == Distribution::Reference
             || commands.iter().all(|command| step(&**command, true) == Step::Table)
         {
-            let may_add_sequence = commands.iter().any(|command| {
-                [AlterTableType::AT_AddColumn, AlterTableType::AT_AddIdentity].contains(&(**command).subtype)
+            // These create sequences or check foreign keys, and need to know that the other nodes do the same.
+            let needs_flag = commands.iter().any(|command| {
+                [AlterTableType::AT_AddColumn, AlterTableType::AT_AddIdentity, AlterTableType::AT_DetachPartition]
+                    .contains(&(**command).subtype)
             });
-            return may_add_sequence.then(|| run(&commands)).is_some();
+            return needs_flag.then(|| run(&commands)).is_some();
         }
         let shards = partition::own(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32).rel());
-        let are_plain = shards.iter().all(|shard| pg_sys::get_rel_relkind(*shard) as u8 == pg_sys::RELKIND_RELATION);
+        let are_plain = definition::has_own_shards(table)
+            && shards.iter().all(|shard| pg_sys::get_rel_relkind(*shard) as u8 == pg_sys::RELKIND_RELATION);
         let [for_table, for_shards, using_index, added, validated] =
             [Step::Table, Step::Shards, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
                 commands.iter().copied().filter(|command| step(&**command, are_plain) == wanted).collect::<Vec<_>>()

@@ -2,64 +2,182 @@
 
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
-use super::key::Key;
-use super::{AIM, shard, storage, waiting};
-use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::{drop_default_parameter, partition_table};
+use super::group::GroupRequest;
+use super::{AIM, here, hypertable, key, pending_keys, shard, storage, waiting};
+use crate::cluster::definition::{self, Distribution};
+use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
-use crate::partitioning::obstacles;
+use crate::partitioning::obstacles::{self, Obstacle};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::HashKey;
+use crate::pg::memory::ScratchContext;
+use crate::pg::partition::{self, HashKey};
 use crate::pg::repartition::Strategy;
-use crate::pg::{OpenRel, Rel, operator_schemas, server};
+use crate::pg::server::shmem;
+use crate::pg::{OpenRel, label, operator_schemas, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
+use std::ffi::CStr;
 
-/// Makes a table one that is partitioned by hash, on all nodes if there are several. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn convert(
+pub const FUNCTION: &CStr = c"orochi.create_distributed_table";
+
+/// How a table is to be distributed.
+pub struct Layout<'a> {
+    /// `None` for a single-shard table.
+    pub column: Option<&'a str>,
+    pub shards: u32,
+    pub group: String,
+    /// `None` on a single server.
+    pub nodes: Option<&'a AllNodes>,
+}
+
+impl Layout<'_> {
+    /// The number of the distribution column, which differs between partitions; 0 without one.
+    pub fn column_in(&self, table: Oid) -> pg_sys::AttrNumber {
+        self.column.map_or(0, |name| OpenRel::table(table, pg_sys::NoLock).rel().column_number(name))
+    }
+
+    pub fn distribution(&self) -> Distribution {
+        Distribution::Hash { shards: self.shards, group: self.group.clone() }
+    }
+}
+
+/// What the table that a user names must not be.
+const NOT_STANDALONE: Obstacle = Obstacle {
+    query: "SELECT relname::text FROM pg_class c WHERE oid = $1 AND $2 >= 0 AND (reloftype <> 0
+        OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid OR inhparent = c.oid AND c.relkind <> 'p'))",
+    problem: "is a partition, a typed table, or takes part in inheritance",
+    hint: "Distribute the partitioned table, or choose a table of its own.",
+};
+
+/// What a partitioned table must not be, at any level.
+const PARTITIONED: [Obstacle; 2] = [
+    Obstacle {
+        query: "SELECT relname::text FROM pg_class c JOIN pg_partitioned_table p ON p.partrelid = c.oid
+            WHERE c.oid = $1 AND $2 >= 0 AND (p.partstrat = 'h' OR c.relpersistence <> 'p')",
+        problem: "is hash-partitioned, temporary or unlogged",
+        hint: "Use a logged table that is partitioned by range or list, or not at all.",
+    },
+    Obstacle {
+        query: "SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = $1 AND $2 >= 0 AND (inhdetachpending OR EXISTS (
+            SELECT FROM pg_seclabel l JOIN pg_partitioned_table p ON p.partrelid = l.objoid WHERE l.objoid = inhrelid AND l.provider = 'orochi_hypertable'))",
+        problem: "is a partition that is a hypertable or is being detached",
+        hint: "Detach it first.",
+    },
+];
+
+/// Locks a table of the current user's that is about to be converted.
+pub fn lock_local(table: Oid) {
+    let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
+    if Distribution::of(table).is_some() {
+        OrochiError::AlreadyThere { what: format!("table \"{}\" is distributed already", open.rel().name()) }.raise();
+    }
+}
+
+/// Distributes a local table of the current user's.
+pub fn distribute(
     table: Oid,
-    key: &Key,
-    (shards, group): (u32, String),
+    column: Option<&str>,
+    request: &GroupRequest,
     nodes: Option<&AllNodes>,
 ) -> Result<(), spi::Error> {
+    if !shmem::is_preloaded() {
+        OrochiError::NotPreloaded.raise();
+    }
+    lock_local(table);
+    let family = column.map(|name| key::family(OpenRel::table(table, pg_sys::NoLock).rel(), name)).transpose()?;
+    let (shards, group) = request.group(table, family)?;
+    obstacles::check_all([&NOT_STANDALONE], table, 0, &AIM)?;
+    convert(table, &Layout { column, shards, group, nodes })
+}
+
+/// Distributes a locked table, and then each of its partitions.
+pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
+    let (mut members, is_hypertable) = (partition::family(table, pg_sys::AccessExclusiveLock), hypertable::is(table));
+    if is_hypertable {
+        members.truncate(1);
+    }
+    let restore: Vec<_> = here(|| members.iter().map(|member| prepare(*member, layout)).collect::<Result<_, _>>())?;
+    for &member in &members {
+        let _scratch = ScratchContext::enter();
+        pending_keys::around(member, layout.nodes, true, || match is_partitioned(member) {
+            true if is_hypertable => hypertable::convert(member, layout),
+            true => convert_parent(member, layout),
+            false => convert_leaf(member, layout),
+        })?;
+    }
+    restore.iter().flatten().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))?;
+    waiting::guard()
+}
+
+/// A crash empties unlogged tables on one node only, which would leave a part of a table, or copies that differ.
+pub fn make_logged(table: Oid) -> Result<(), spi::Error> {
+    const UNLOGGED: &str =
+        "SELECT oid::regclass::text FROM pg_class WHERE oid = $1 AND relkind = 'r' AND relpersistence = 'u'";
+    let Some(name) = one(UNLOGGED, &[table.into()])? else { return Ok(()) };
+    pgrx::notice!("making unlogged table {name} logged, so that a crash of one node cannot empty a part of it");
+    Spi::run(&format!("ALTER TABLE {name} SET LOGGED"))
+}
+
+fn is_partitioned(table: Oid) -> bool {
+    OpenRel::table(table, pg_sys::NoLock).rel().is_partitioned()
+}
+
+/// Checks a table before any rows move. Returns the result of [`set_aside`].
+fn prepare(table: Oid, layout: &Layout) -> Result<Option<String>, spi::Error> {
+    lock_local(table);
     waiting::release(table)?;
     drop_default_parameter(table)?;
-    obstacles::check_all(&obstacles::KINDS, table, key.column, &AIM)?;
+    make_logged(table)?;
+    let [ordinary, _, method] = &obstacles::KINDS;
+    obstacles::check_all(
+        if is_partitioned(table) { PARTITIONED.each_ref() } else { [ordinary, method] },
+        table,
+        1,
+        &AIM,
+    )?;
     let restore = set_aside(table)?;
-    obstacles::check(table, key.column, &AIM)?;
-    let elsewhere = nodes.map(|nodes| Elsewhere::plan(nodes, table, key.column, (shards, &group))).transpose()?;
-    let before = partition_table(table, Strategy::Hash, key.column, c"orochi.create_distributed_table")?;
-    Distribution::Hash { shards, group }.set(table);
-    // SAFETY: within a function that is not read-only.
-    unsafe { pg_sys::CommandCounterIncrement() };
-    if nodes.is_some() {
-        super::obstacles::check_foreign_keys(table, key.column, &AIM)?;
-        waiting::guard()?;
+    obstacles::check_definition(table, layout.column_in(table), &AIM).map(|()| restore)
+}
+
+/// A range- or list-partitioned table keeps its partition key, and has no shards of its own.
+fn convert_parent(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
+    if layout.column.is_some() {
+        label::set(table, layout.column_in(table).into(), definition::PROVIDER, Some(definition::KEY));
     }
+    Elsewhere::create(table, layout)?.finish();
+    Ok(())
+}
+
+fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
+    let before = partition_table(table, Strategy::Hash, layout.column_in(table), FUNCTION)?;
+    let elsewhere = Elsewhere::create(table, layout)?;
     let method = if before.is_columnar { "columnar" } else { "heap" };
-    let is_here = |number| elsewhere.as_ref().is_none_or(|elsewhere| elsewhere.is_here(number));
     let mut parts = Vec::new();
-    for number in 0..shards {
-        let part = match (is_here(number), &before.rows) {
-            // Rows for other nodes are put together first.
-            (false, Some(_)) => shard::create(table, method, number),
-            (false, None) => pg_sys::InvalidOid,
-            (true, _) => {
-                let part = shard::create(table, method, number);
-                shard::attach(table, part, shards, number)?;
-                part
-            }
-        };
+    for number in 0..layout.shards {
+        // Rows for other nodes are collected here first.
+        let is_here = elsewhere.link(number).is_none();
+        let part =
+            if is_here || before.rows.is_some() { shard::create(table, method, number) } else { pg_sys::InvalidOid };
+        if is_here {
+            shard::attach(table, part, layout.shards, number)?;
+        }
         parts.push(part);
     }
     if let Some(rows) = before.rows {
-        let open = OpenRel::table(table, pg_sys::NoLock);
-        moving::move_rows(rows.open(), open.rel().owner(), &Shards::new(open.rel(), &parts));
-        drop(open);
+        split_rows(rows.open(), table, layout.column_in(table), &parts);
         rows.discard();
     }
-    elsewhere.iter().try_for_each(|elsewhere| elsewhere.make(table, method, &parts))?;
-    restore.iter().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))
+    (0..).zip(parts).try_for_each(|(number, part)| elsewhere.create_shard(number, method, part))?;
+    elsewhere.finish();
+    Ok(())
+}
+
+/// Copies the rows of `source` into one table for each shard of `table`. `column` is the distribution column of `source`.
+pub fn split_rows(source: OpenRel, table: Oid, column: pg_sys::AttrNumber, parts: &[Oid]) {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    let key =
+        HashKey::of(open.rel()).ok_or_else(|| OrochiError::Internal("the table has no hash key".into())).or_raise();
+    moving::move_rows(source, open.rel().owner(), &Shards { table, key, column, parts });
 }
 
 /// Removes what cannot be converted in place, and returns the statements that restore it: storage parameters, NOT VALID constraints,
@@ -68,6 +186,7 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
     let query = format!(
         "SELECT string_agg(format('ALTER TABLE %s %s;', $1, remove), ''), string_agg(format('ALTER TABLE %s %s;', $1, restore), '') FROM (
             SELECT format('RESET (%s)', names), format('SET (%s)', settings) FROM ({}) p (settings, names)
+                WHERE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) = 'r'
             UNION ALL SELECT format('DROP CONSTRAINT %I', conname),
                 format('ADD CONSTRAINT %I %s; COMMENT ON CONSTRAINT %1$I ON %3$s IS %4$L', conname, pg_get_constraintdef(oid), $1, obj_description(oid, 'pg_constraint'))
             FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND (NOT convalidated AND (contype = 'f' OR NOT connoinherit)
@@ -87,14 +206,8 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
 struct Shards<'a> {
     table: Oid,
     key: HashKey<'a>,
+    column: pg_sys::AttrNumber,
     parts: &'a [Oid],
-}
-
-impl<'a> Shards<'a> {
-    fn new(table: Rel, parts: &'a [Oid]) -> Self {
-        let missing = || OrochiError::Internal("the table has no hash key".into());
-        Self { table: table.oid(), key: HashKey::of(table).ok_or_else(missing).or_raise(), parts }
-    }
 }
 
 impl Parts for Shards<'_> {
@@ -103,7 +216,7 @@ impl Parts for Shards<'_> {
     }
 
     fn column(&self) -> pg_sys::AttrNumber {
-        self.key.column()
+        self.column
     }
 
     fn number(&self, value: Option<pg_sys::Datum>) -> Option<i64> {

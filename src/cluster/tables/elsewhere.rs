@@ -1,95 +1,95 @@
 //! Making a table of this node on the others.
 
-use super::ddl_propagation::{AllNodes, ask, run_on};
+use super::convert::Layout;
+use super::ddl_propagation::{AllNodes, ask};
 use super::table_ddl::{self, TableDdl};
 use super::{AIM, SYSTEM, obstacles, rows, sequences};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
 use crate::cluster::raft;
+use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, stand_in};
+use crate::pg::{OpenRel, server, stand_in};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// What the other nodes have to do for a table that becomes a distributed one here.
+/// A table that is being distributed, on the other nodes. A single server has none.
+#[derive(Default)]
 pub struct Elsewhere<'a> {
-    nodes: &'a AllNodes,
-    ddl: TableDdl,
-    label: String,
-    /// The sequences that the other nodes did not have before.
-    sequences: Vec<sequences::Sequence>,
+    nodes: Option<&'a AllNodes>,
+    table: Oid,
     /// The name of the table with its schema, quoted.
     name: String,
+    /// Enabled last: a user who is subject to it could not send rows.
+    row_security: String,
+    /// The sequences that the other nodes did not have before.
+    sequences: Vec<sequences::Sequence>,
     /// The node of each shard.
     places: Vec<NodeId>,
 }
 
 impl<'a> Elsewhere<'a> {
-    /// Describes the table while it is still as it was.
-    pub fn plan(
-        nodes: &'a AllNodes,
-        table: Oid,
-        column: pg_sys::AttrNumber,
-        (shards, group): (u32, &str),
-    ) -> Result<Self, spi::Error> {
+    /// Labels a table that has its final partition key, and creates it without shards on the other nodes.
+    pub fn create(table: Oid, layout: &Layout<'a>) -> Result<Self, spi::Error> {
+        // With the label, the table's sequences would count as shared already.
+        let sequences = layout.nodes.map_or_else(Vec::new, |nodes| sequences::export(nodes, table));
+        layout.distribution().set(table);
+        // SAFETY: within a function that is not read-only.
+        unsafe { pg_sys::CommandCounterIncrement() };
+        let Some(nodes) = layout.nodes else { return Ok(Self::default()) };
+        let column = layout.column_in(table);
         obstacles::check(table, column, &AIM)?;
-        let sequences = sequences::export(nodes, table);
-        let open = OpenRel::table(table, pg_sys::NoLock);
-        let (name, key) = (open.rel().sql_name(), open.rel().sql_column(column));
-        drop(open);
-        let map = raft::ensure_group(group, shards).or_raise();
-        let places = map.groups.get(group).filter(|places| places.len() == shards as usize).cloned();
-        let missing = || OrochiError::Internal(format!("group {group} has no nodes"));
-        let distribution = Distribution::Hash { shards, group: group.to_owned() };
-        Ok(Self {
-            nodes,
-            sequences,
-            ddl: TableDdl::of(table, &format!(" PARTITION BY HASH ({key})"))?,
-            label: label(&name, &distribution),
-            name,
-            places: places.ok_or_else(missing).or_raise(),
-        })
+        obstacles::check_foreign_keys(table, column, &AIM)?;
+        let map = raft::ensure_group(&layout.group, layout.shards).or_raise();
+        let places = map.groups.get(&layout.group).filter(|places| places.len() == layout.shards as usize).cloned();
+        let places =
+            places.ok_or_else(|| OrochiError::Internal(format!("group {} has no nodes", layout.group))).or_raise();
+        let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+        let key = server::with_portable_settings(|| one("SELECT pg_get_partkeydef($1)", &[table.into()]))?;
+        let ddl = TableDdl::of(table, &format!(" PARTITION BY {}", key.unwrap_or_default()))?;
+        nodes.run(&format!("{}{}{}", ddl.table, label(&name, &layout.distribution()), ddl.links), SYSTEM).or_raise();
+        Ok(Self { nodes: Some(nodes), table, name, row_security: ddl.row_security, sequences, places })
     }
 
-    /// Whether a shard is on this node.
-    pub fn is_here(&self, shard: u32) -> bool {
-        self.places.get(shard as usize) == Some(&self.nodes.map.me)
+    /// The connection to a shard's node; `None` if that is this one.
+    pub fn link(&self, shard: u32) -> Option<&Rc<Link>> {
+        self.nodes?.others().find(|link| self.places.get(shard as usize) == Some(&link.node().id))
     }
 
-    /// Makes the table and its shards, given the tables that have the rows of each.
-    pub fn make(&self, table: Oid, method: &str, parts: &[Oid]) -> Result<(), spi::Error> {
-        for link in self.nodes.others() {
-            let TableDdl { table, links, row_security } = &self.ddl;
-            run_on(link, &format!("{table}{}{links}", self.label), SYSTEM).or_raise();
-            let shards = self.places.iter().zip(parts).enumerate().filter(|(_, (node, _))| **node == link.node().id);
-            for (number, (_, part)) in shards {
-                self.make_shard(link, method, number, *part)?;
-            }
-            // Who is subject to it could not send rows.
-            run_on(link, row_security, SYSTEM).or_raise();
-        }
-        self.sequences.iter().for_each(|sequence| sequence.interleave(self.nodes, |_| false));
-        table_ddl::compare(self.nodes, table).or_raise();
-        Ok(())
-    }
-
-    fn make_shard(&self, link: &Rc<Link>, method: &str, number: usize, part: Oid) -> Result<(), spi::Error> {
-        let text = |text: &str| CString::new(text).ok();
-        let (table, shard) = (text(&self.name), text(&number.to_string()));
-        let create = "SELECT orochi_internal.create_shard($1, $2, $3)";
-        let made =
-            ask(link, create, &[table.clone(), text(method), shard.clone()]).or_raise().pop().unwrap_or_default();
+    /// Creates a shard if it belongs to another node. Its rows come from `part`, unless that is invalid.
+    pub fn create_shard(&self, shard: u32, method: &str, part: Oid) -> Result<(), spi::Error> {
+        let Some(link) = self.link(shard) else { return Ok(()) };
+        let created = self.call(link, "create_shard($1, $3, $2)", shard, &[Some(method)]);
         if part != pg_sys::InvalidOid {
-            rows::send(part, &made, std::slice::from_ref(link))?;
-            stand_in::drop_table(part);
+            hand_over(part, &created, link)?;
         }
-        let attach = "SELECT orochi_internal.attach_shard($1, $2, $3)";
-        link.execute(attach, &[table, text(&made), shard]).or_raise();
+        self.call(link, "attach_shard($1, $3, $2)", shard, &[Some(&created)]);
         Ok(())
     }
+
+    /// Calls an internal function on a node. `$1` is the table, `$2` the shard.
+    pub fn call(&self, link: &Link, function: &str, shard: u32, more: &[Option<&str>]) -> String {
+        let shard = shard.to_string();
+        let arguments = [Some(self.name.as_str()), Some(&shard)].into_iter().chain(more.iter().copied());
+        let arguments: Vec<_> = arguments.map(|text| CString::new(text?).ok()).collect();
+        ask(link, &format!("SELECT orochi_internal.{function}"), &arguments).or_raise().pop().unwrap_or_default()
+    }
+
+    /// Completes the table when all rows are in place.
+    pub fn finish(self) {
+        let Some(nodes) = self.nodes else { return };
+        nodes.run(&self.row_security, SYSTEM).or_raise();
+        self.sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+        table_ddl::compare(nodes, self.table).or_raise();
+    }
+}
+
+/// Sends the rows of a staging table to the table `to` of another node, and drops it.
+pub fn hand_over(part: Oid, to: &str, link: &Rc<Link>) -> Result<(), spi::Error> {
+    rows::send(part, to, std::slice::from_ref(link)).map(|()| stand_in::drop_table(part))
 }
 
 /// The statement that says how a table is distributed.

@@ -3,8 +3,9 @@
 //! The node with the shard translates the error. The executor hooks do so early enough for exception handlers; errors from elsewhere,
 //! such as deferred constraints at COMMIT, are translated just before they are logged and sent.
 
-use crate::pg::{constraints, label, partition, reraise, server};
-use pgrx::pg_sys::{self, ErrorData, Oid};
+use crate::cluster::definition::table_of_shard;
+use crate::pg::{constraints, partition, reraise, server};
+use pgrx::pg_sys::{self, ErrorData};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::{CStr, CString, c_char};
 use std::sync::OnceLock;
@@ -66,17 +67,20 @@ pub unsafe fn translate(report: *mut ErrorData) {
         let constraint = name.and_then(|name| constraints::by_name(relation, name));
         let shards = std::iter::once(relation).chain(constraint.and_then(constraints::referenced_table));
         let mut names: Vec<_> = shards
-            .filter_map(|shard| Some((pg_sys::get_rel_name(shard), pg_sys::get_rel_name(table_of(shard)?))))
+            .filter_map(|shard| Some((pg_sys::get_rel_name(shard), pg_sys::get_rel_name(table_of_shard(shard)?))))
             .collect();
         if names.is_empty() {
             return;
         }
-        let by_index = name.and_then(|name| partition::topmost(pg_sys::get_relname_relid(name.as_ptr(), schema)));
+        let by_index = name.and_then(|name| {
+            let mut above = partition::ancestors(pg_sys::get_relname_relid(name.as_ptr(), schema));
+            above.find(|index| Some(pg_sys::IndexGetRelation(*index, true)) == table_of_shard(relation))
+        });
         let declared = by_index.map(|index| pg_sys::get_rel_name(index));
         if let Some(declared) = declared.or_else(|| Some(pg_sys::get_constraint_name(constraints::root(constraint?)))) {
             names.push((std::mem::replace(&mut report.constraint_name, declared), declared));
         }
-        if let Some(table) = table_of(relation) {
+        if let Some(table) = table_of_shard(relation) {
             report.table_name = pg_sys::get_rel_name(table);
             report.schema_name = pg_sys::get_namespace_name(pg_sys::get_rel_namespace(table));
         }
@@ -86,11 +90,6 @@ pub unsafe fn translate(report: *mut ErrorData) {
             report.message = pg_sys::pstrdup(message.as_ptr());
         }
     }
-}
-
-/// The distributed table of a shard, or of a chunk in a shard.
-fn table_of(shard: Oid) -> Option<Oid> {
-    partition::topmost(shard).filter(|table| label::get(*table, 0, label::DISTRIBUTED).is_some())
 }
 
 /// Replaces in one pass, preferring the longest name. Quotation marks depend on `lc_messages`, so they cannot delimit names.

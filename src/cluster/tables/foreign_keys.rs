@@ -26,7 +26,8 @@ pub fn add(table: Oid, mark_not_valid: bool, execute: impl FnOnce()) {
 
 /// Frees the names that derived constraints have taken.
 fn rename_derived(table: Oid) {
-    for key in constraints::foreign_keys(table).into_iter().filter(|key| constraints::root(*key) != *key) {
+    for key in constraints::foreign_keys(table).into_iter().filter(|key| constraints::is_for_referenced_partition(*key))
+    {
         let name = format!("orochi_shard_fkey_{}", key.to_u32());
         if constraints::name(key).is_some_and(|old| old != name) {
             constraints::rename(key, &name);

@@ -1,6 +1,8 @@
 //! Which tables lie together: equal keys of tables in one group are on the same node.
 
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
+use crate::cluster::map;
+use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, partition};
@@ -9,8 +11,11 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// The words that `colocate_with` may be instead of a table's name.
-const DEFAULT: &str = "default";
+pub const DEFAULT: &str = "default";
 const NONE: &str = "none";
+
+/// Stands for the operator family in the name of the default group of single-shard tables.
+const SINGLE_SHARD: &str = "single_shard";
 
 /// What a user asks for.
 pub struct GroupRequest<'a> {
@@ -47,21 +52,26 @@ impl<'a> GroupRequest<'a> {
         Ok(Self { shards, with, table })
     }
 
-    /// The number of shards and the group of a table then whose key is of this operator family.
-    pub fn group(&self, table: Oid, family: Oid) -> Result<(u32, String), spi::Error> {
+    /// The number of shards and the group of a table whose key is of this operator family; `None` for a single-shard table.
+    pub fn group(&self, table: Oid, family: Option<Oid>) -> Result<(u32, String), spi::Error> {
+        if let Some(count) = self.shards.filter(|count| family.is_none() && *count != 1) {
+            let what = format!("a table without a distribution column cannot have {count} shards");
+            OrochiError::InvalidOption { what, hint: "Omit shard_count, or name a column.".into() }.raise();
+        }
         if let Some(other) = self.table {
             return Ok(self.like(other, family).or_raise());
         }
-        let shards = self.shards.unwrap_or_else(settings::default_shard_count).unsigned_abs();
-        let name = match self.with {
-            NONE => one(OWN, &[table.into(), i64::from(shards).into()])?,
-            _ => one(FAMILY, &[family.into()])?,
+        let shards = family.map_or(1, |_| self.shards.unwrap_or_else(settings::default_shard_count).unsigned_abs());
+        let stem = match (self.with, family) {
+            (NONE, _) => super::maintenance::name_of(table),
+            (_, Some(family)) => one(FAMILY, &[family.into()])?,
+            (_, None) => Some(SINGLE_SHARD.into()),
         };
-        Ok((shards, format!("{}:{shards}", name.unwrap_or_default())))
+        Ok((shards, choose_name(&stem.unwrap_or_default(), shards, self.with != NONE).or_raise()))
     }
 
     /// That of another table.
-    fn like(&self, other: Oid, family: Oid) -> Result<(u32, String), OrochiError> {
+    fn like(&self, other: Oid, family: Option<Oid>) -> Result<(u32, String), OrochiError> {
         let open = OpenRel::table(other, pg_sys::AccessShareLock);
         let name = open.rel().sql_name();
         let (Some(Distribution::Hash { shards, group }), Some(key)) =
@@ -70,7 +80,12 @@ impl<'a> GroupRequest<'a> {
             return Err(OrochiError::WrongObject { what: format!("table {name} is not distributed by hash") });
         };
         let hint = "Leave colocate_with out, or choose another table.";
-        if key.family() != family {
+        if family.is_none() != (key.column() == 0) {
+            let what =
+                format!("cannot co-locate the table with {name}, because only one of them has a distribution column");
+            return Err(OrochiError::Unsupported { what, hint: Some(hint) });
+        }
+        if family.is_some_and(|family| family != key.family()) {
             let what = format!("cannot lie with table {name}, whose keys have other hashes");
             return Err(OrochiError::Unsupported { what, hint: Some(hint) });
         }
@@ -86,8 +101,24 @@ impl<'a> GroupRequest<'a> {
 const FAMILY: &str = "SELECT CASE WHEN opfnamespace = 'pg_catalog'::regnamespace THEN opfname::text ELSE opfnamespace::regnamespace::text || '.' || quote_ident(opfname) END
     FROM pg_catalog.pg_opfamily WHERE oid = $1";
 
-/// A name that no group has yet, after a table that is alone in it: others may have had the same name before they were renamed.
-const OWN: &str = "SELECT free.name FROM (SELECT c.relnamespace::regnamespace::text || '.' || quote_ident(c.relname) || CASE n WHEN 0 THEN '' ELSE ' ' || n END AS name
-        FROM pg_catalog.pg_class c, generate_series(0, 100000) n WHERE c.oid = $1) free
-    WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel l WHERE l.provider = 'orochi_cluster' AND l.label LIKE '%, group=%'
-        AND split_part(l.label, ', group=', 2) = free.name || ':' || $2) LIMIT 1";
+/// One of `stem:shards`, `stem 1:shards` and so on: the group that has tables if `may_join`, or else an unused one.
+///
+/// The map keeps a group after its last table is dropped. It is skipped if it does not use the nodes that were added since. It cannot be
+/// placed again instead, because the transaction that dropped the table may still roll back.
+fn choose_name(stem: &str, shards: u32, may_join: bool) -> Result<String, OrochiError> {
+    let used: Vec<_> = definition::local_placements()?.into_iter().map(|(group, ..)| group).collect();
+    let name = |number: u32| if number == 0 { format!("{stem}:{shards}") } else { format!("{stem} {number}:{shards}") };
+    let is_variant = |group: &&String| {
+        let number = group.strip_prefix(stem).and_then(|rest| rest.split(':').next()?.trim().parse().ok());
+        **group == name(number.unwrap_or(0))
+    };
+    if let Some(group) = used.iter().find(is_variant).filter(|_| may_join) {
+        return Ok(group.clone());
+    }
+    let map = map::current()?;
+    let is_spread = |group: &str| {
+        map.as_ref().is_none_or(|map| Shards::All.nodes(map, group).len() >= map.nodes.len().min(shards as usize))
+    };
+    let found = (0..u32::MAX).map(name).find(|group| !used.contains(group) && is_spread(group));
+    found.ok_or_else(|| OrochiError::Internal(format!("no free name for co-location group {stem}")))
+}

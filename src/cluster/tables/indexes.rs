@@ -6,7 +6,7 @@
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
 use super::{AIM, SYSTEM, named, obstacles, table_ddl};
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
 use crate::cluster::{connection, map};
 use crate::partitioning::convert::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -39,7 +39,9 @@ pub unsafe extern "C-unwind" fn create(
         let is_ours = match distribution {
             Some(Distribution::Reference) => !maintenance::is_for_one(text) && map::current().or_raise().is_some(),
             // Shards and chunks that have partitions of their own would need indexes in between.
-            Some(Distribution::Hash { .. }) => (*asked.relation).inh && !is_hypertable,
+            Some(Distribution::Hash { .. }) => {
+                (*asked.relation).inh && !is_hypertable && definition::has_own_shards(table)
+            }
             None => (*asked.relation).inh && is_hypertable && partition::below(table) == partition::leaves(table),
         };
         if !is_ours || ddl_propagation::is_here() {

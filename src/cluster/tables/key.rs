@@ -1,18 +1,11 @@
 //! The column by whose hash rows are told apart.
 
 use crate::partitioning::convert::one;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::partition;
+use crate::pg::partition::{self, HashKey};
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
-
-/// A column that a table can be distributed by.
-pub struct Key {
-    pub column: pg_sys::AttrNumber,
-    /// Values that are equal by this operator family have the same hash, whatever types of it they are of.
-    pub family: Oid,
-}
 
 /// What a type consists of, and by which collations. It finds the first part whose hash is not the same on each server: enums and names of objects are stored as numbers
 /// that each server gives, and other comparisons than those of bytes come from the operating system's libraries.
@@ -28,8 +21,19 @@ const DIFFERS: &str = "WITH RECURSIVE part(type, rule) AS (
     FROM part p JOIN pg_catalog.pg_type t ON t.oid = p.type LEFT JOIN pg_catalog.pg_collation c ON c.oid = p.rule AND NOT c.collisdeterministic
     WHERE c.oid IS NOT NULL OR t.typtype = 'e' OR (t.typname LIKE 'reg%' AND t.typnamespace = 'pg_catalog'::regnamespace) LIMIT 1";
 
-/// The column of this name; raises an error if the table cannot be distributed by it.
-pub fn find(table: Rel, name: &str) -> Result<Key, spi::Error> {
+/// The name of a locked distributed table's distribution column; `None` for a single-shard table.
+pub fn name(table: Oid) -> Option<String> {
+    let column = number(table);
+    (column != 0).then(|| OpenRel::table(table, pg_sys::NoLock).rel().column_name(column))
+}
+
+/// Its number; 0 for a single-shard or reference table.
+pub fn number(table: Oid) -> pg_sys::AttrNumber {
+    HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column())
+}
+
+/// The hash operator family of a column; raises an error if the table cannot be distributed by it.
+pub fn family(table: Rel, name: &str) -> Result<Oid, spi::Error> {
     let column = table.column_number(name);
     let refuse = |why: String| -> ! {
         let what = format!("column \"{name}\" cannot be the distribution column, because {why}");
@@ -40,7 +44,7 @@ pub fn find(table: Rel, name: &str) -> Result<Key, spi::Error> {
         refuse(format!("the hash of a value differs between servers with {part}"));
     }
     match partition::hash_family(table.column_type(column)) {
-        Some(family) => Ok(Key { column, family }),
+        Some(family) => Ok(family),
         None => refuse("its type cannot be hashed".into()),
     }
 }

@@ -1,7 +1,7 @@
 //! Refuses DDL that would let an object of one node use that node's part of a table as if it were the whole table.
 
 use super::named::{self, Kind};
-use super::sequences;
+use super::{partitions, sequences};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -36,14 +36,16 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
             tables.try_for_each(|table| refuse(table.relation, "publish"))
         };
         match (*node).type_ {
+            NodeTag::T_CreateStmt if partitions::parent_of_new(node).is_some() => Ok(()),
             NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
                 let parents = pointers((*node.cast::<pg_sys::CreateStmt>()).inhRelations);
                 parents.into_iter().try_for_each(|parent| refuse(parent, "create a partition or child of"))
             }
             NodeTag::T_AlterTableStmt => {
-                let commands = pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds);
+                let alter = &*node.cast::<pg_sys::AlterTableStmt>();
+                let commands = pointers::<pg_sys::AlterTableCmd>(alter.cmds);
                 commands.into_iter().try_for_each(|command| match (*command).subtype {
-                    AlterTableType::AT_AttachPartition => {
+                    AlterTableType::AT_AttachPartition if partitions::parent_named(alter.relation).is_none() => {
                         refuse((*(*command).def.cast::<pg_sys::PartitionCmd>()).name, "attach partition")
                     }
                     AlterTableType::AT_AddInherit => refuse((*command).def.cast(), "inherit from"),

@@ -2,10 +2,12 @@
 //!
 //! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
+//! - [`single_shard`], [`partitions`], [`hypertable`]: tables without a distribution column, partitioned tables, and existing hypertables. [`new_tables`]: those distributed by CREATE TABLE.
+//! - [`pending_keys`]: the foreign keys, views and functions of a table that is converted.
 //! - [`sequences`]: interleaved copies of sequences. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
 //! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
-//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add.
-//! - [`alter_table`], [`alter_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
+//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add; [`generated_names`]: the names that they leave out.
+//! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
 //! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
 //! - [`others`]: what functions of other parts have all nodes do.
@@ -21,22 +23,28 @@ mod convert;
 mod database;
 mod ddl_propagation;
 mod definitions;
+pub mod drop_index;
 mod dump;
 mod elsewhere;
 pub mod error_names;
 mod foreign_keys;
+mod generated_names;
 mod group;
 mod health;
+mod hypertable;
 pub mod indexes;
 pub mod introspection;
 mod key;
 mod local_use;
 mod maintenance;
 mod named;
+mod new_tables;
 mod objects;
 mod obstacles;
 pub mod only;
 pub mod others;
+pub mod partitions;
+mod pending_keys;
 mod reference;
 mod retyped;
 mod rows;
@@ -45,6 +53,7 @@ mod sequence_statements;
 mod sequences;
 pub mod setval;
 mod shard;
+pub mod single_shard;
 mod sql;
 pub mod statements;
 mod status;
@@ -66,6 +75,7 @@ pub fn register() {
     raft::set_tables(raft::Tables { teach: schema_sync::sync_node, hold: || AllNodes::begin().map(drop) });
     crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
+    new_tables::register();
     sequences::register();
     error_names::register();
 }

@@ -37,14 +37,17 @@ const OBSTACLES: [Obstacle; 5] = [
 ];
 
 /// A row and the one that it names have to be on the same node: all have those of reference tables, and tables that lie together have equal keys together.
+/// A pending key is checked when its referenced table is converted, which removes the TRUNCATE trigger there.
 const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
     query: "SELECT k.conname::text FROM pg_catalog.pg_constraint k WHERE k.conrelid = $1 AND k.contype = 'f' AND k.conparentid = 0
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.confrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_') AND g.tgtype & 32 <> 0)
         AND NOT (k.confrelid = $1 AND ($2 = 0 OR EXISTS (SELECT FROM generate_subscripts(k.conkey, 1) i WHERE k.conkey[i] = $2 AND k.confkey[i] = $2)))
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel l WHERE l.objoid = k.confrelid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
             AND l.provider = 'orochi_cluster' AND (l.label = 'reference' OR EXISTS (
                 SELECT FROM pg_catalog.pg_seclabel o, pg_catalog.pg_partitioned_table p, generate_subscripts(k.conkey, 1) i
-                WHERE o.objoid = $1 AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider AND o.label = l.label
-                    AND p.partrelid = k.confrelid AND k.conkey[i] = $2 AND k.confkey[i] = p.partattrs[0]))) ORDER BY 1",
+                WHERE o.objoid = $1 AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider AND o.label = l.label AND p.partrelid = k.confrelid
+                    AND ($2 = 0 OR k.conkey[i] = $2 AND k.confkey[i] = CASE p.partstrat WHEN 'h' THEN p.partattrs[0] ELSE (SELECT max(c.objsubid)
+                        FROM pg_catalog.pg_seclabel c WHERE c.objoid = l.objoid AND c.classoid = l.classoid AND c.provider = l.provider) END)))) ORDER BY 1",
     problem: "is a foreign key to rows that may be on other nodes",
     hint: "Make the table that it names a reference table, or add the foreign key when both tables are distributed by its columns.",
 }];

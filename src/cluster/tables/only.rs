@@ -1,7 +1,7 @@
 //! `ONLY t` in DDL, TRUNCATE and LOCK. To users a distributed table has no children, so ONLY must not exclude its shards.
 
 use super::{ddl_propagation, named};
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::server;
@@ -56,6 +56,7 @@ unsafe fn with_only(node: *mut Node) -> Vec<*mut RangeVar> {
             !name.is_null()
                 && !(**name).inh
                 && matches!(Distribution::of(named::relation(*name)), Some(Distribution::Hash { .. }))
+                && definition::has_own_shards(named::relation(*name))
         });
         names
     }

@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
 use super::table_ddl::{self, TableDdl};
-use super::{SYSTEM, obstacles, rows, sequences, waiting};
+use super::{SYSTEM, convert, obstacles, pending_keys, rows, sequences, waiting};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::columnar::am;
@@ -18,26 +18,31 @@ const AIM: Aim = Aim { table: "a reference table", column: "a column" };
 
 /// Makes a table one that is whole on every node. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    convert::make_logged(table)?;
     obstacles::check_kind(table, &AIM)?;
-    if let Some(nodes) = nodes {
-        waiting::release(table)?;
-        obstacles::check(table, 0, &AIM)?;
-        obstacles::check_foreign_keys(table, 0, &AIM)?;
-        let sequences = sequences::export(nodes, table);
-        let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
-        let ddl = TableDdl::of(table, clauses(table))?;
-        let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
-        nodes.run(&ddl.table, SYSTEM).or_raise();
-        rows::send(table, &name, &links)?;
-        // With the label, rows would be for all nodes.
-        let label = label(&name, &Distribution::Reference);
-        nodes.run(&format!("{}{}{label}", ddl.links, ddl.row_security), SYSTEM).or_raise();
+    let Some(nodes) = nodes else {
         Distribution::Reference.set(table);
-        sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
-        table_ddl::compare(nodes, table).or_raise();
-    } else {
-        Distribution::Reference.set(table);
-    }
+        return Ok(());
+    };
+    waiting::release(table)?;
+    pending_keys::around(table, Some(nodes), false, || replicate(table, nodes))
+}
+
+fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
+    obstacles::check(table, 0, &AIM)?;
+    obstacles::check_foreign_keys(table, 0, &AIM)?;
+    let sequences = sequences::export(nodes, table);
+    let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
+    let ddl = TableDdl::of(table, clauses(table))?;
+    let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+    nodes.run(&ddl.table, SYSTEM).or_raise();
+    rows::send(table, &name, &links)?;
+    // With the label, rows would be for all nodes.
+    let label = label(&name, &Distribution::Reference);
+    nodes.run(&format!("{}{}{label}", ddl.links, ddl.row_security), SYSTEM).or_raise();
+    Distribution::Reference.set(table);
+    sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+    table_ddl::compare(nodes, table).or_raise();
     Ok(())
 }
 

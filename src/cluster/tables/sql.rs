@@ -2,55 +2,33 @@
 
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
-use super::{convert, key, reference, undistribute};
+use super::{convert, pending_keys, reference, undistribute};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::NotNull;
 use crate::pg::regclass::RegClass;
-use crate::pg::server::shmem;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 
-/// Makes a table a distributed one: rows with equal values in the column lie in the same one of its shards.
+/// Makes a table a distributed one: rows with equal values in the column lie in the same one of its shards. Without a column it has one shard.
 #[pg_extern(volatile, parallel_unsafe)]
 fn create_distributed_table(
     table_name: RegClass,
-    distribution_column: NotNull<&str>,
+    distribution_column: Option<&str>,
     shard_count: default!(Option<i32>, "NULL"),
     colocate_with: default!(NotNull<&str>, "'default'"),
 ) {
     server::forbid_if_read_only(c"orochi.create_distributed_table()");
-    if !shmem::is_preloaded() {
-        OrochiError::NotPreloaded.raise();
-    }
-    let (NotNull(column), NotNull(with)) = (distribution_column, colocate_with);
-    let request = done(GroupRequest::new(shard_count, with));
+    let request = done(GroupRequest::new(shard_count, colocate_with.0));
     // Whoever waits for the turn must hold no table.
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    let open = to_distribute(table_name.0, pg_sys::AccessExclusiveLock);
     done(server::with_system_names(|| {
-        let key = key::find(open.rel(), column)?;
-        drop(open);
-        let group = request.group(table_name.0, key.family)?;
-        convert::convert(table_name.0, &key, group, nodes.as_ref())
+        convert::distribute(table_name.0, distribution_column, &request, nodes.as_ref())?;
+        pending_keys::report(table_name.0)
     }));
-}
-
-/// A table that its owner is about to distribute.
-fn to_distribute(table: pg_sys::Oid, lock: u32) -> OpenRel {
-    let open = OpenRel::owned(table, lock);
-    if Distribution::of(table).is_some() {
-        OrochiError::AlreadyThere { what: format!("table \"{}\" is distributed already", open.rel().name()) }.raise();
-    }
-    if open.rel().is_partitioned() {
-        let what = format!("table \"{}\" is partitioned already", open.rel().name());
-        let hint = "Distribute a table that is not partitioned. It can be made a hypertable afterwards.";
-        OrochiError::Unsupported { what, hint: Some(hint) }.raise();
-    }
-    open
 }
 
 /// Makes a table one that is whole on every node.
@@ -59,8 +37,11 @@ fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    drop(to_distribute(table_name.0, pg_sys::AccessExclusiveLock));
-    done(server::with_system_names(|| reference::create(table_name.0, nodes.as_ref())));
+    convert::lock_local(table_name.0);
+    done(server::with_system_names(|| {
+        reference::create(table_name.0, nodes.as_ref())?;
+        pending_keys::report(table_name.0)
+    }));
 }
 
 /// Makes a table of the cluster an ordinary one of this node, with all its rows.
@@ -89,7 +70,8 @@ CREATE VIEW orochi.distributed_tables AS
     FROM pg_catalog.pg_class c
     JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
     LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid
-    LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = p.partattrs[0];
+    LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'h' THEN p.partattrs[0]
+        ELSE (SELECT max(k.objsubid) FROM pg_catalog.pg_seclabel k WHERE k.objoid = c.oid AND k.classoid = l.classoid AND k.provider = l.provider) END;
 COMMENT ON VIEW orochi.distributed_tables IS 'tables that are distributed by the hash of a column, and those without one, which are whole on every node';
 GRANT SELECT ON orochi.distributed_tables TO PUBLIC;
 "#,

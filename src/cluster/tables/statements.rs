@@ -6,15 +6,18 @@
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
 use super::named::Named;
+use super::new_tables::NewTable;
 use super::objects::{self, Definition};
 use super::sequence_statements::{self, Effect};
-use super::{adapt, added, database, dump, local_use, obstacles, retyped, schema_sync, sequences, table_ddl, waiting};
+use super::{
+    adapt, added, database, dump, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped,
+    schema_sync, sequences, table_ddl, waiting,
+};
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::HashKey;
 use crate::pg::{OpenRel, error_fields, server};
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
@@ -26,6 +29,7 @@ const AIM: Aim = Aim { table: "what the statement asks for", column: "the distri
 pub struct Pending {
     task: Option<Task>,
     sequences: Vec<Effect>,
+    may_drop_keys: bool,
 }
 
 enum Task {
@@ -36,6 +40,7 @@ enum Task {
     Compare(Vec<(Oid, String, Vec<String>)>),
     /// A table of this node may refer to a distributed one now.
     Guard,
+    Distribute(NewTable),
 }
 
 /// A statement that the other nodes have yet to execute.
@@ -71,6 +76,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_LockStmt
             | T_SecLabelStmt
             | T_CreateStmt
+            | T_CreateTableAsStmt
             | T_CreatedbStmt
             | T_CreateSeqStmt
             | T_AlterSeqStmt
@@ -100,15 +106,26 @@ pub unsafe extern "C-unwind" fn before(
         // SAFETY: the caller's promise; the statement is executed once, from a tree of its own.
         unsafe { adapt::adapt((*statement).utilityStmt) };
     }
-    if ddl_propagation::is_here()
-        || context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
-        || server::in_recovery()
-    {
+    if ddl_propagation::is_here() && !ddl_propagation::is_for_user() || server::in_recovery() {
         return std::ptr::null_mut();
     }
+    let is_subcommand = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
     // SAFETY: the hook's statement is valid, and outlives the result, which is freed with the current memory context.
     unsafe {
         let node = (*statement).utilityStmt;
+        let may_drop_keys = !is_subcommand && may_drop_keys(node) && matches!(map::current(), Ok(Some(_)));
+        let pending = |task: Option<Task>, sequences: Vec<Effect>| {
+            if task.is_none() && sequences.is_empty() && !may_drop_keys {
+                return std::ptr::null_mut();
+            }
+            PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending { task, sequences, may_drop_keys })
+        };
+        if !ddl_propagation::is_here() {
+            error_fields::keep(|| partitions::before(node, is_subcommand).or_raise());
+        }
+        if ddl_propagation::is_here() || is_subcommand {
+            return pending(None, Vec::new());
+        }
         dump::check(node).and_then(|()| database::check(node)).and_then(|()| local_use::check(node)).or_raise();
         let named = Named::by(node);
         let sequences = sequence_statements::effects(node, &named.local);
@@ -116,10 +133,31 @@ pub unsafe extern "C-unwind" fn before(
             // The effects change the same tables on the other nodes.
             sequences.is_empty() || !matches!(task, Task::Compare(_))
         });
-        if task.is_none() && sequences.is_empty() {
-            return std::ptr::null_mut();
+        pending(task, sequences)
+    }
+}
+
+/// Whether a statement may drop foreign keys.
+///
+/// # Safety
+/// `node` must be a valid utility statement.
+unsafe fn may_drop_keys(node: *mut pg_sys::Node) -> bool {
+    use pg_sys::AlterTableType::{AT_DropColumn, AT_DropConstraint};
+    // SAFETY: the tag proves each cast.
+    unsafe {
+        match (*node).type_ {
+            NodeTag::T_DropStmt
+                if (*node.cast::<pg_sys::DropStmt>()).removeType == pg_sys::ObjectType::OBJECT_TABLE =>
+            {
+                true
+            }
+            NodeTag::T_AlterTableStmt => {
+                pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds)
+                    .into_iter()
+                    .any(|command| [AT_DropColumn, AT_DropConstraint].contains(&(*command).subtype))
+            }
+            _ => drops_more(node),
         }
-        PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending { task, sequences })
     }
 }
 
@@ -134,6 +172,9 @@ unsafe fn task(
     // SAFETY: the hook's statement and text are valid, and the tag proves each cast.
     unsafe {
         let node = (*statement).utilityStmt;
+        if let Some(table) = NewTable::of(node) {
+            return Some(Task::Distribute(table));
+        }
         if Maintenance::is(node) {
             let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
             let others = (!maintenance::is_for_one(text)).then(|| Maintenance::of(node, is_top_level));
@@ -207,6 +248,9 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
     error_fields::keep(|| {
         pending.task.iter().for_each(finish);
         pending.sequences.iter().for_each(Effect::propagate);
+        if pending.may_drop_keys {
+            done(pending_keys::remove_obsolete());
+        }
     });
 }
 
@@ -217,6 +261,7 @@ fn finish(task: &Task) {
         Task::Define(definition) => return unsafe { objects::after(definition) },
         Task::Compare(tables) => return tables.iter().for_each(check_unchanged),
         Task::Maintain(others) => return others.execute().or_raise(),
+        Task::Distribute(table) => return done(table.distribute()),
         Task::Guard => return done(waiting::guard()),
     };
     let mut values = added::Values::new();
@@ -235,7 +280,7 @@ fn finish(task: &Task) {
     nodes.execute_with(&pending.text, &pending.search_path, &values).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
-            table_ddl::compare(&nodes, *table).or_raise();
+            generated_names::align_and_compare(&nodes, *table).or_raise();
         }
     }
 }
@@ -250,9 +295,7 @@ fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
 
 /// Refuses what has come out if other nodes could not have it.
 fn check_result(table: Oid) {
-    // A statement about an index has not locked the table.
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
-    let column = HashKey::of(open.rel()).map_or(0, |key| key.column());
+    let column = key::number(table);
     done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
 }
 
@@ -332,9 +375,12 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
                     AT_DropOids,
                     AT_SetAccessMethod,
                 ];
-                for command in pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds) {
+                let alter = &*node.cast::<pg_sys::AlterTableStmt>();
+                for command in pointers::<pg_sys::AlterTableCmd>(alter.cmds) {
                     let command = &*command;
-                    if !KNOWN.contains(&command.subtype) {
+                    let changes_partitions = [AT_AttachPartition, AT_DetachPartition].contains(&command.subtype)
+                        && partitions::parent_named(alter.relation).is_some();
+                    if !KNOWN.contains(&command.subtype) && !changes_partitions {
                         refuse("this form of ALTER TABLE", None);
                     }
                     let column = command.def.cast::<pg_sys::ColumnDef>();

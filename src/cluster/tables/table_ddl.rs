@@ -30,7 +30,7 @@ const ROW_SECURITY: i32 = 12;
 /// The statements that make a table, in their order.
 pub struct TableDdl {
     pub table: String,
-    /// Foreign keys and triggers.
+    /// ATTACH PARTITION, foreign keys and triggers.
     pub links: String,
     pub row_security: String,
 }
@@ -91,24 +91,32 @@ pub fn description(table: Oid) -> Vec<String> {
 
 /// Raises an error if another node describes a table in other words.
 pub fn compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError> {
+    difference(nodes, table)?.map_or(Ok(()), Err)
+}
+
+/// That error, told apart from a failure to reach a node.
+pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, OrochiError> {
     let own = description(table);
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
-    nodes.others().try_for_each(|link| {
+    for link in nodes.others() {
         let query = "SELECT orochi_internal.table_statements(pg_catalog.to_regclass($1))";
         let theirs = ask(link, query, &[CString::new(name.as_str()).ok()])?;
         let differs = |(own, theirs): (&String, &String)| own != theirs;
         if own.len() == theirs.len() && !own.iter().zip(&theirs).any(differs) {
-            return Ok(());
+            continue;
         }
         let only = |these: &[String], those: &[String]| these.iter().find(|text| !those.contains(text)).cloned();
         let (here, there) = (only(&own, &theirs).unwrap_or_default(), only(&theirs, &own).unwrap_or_default());
-        Err(OrochiError::NotDone {
+        return Ok(Some(OrochiError::NotDone {
             what: format!("table {name} would not be the same on node {}", link.node().id),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!("Here it would have: {here}\nThere it would have: {there}"),
-            hint: Some("Give indexes and constraints names of their own, and see that schemas, types and functions are the same on all nodes."),
-        })
-    })
+            hint: Some(
+                "Give indexes and constraints names of their own, and see that schemas, types and functions are the same on all nodes.",
+            ),
+        }));
+    }
+    Ok(None)
 }
 
 /// The statements that would make a table like this one on another node, by which nodes compare theirs.

@@ -2,19 +2,29 @@
 
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
-use super::{others, storage, table_ddl};
+use super::{key, others, partitions, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, label, server};
+use crate::pg::{OpenRel, label, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
 const AIM: Aim = Aim { table: "one of this node alone", column: "the distribution column" };
 
 /// What the table could not keep.
-const OBSTACLES: [Obstacle; 4] = [
+const OBSTACLES: [Obstacle; 6] = [
+    Obstacle {
+        query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 >= 0 AND relispartition",
+        problem: "is a partition",
+        hint: "Detach it first, or name the partitioned table.",
+    },
+    Obstacle {
+        query: "SELECT split_part(encode(tgargs, 'escape'), chr(92) || '000', 1) FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND starts_with(tgname::text, 'Orochi_pending_')",
+        problem: "is a foreign key that links it with a local table",
+        hint: "Drop the foreign key first.",
+    },
     Obstacle {
         query: "SELECT a.attname::text FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_attribute a ON a.attrelid = l.objoid AND a.attnum = l.objsubid
             WHERE l.objoid = $1 AND $2 >= 0 AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.provider = 'orochi_hypertable'",
@@ -54,16 +64,38 @@ pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Err
     let numbers: String =
         sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect();
     match Distribution::of(table) {
-        Some(Distribution::Reference) => {
-            let drop = format!("DROP TABLE {name}");
-            nodes.map_or(Ok(()), |nodes| nodes.run(&drop, super::SYSTEM)).or_raise();
-            label::set(table, 0, PROVIDER, None);
-            // Plans that are kept write to all nodes.
-            OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
-        }
+        Some(Distribution::Reference) => keep_local_copy(table, &name, nodes),
+        _ if partitions::is_parent(table) => gather_partitions(table, &name, nodes)?,
         _ => gather(table, &name)?,
     }
     here(|| Spi::run(&numbers))
+}
+
+/// For a table of which the other nodes have no rows of their own.
+fn keep_local_copy(table: Oid, name: &str, nodes: Option<&AllNodes>) {
+    nodes.map_or(Ok(()), |nodes| nodes.run(&format!("DROP TABLE {name}"), super::SYSTEM)).or_raise();
+    if let column @ 1.. = key::number(table) {
+        label::set(table, column.into(), PROVIDER, None);
+    }
+    label::set(table, 0, PROVIDER, None);
+    // Cached plans write to all nodes.
+    OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
+}
+
+fn gather_partitions(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    const BOUND: &str = "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1";
+    crate::pg::stack::check_depth();
+    let mut attach = String::new();
+    let members = partition::own(OpenRel::table(table, pg_sys::NoLock).rel());
+    for member in members {
+        let own = OpenRel::owned(member, pg_sys::AccessExclusiveLock).rel().sql_name();
+        let bound = server::with_portable_text(|| one(BOUND, &[member.into()]))?.unwrap_or_default();
+        attach += &format!("ALTER TABLE {name} ATTACH PARTITION {own} {bound};");
+        Spi::run(&format!("ALTER TABLE {name} DETACH PARTITION {own}"))?;
+        undistribute(member, nodes)?;
+    }
+    keep_local_copy(table, name, nodes);
+    server::with_portable_text(|| here(|| Spi::run(&attach)))
 }
 
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.

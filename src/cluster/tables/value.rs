@@ -50,6 +50,7 @@ fn get_shard_for_value(info: pg_sys::FunctionCallInfo) -> i32 {
     let Some(table) = call.relation(0) else { OrochiError::NullArgument { argument: "table_name".into() }.raise() };
     let open = OpenRel::table(table, pg_sys::AccessShareLock);
     match (Distribution::of(table), HashKey::of(open.rel())) {
+        (Some(Distribution::Hash { .. }), Some(key)) if key.column() == 0 => 0,
         (Some(Distribution::Hash { shards, .. }), Some(key)) => {
             key.remainder(converted(call.given(1), key.value_type()), shards).cast_signed()
         }

@@ -12,10 +12,11 @@ use pgrx::spi;
 
 const GUARD: &str = "orochi_waits";
 
-/// Local tables that refer to tables distributed by hash.
+/// Local tables that refer to tables distributed by hash, other than by [`super::pending_keys`].
 const REFERRING: &str = "SELECT DISTINCT k.conrelid FROM pg_constraint k
         JOIN pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster' AND l.label <> 'reference'
     WHERE k.contype = 'f' AND k.conparentid = 0
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.conrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_'))
         AND NOT EXISTS (SELECT FROM pg_seclabel o WHERE o.objoid = k.conrelid AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider)";
 
 /// Sees to it that no local table that refers to a distributed one has rows, or gets some. To be called when either may be new.

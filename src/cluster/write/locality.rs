@@ -23,13 +23,16 @@ pub fn non_local(statement: Ref<Query>) -> Vec<NonLocal> {
         Some(Distribution::Hash { group, .. }) => group,
         _ => String::new(),
     };
-    let mut search = Search { group, levels: Vec::new(), found: Vec::new() };
+    let is_single_shard = DistributionKey::of(tree::target(statement).relid).is_some_and(|key| key.is_single_shard());
+    let mut search = Search { group, is_single_shard, levels: Vec::new(), found: Vec::new() };
     search.visit_query(statement);
     search.found
 }
 
 struct Search {
     group: String,
+    /// All rows of the group are on one node, so no join condition is needed.
+    is_single_shard: bool,
     /// The co-located entries of each enclosing query, innermost last.
     levels: Vec<Vec<(i32, Oid)>>,
     found: Vec<NonLocal>,
@@ -48,7 +51,8 @@ impl Search {
         // Nodes apply policies themselves, and do not see what is inside a relation that the coordinator reads.
         let rest = tree::shallow_copy(query);
         let remaining = tree::entries(query).map(|(index, entry)| {
-            let is_local = index == query.resultRelation || is_local(query, entry, colocated.contains(&index));
+            let is_colocated = colocated.contains(&index) || self.is_single_shard && self.is_in_group(entry.relid);
+            let is_local = index == query.resultRelation || is_local(query, entry, is_colocated);
             self.found.extend((!is_local).then_some(NonLocal { query, index, entry }));
             if is_local && entry.rtekind != RTEKind::RTE_RELATION { entry } else { tree::blank_entry() }
         });
@@ -83,9 +87,13 @@ impl Search {
         }
     }
 
+    fn is_in_group(&self, table: Oid) -> bool {
+        matches!(Distribution::of(table), Some(Distribution::Hash { group, .. }) if group == self.group)
+    }
+
     /// Whether a column is the distribution column of a table in the target's group, and the operator is its equality.
     fn is_key(&self, table: Oid, column: i16, operator: Oid) -> bool {
-        matches!(Distribution::of(table), Some(Distribution::Hash { group, .. }) if group == self.group)
+        self.is_in_group(table)
             && DistributionKey::of(table)
                 .is_some_and(|key| key.column == column && key.is_equality(operator, pg_sys::InvalidOid))
     }

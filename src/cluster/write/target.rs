@@ -1,10 +1,10 @@
 //! The table that a statement modifies: its placement and its triggers.
 
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::shard_pruning::Shards;
 use crate::pg::error::OrochiError;
-use crate::pg::partition::HashKey;
+use crate::pg::partition::{self, HashKey};
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, Datum, Oid, Trigger};
 use std::rc::Rc;
@@ -111,7 +111,7 @@ fn user_triggers(table: Rel) -> Vec<Trigger> {
         pg_sys::F_RI_FKEY_RESTRICT_DEL,
         pg_sys::F_RI_FKEY_RESTRICT_UPD,
     ];
-    let (mut found, mut visited, mut pending) = (Vec::new(), vec![table.oid()], triggers(table));
+    let (mut found, mut visited, mut pending) = (Vec::new(), vec![table.oid()], with_those_of_partitions(table));
     while let Some(trigger) = pending.pop() {
         let other = trigger.tgconstrrelid;
         if !trigger.tgisinternal {
@@ -121,7 +121,18 @@ fn user_triggers(table: Rel) -> Vec<Trigger> {
             && !visited.contains(&other)
         {
             visited.push(other);
-            pending.extend(triggers(OpenRel::table(other, pg_sys::AccessShareLock).rel()));
+            pending.extend(with_those_of_partitions(OpenRel::table(other, pg_sys::AccessShareLock).rel()));
+        }
+    }
+    found
+}
+
+/// The range or list partitions of a distributed table may have triggers of their own.
+fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
+    let mut found = triggers(table);
+    if table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some() {
+        for member in partition::own(table) {
+            found.extend(with_those_of_partitions(OpenRel::table(member, pg_sys::AccessShareLock).rel()));
         }
     }
     found

@@ -154,7 +154,8 @@ impl Join {
         let are_equal = |one: &KeyColumn, other: &KeyColumn| {
             let mut equated = on.iter().filter_map(|clause| one.key.equated(clause.condition()));
             one.key.family == other.key.family
-                && (equated.any(|[a, b]| one.is(a) && other.is(b) || one.is(b) && other.is(a))
+                && (one.key.is_single_shard()
+                    || equated.any(|[a, b]| one.is(a) && other.is(b) || one.is(b) && other.is(a))
                     || self.kind == JOIN_INNER && are_equivalent(self.root, one, other))
         };
         left.group == right.group && left.keys.iter().any(|one| right.keys.iter().any(|other| are_equal(one, other)))

@@ -94,8 +94,9 @@ fn lock_node(statement: Ref<PlannedStmt>, parent: Ref<pg_sys::LockRows>, child: 
         entry.is_some_and(|entry| matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. })))
     };
     // Without the junk column, all rows were locked when they were fetched.
-    let marks = items!(parent.rowMarks, PlanRowMark)
-        .filter(|mark| mark.isParent && is_lock(mark) && has_table_column(field!(child.targetlist), *mark));
+    let marks = items!(parent.rowMarks, PlanRowMark).filter(|mark| {
+        mark.isParent && mark.rti == mark.prti && is_lock(mark) && has_table_column(field!(child.targetlist), *mark)
+    });
     let custom_private = list_of(marks.filter(is_distributed).map(Ref::node));
     if custom_private.is_null() {
         return child.raw();

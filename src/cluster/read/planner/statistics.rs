@@ -38,9 +38,9 @@ pub unsafe extern "C-unwind" fn describe_key(
 }
 
 fn scale(entry: Ref<RangeTblEntry>, column: i16) -> Option<f32> {
+    let map = map::current().ok()??;
     DistributionKey::of(entry.relid).filter(|key| key.column == column && !table_scope::is_local(entry))?;
     let Distribution::Hash { shards, group } = Distribution::of(entry.relid)? else { return None };
-    let map = map::current().ok()??;
     let local = map.groups.get(&group)?.iter().filter(|node| **node == map.me).count();
     (local > 0).then(|| shards as f32 / local as f32)
 }

@@ -45,7 +45,7 @@ struct Table {
 /// Replaces PostgreSQL's paths for the local shards of a partitioned table, unless the query asks for this node's part.
 pub fn set_paths(root: Planner, rel: PlannerRel) {
     let (map, entry) = (map::current(), root.entry(rel));
-    if matches!(map, Ok(None)) {
+    if matches!(map, Ok(None)) || is_expanded_partition(root, rel) {
         return;
     }
     // A damaged map is an error for distributed tables only.
@@ -74,6 +74,15 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     rel.set_paths([scan].into_iter().chain(lookups), []);
     rel.forbid_parallelism();
     hide_partitioning(root, rel);
+}
+
+/// Whether a relation is a range or list partition below a table of the query, whose scan includes the other nodes already.
+fn is_expanded_partition(root: Planner, rel: PlannerRel) -> bool {
+    rel.reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && {
+        // SAFETY: a member of an append relation has its entry in this array.
+        let parent = unsafe { (**root.append_rel_array.add(rel.relid as usize)).parent_reloid };
+        parent != pg_sys::InvalidOid && Distribution::of(parent).is_some()
+    }
 }
 
 fn conditions(restrictions: impl IntoIterator<Item = Ref<RestrictInfo>>) -> Vec<NodeRef> {

@@ -3,12 +3,13 @@
 //! `ONLY t` means the whole table, as it did before the table was distributed. PostgreSQL's own foreign key checks mean the local shards:
 //! referencing and referenced rows are co-located, and every node checks its own.
 
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::ClusterMap;
 use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
+use crate::cluster::tables::alter_table;
+use crate::pg::OpenRel;
 use crate::pg::node::{NodeRef, Ref, child, field, items};
-use crate::pg::{OpenRel, partition};
 use pgrx::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
 use std::ffi::{CStr, CString};
 
@@ -33,7 +34,13 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
     // SAFETY: reads the security context of this process.
     let is_integrity_check = unsafe { pg_sys::InNoForceRLSOperation() };
     let text = text.unwrap_or_default().to_bytes();
-    if is_integrity_check && text.starts_with(b"SELECT 1 FROM ") && text.ends_with(b" FOR KEY SHARE OF x") {
+    // DETACH PARTITION looks for rows that reference the partition.
+    let checks_all_rows = alter_table::is_on_all_nodes()
+        && text.starts_with(b"SELECT fk.\"")
+        && String::from_utf8_lossy(text).contains("\" fk JOIN \"");
+    if checks_all_rows
+        || is_integrity_check && text.starts_with(b"SELECT 1 FROM ") && text.ends_with(b" FOR KEY SHARE OF x")
+    {
         items!(statement.rtable, RangeTblEntry).for_each(|entry| rename(entry, part::HERE));
     }
     let (mut has_whole, mut has_part) = (false, false);
@@ -48,6 +55,12 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
             } else if index != query.resultRelation {
                 has_whole = true;
                 if !entry.inh && Distribution::of(entry.relid).is_some() {
+                    if !definition::has_own_shards(entry.relid) {
+                        // ONLY excludes range and list partitions, which leaves no rows on any node.
+                        rename(entry, part::HERE);
+                        has_part = true;
+                        continue;
+                    }
                     // SAFETY: the planner may modify its query, and expands the flag itself.
                     unsafe { (*entry.raw()).inh = true };
                 }
@@ -75,11 +88,14 @@ fn joined_with_shard(query: Ref<Query>, join: Ref<JoinExpr>) -> Option<Ref<Range
     if join.jointype != pg_sys::JoinType::JOIN_LEFT || !is_partitioned(&table) {
         return None;
     }
-    let parent = OpenRel::table(partition::topmost(shard.relid)?, pg_sys::AccessShareLock);
+    let parent = OpenRel::table(definition::table_of_shard(shard.relid)?, pg_sys::AccessShareLock);
     if Distribution::of(parent.rel().oid())? != Distribution::of(table.relid)? {
         return None;
     }
     let (key, parent_key) = (DistributionKey::of(table.relid)?, DistributionKey::of(parent.rel().oid())?);
+    if key.is_single_shard() {
+        return Some(table);
+    }
     // SAFETY: catalog lookups; a partition's columns have the names of its parent's.
     let shard_column =
         unsafe { pg_sys::get_attnum(shard.relid, pg_sys::get_attname(parent.rel().oid(), parent_key.column, false)) };

@@ -118,7 +118,7 @@ impl Pushdown<'_> {
         let (base, keys) = common_placement(query)?;
         let key = *keys.get(&base.table)?;
         let analysis = Analysis::new(key, keys, self.folding);
-        if let Some(value) = analysis.single_key_value(query) {
+        if let Some(value) = key.constant_value().or_else(|| analysis.single_key_value(query)) {
             let key_filter = KeyFilter { value, is_array: false };
             let is_local = || {
                 let constant = KeyFilter { value: self.folding.fold(value), ..key_filter };
@@ -126,7 +126,7 @@ impl Pushdown<'_> {
                 shards.nodes(self.map, &base.group).iter().all(|node| *node == self.map.me)
             };
             // PostgreSQL's own plan reads the local shard.
-            if query.levels().len() == 1 && is_top && is_local() {
+            if (key.is_single_shard() || query.levels().len() == 1 && is_top) && is_local() {
                 return None;
             }
             let base = RemoteQuery { key_filter: Some(key_filter), is_cached: true, is_router: true, ..base };

@@ -29,7 +29,8 @@ impl<'a> Inserter<'a> {
     /// `row` must have the table's columns.
     pub unsafe fn push(&mut self, row: Row) -> Result<(), OrochiError> {
         let target = self.dispatcher.target;
-        let node = target.node_of(target.key.as_ref().and_then(|key| row.value(key.column() as usize - 1)));
+        let node =
+            target.node_of(target.key.as_ref().and_then(|key| row.value((key.column() as usize).checked_sub(1)?)));
         // SAFETY: the buffer was created for the same table.
         unsafe { self.buffer.push(node, row) };
         if !self.is_unbatched && !self.buffer.is_full() {

@@ -43,7 +43,7 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, key: &HashKey, non_l
         return Some("a view as the target".into());
     }
     let routing = routing_column(statement, key);
-    for action in items!(statement.mergeActionList, MergeAction) {
+    for action in items!(statement.mergeActionList, MergeAction).filter(|_| key.column() != 0) {
         let value = distribution_key::assigned(items!(action.targetList, TargetEntry), key);
         let column = value.and_then(|value| value.without_implicit_casts().cast::<Var>());
         let is_routed =

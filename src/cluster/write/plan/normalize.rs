@@ -1,5 +1,6 @@
 //! Turns a rewritten query into a statement that can be deparsed for other nodes.
 
+use crate::cluster::definition;
 use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{fragment, views};
 use crate::pg::node::{NodeRef, Ref, field, items};
@@ -42,8 +43,12 @@ pub fn detach(query: Ref<Query>) -> Ref<Query> {
 pub fn ignore_only(statement: Ref<Query>) {
     for level in statement.levels() {
         let is_scanned = |index| level.commandType != CmdType::CMD_INSERT || index != level.resultRelation;
-        let only = tree::entries(level)
-            .filter(|(index, entry)| !entry.inh && is_scanned(*index) && fragment::is_distributed(*entry));
+        let only = tree::entries(level).filter(|(index, entry)| {
+            !entry.inh
+                && is_scanned(*index)
+                && fragment::is_distributed(*entry)
+                && definition::has_own_shards(entry.relid)
+        });
         only.for_each(|(_, entry)| set!(entry, inh = true));
     }
 }
@@ -59,9 +64,16 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
         field!(statement.onConflict).filter(|conflict| conflict.action == OnConflictAction::ONCONFLICT_UPDATE)
     {
         // On a partitioned table, PostgreSQL expects an assignment to remain after rewriting.
-        let unchanged_key = HashKey::of(table).filter(|_| conflict.onConflictSet.is_null()).map(|key| {
-            let column = tree::column(statement.resultRelation, &tree::table_columns(table)[key.column() as usize - 1]);
-            column.node().as_target(key.column(), &table.column_name(key.column()))
+        let unchanged_key = HashKey::of(table).filter(|_| conflict.onConflictSet.is_null()).and_then(|key| {
+            let column = tree::table_columns(table).into_iter().find(|column| match key.column() {
+                0 => !column.attisdropped && column.attgenerated == 0 && column.attidentity == 0,
+                number => column.attnum == number,
+            })?;
+            Some(
+                tree::column(statement.resultRelation, &column)
+                    .node()
+                    .as_target(column.attnum, &table.column_name(column.attnum)),
+            )
         });
         let entries = items!(conflict.onConflictSet, TargetEntry).chain(unchanged_key);
         set!(conflict, onConflictSet = restore_defaults(entries, statement, table));

@@ -20,7 +20,10 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
         return Ok(None);
     }
     let hoisting = Hoisting(&in_whole_query);
-    let filter = |key: DistributionKey| key.filter(1, &tree::quals(statement), |value| hoisting.is_invariant(value));
+    let filter = |key: DistributionKey| match key.constant_value() {
+        Some(value) => Some(KeyFilter { value, is_array: false }),
+        None => key.filter(1, &tree::quals(statement), |value| hoisting.is_invariant(value)),
+    };
     let Some(KeyFilter { value, is_array: false }) = DistributionKey::of(table.oid()).and_then(filter) else {
         return Ok(None);
     };

@@ -128,7 +128,10 @@ impl Decomposed {
         let key = target.key.as_ref().map_or(1, |key| key.column());
         let mut builder = Builder { key, inputs: target_scan::location(index).to_vec(), ..Builder::default() };
         builder.inputs.push(if is_merge { join_and_choose_action(selection) } else { tree::integer(0) });
-        builder.inputs.push(tree::column(index, &tree::table_columns(target.table)[key as usize - 1]).node());
+        builder.inputs.push(match key {
+            0 => tree::unused(),
+            _ => tree::column(index, &tree::table_columns(target.table)[key as usize - 1]).node(),
+        });
         builder.values = builder.inputs.iter().zip(1..).map(|(input, number)| input.as_column(1, number)).collect();
         let fragment = builder.fragment(statement);
         let Builder { inputs, values, junk, new_keys, .. } = builder;

@@ -1,0 +1,193 @@
+//! Foreign keys between a table that has been converted and one that is still local, so that tables can be converted in any order.
+//!
+//! A *pending* key exists only on the local table's node and cannot be checked. It stays valid, because triggers on both tables refuse
+//! the writes that would need a check. They are named `Orochi_pending_<constraint OID>_<node>_<event>`, which sorts before the key's own
+//! triggers. A key from a local table to a reference table works as it is, and an empty local table is left to [`super::waiting`].
+
+use super::ddl_propagation::{self, AllNodes, here};
+use super::{AIM, SYSTEM, key, obstacles};
+use crate::cluster::definition::Distribution;
+use crate::cluster::map::{self, NodeId};
+use crate::partitioning::convert::{oids, one};
+use crate::partitioning::moving;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{OpenRel, constraints, partition, server};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::prelude::*;
+use pgrx::spi::{self, quote_identifier, quote_literal};
+
+const FUNCTION: &str = "orochi_internal.pending_foreign_key";
+
+/// Finds the trigger function, which an extension that is not yet updated lacks.
+const FIND_FUNCTION: &str = "SELECT oid FROM pg_proc WHERE proname = 'pending_foreign_key' AND pronamespace = to_regnamespace('orochi_internal')";
+
+#[derive(Clone, Copy)]
+struct ForeignKey {
+    oid: Oid,
+    referencing: Oid,
+    referenced: Oid,
+}
+
+fn is_local(table: Oid) -> bool {
+    Distribution::of(table).is_none()
+}
+
+fn name(table: Oid) -> String {
+    OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+}
+
+/// The other table of a key may belong to another role.
+fn as_owner_of<R>(table: Oid, body: impl FnOnce() -> R) -> R {
+    let owner = OpenRel::table(table, pg_sys::AccessShareLock).rel().owner();
+    if server::owns(table) { body() } else { server::as_user(owner, body) }
+}
+
+impl ForeignKey {
+    /// `None` if it has been dropped.
+    fn get(oid: Oid) -> Option<Self> {
+        Some(Self { oid, referencing: constraints::table(oid)?, referenced: constraints::referenced_table(oid)? })
+    }
+
+    fn other_than(self, table: Oid) -> Oid {
+        if table == self.referencing { self.referenced } else { self.referencing }
+    }
+
+    /// Creates the triggers, while both tables are local. `staying` is the one that is not being converted.
+    fn suspend(self, staying: Oid, node: NodeId) -> Result<(), spi::Error> {
+        const IS_CHANGED: &str = "SELECT format('NOT record_image_eq(ROW(%s), ROW(%s))', string_agg('OLD.' || quote_ident(attname), ', '), string_agg('NEW.' || quote_ident(attname), ', '))
+            FROM pg_constraint k JOIN pg_attribute ON attrelid = $2 AND attnum = ANY (CASE $2 WHEN conrelid THEN conkey ELSE confkey END) WHERE k.oid = $1";
+        let constraint = constraints::name(self.oid).unwrap_or_default();
+        if oids(FIND_FUNCTION, &[])?.is_empty() {
+            let what = format!("foreign key \"{constraint}\" links the table with local table {}", name(staying));
+            OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE on every node.") }.raise();
+        }
+        let call = format!("{FUNCTION}({}, {}, {node})", quote_literal(constraint), quote_literal(name(staying)));
+        let events = [
+            (self.referencing, "insert"),
+            (self.referencing, "update"),
+            (self.referenced, "delete"),
+            (self.referenced, "update"),
+        ];
+        // TRUNCATE ... CASCADE of a local table would reach only this node's shards.
+        for (table, event) in events.into_iter().chain((staying == self.referenced).then_some((staying, "truncate"))) {
+            let rows = match event {
+                "truncate" => String::new(),
+                "update" => format!(
+                    "FOR EACH ROW WHEN ({})",
+                    one(IS_CHANGED, &[self.oid.into(), table.into()])?.unwrap_or_default()
+                ),
+                _ => "FOR EACH ROW".into(),
+            };
+            let trigger = format!("\"Orochi_pending_{}_{node}_{event}\"", self.oid.to_u32());
+            let create =
+                format!("CREATE TRIGGER {trigger} AFTER {event} ON {} {rows} EXECUTE FUNCTION {call}", name(table));
+            as_owner_of(table, || here(|| Spi::run(&create)))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the key on the other nodes, which have just got the referenced table.
+    fn propagate(self, nodes: &AllNodes) -> Result<(), spi::Error> {
+        const ADD: &str = "SELECT format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
+            conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint')) FROM pg_constraint WHERE oid = $1";
+        obstacles::check_foreign_keys(self.referencing, key::number(self.referencing), &AIM)?;
+        let add = one(ADD, &[self.oid.into()])?.unwrap_or_default();
+        as_owner_of(self.referencing, || nodes.run(&add, SYSTEM).or_raise());
+        Ok(())
+    }
+}
+
+/// A trigger for a pending key of this node.
+struct Guard {
+    table: Oid,
+    trigger: String,
+    key: Option<ForeignKey>,
+}
+
+impl Guard {
+    fn all() -> Result<Vec<Self>, spi::Error> {
+        let Ok(Some(map)) = map::current() else { return Ok(Vec::new()) };
+        let query = format!(
+            "SELECT tgrelid, tgname::text FROM pg_depend d JOIN pg_trigger t ON t.oid = d.objid WHERE d.refclassid = 'pg_proc'::regclass
+                AND d.refobjid = ({FIND_FUNCTION}) AND d.classid = 'pg_trigger'::regclass AND tgparentid = 0 AND split_part(tgname, '_', 4) = $1"
+        );
+        let read = |row: spi::SpiHeapTupleData| {
+            let trigger: String = row.get(2)?.unwrap_or_default();
+            let key = trigger.split('_').nth(2).and_then(|oid| ForeignKey::get(oid.parse::<u32>().ok()?.into()));
+            Ok(Self { table: row.get(1)?.unwrap_or_default(), trigger, key })
+        };
+        server::with_system_names(|| {
+            Spi::connect(|client| client.select(&query, None, &[map.me.to_string().into()])?.map(read).collect())
+        })
+    }
+
+    fn remove(&self) -> Result<(), spi::Error> {
+        let statement = format!("DROP TRIGGER {} ON {}", quote_identifier(&self.trigger), name(self.table));
+        let run = || Spi::run(&statement);
+        as_owner_of(self.table, || if is_local(self.table) { here(run) } else { run() })
+    }
+}
+
+fn has_rows(table: Oid) -> bool {
+    drop(OpenRel::table(table, pg_sys::ShareRowExclusiveLock));
+    partition::family(table, pg_sys::ShareRowExclusiveLock);
+    partition::leaves(table).into_iter().any(moving::has_rows)
+}
+
+/// Calls `convert`, which makes a locked table a distributed one if `gets_shards`, or else a reference table.
+pub fn around(
+    table: Oid,
+    nodes: Option<&AllNodes>,
+    gets_shards: bool,
+    convert: impl FnOnce() -> Result<(), spi::Error>,
+) -> Result<(), spi::Error> {
+    const KEYS: &str = "SELECT oid FROM pg_constraint WHERE $1 IN (conrelid, confrelid) AND confrelid NOT IN (0, conrelid) AND conparentid = 0 ORDER BY oid";
+    let Some(nodes) = nodes else { return convert() };
+    Guard::all()?.iter().filter(|guard| guard.table == table).try_for_each(Guard::remove)?;
+    let keys = oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get);
+    let (pending, completed): (Vec<_>, Vec<_>) = keys.partition(|key| is_local(key.other_than(table)));
+    for key in pending.iter().filter(|key| key.referencing == table || gets_shards && has_rows(key.referencing)) {
+        key.suspend(key.other_than(table), nodes.map.me)?;
+    }
+    convert()?;
+    completed.iter().filter(|key| key.referenced == table).try_for_each(|key| key.propagate(nodes))?;
+    remove_obsolete()
+}
+
+/// Drops the triggers of keys that are gone or no longer pending.
+pub fn remove_obsolete() -> Result<(), spi::Error> {
+    let is_obsolete = |guard: &&Guard| {
+        guard.key.is_none_or(|key| is_local(key.referencing) == is_local(key.referenced))
+            && (is_local(guard.table) || !ddl_propagation::is_here())
+    };
+    Guard::all()?.iter().filter(is_obsolete).try_for_each(Guard::remove)
+}
+
+/// The names of the local tables that pending keys link with a table or its partitions.
+fn awaited_by(table: Oid) -> Result<Option<String>, spi::Error> {
+    let members = partition::family(table, pg_sys::NoLock);
+    let guards = Guard::all()?.into_iter().filter(|guard| members.contains(&guard.table));
+    let names: std::collections::BTreeSet<_> =
+        guards.filter_map(|guard| Some(name(guard.key?.other_than(guard.table)))).collect();
+    Ok((!names.is_empty()).then(|| Vec::from_iter(names).join(", ")))
+}
+
+/// Tells the user which tables have to follow one that was converted.
+pub fn report(table: Oid) -> Result<(), spi::Error> {
+    if let Some(others) = awaited_by(table)? {
+        pgrx::warning!(
+            "writes that need a foreign key check between {} and these local tables fail until they are distributed too: {others}",
+            name(table)
+        );
+    }
+    Ok(())
+}
+
+/// Raises an error if a table has pending keys.
+pub fn forbid(table: Oid) -> Result<(), spi::Error> {
+    let Some(others) = awaited_by(table)? else { return Ok(()) };
+    let what = format!("foreign keys link table {} with local tables: {others}", name(table));
+    OrochiError::Unsupported { what, hint: Some("Distribute those first, or drop the foreign keys.") }.raise()
+}
+
+extension_sql_file!("pending_keys.sql", name = "pending_keys", requires = ["waiting_tables"]);
