@@ -6,14 +6,12 @@
 use super::error::OrochiError;
 use super::kept_rows::KeptRows;
 use super::report::Report;
-use super::server::process;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::mem::ManuallyDrop;
 use std::ptr::{null, null_mut};
-use std::sync::{OnceLock, mpsc};
-use std::time::Instant;
+use std::sync::OnceLock;
 
 /// `PGconn`, `PGresult` and `PGcancel`, which only the library knows.
 type Opaque = *mut c_void;
@@ -140,14 +138,14 @@ unsafe extern "C" fn receive_notice(handler: Opaque, raw: Opaque) {
 }
 
 /// A `PGcancel`, or null.
-struct CancelRequest(Opaque, &'static Functions);
+pub struct CancelRequest(Opaque, &'static Functions);
 
 // SAFETY: libpq makes the request independent of its connection, for use in other threads.
 unsafe impl Send for CancelRequest {}
 
 impl CancelRequest {
     /// Blocks until the postmaster has processed the request.
-    fn send(self) -> bool {
+    pub fn send(self) -> bool {
         let mut message = [0; 256];
         // SAFETY: the buffer is passed with its length, and libpq rejects a null request.
         unsafe { (self.1.PQcancel)(self.0, message.as_mut_ptr(), message.len() as c_int) == 1 }
@@ -161,7 +159,7 @@ impl Drop for CancelRequest {
     }
 }
 
-/// A connection, which closes when dropped. Only `cancel` waits.
+/// A connection, which closes when dropped. No method waits for the server.
 pub struct Connection {
     /// Null once it is closed, which libpq takes for a connection that is of no use.
     raw: Cell<Opaque>,
@@ -319,7 +317,7 @@ impl Connection {
     /// Whether a result is complete, of what was taken in.
     pub fn has_result(&self) -> bool {
         // SAFETY: as above.
-        unsafe { (self.library.PQisBusy)(self.raw.get()) == 0 }
+        unsafe { !self.raw.get().is_null() && (self.library.PQisBusy)(self.raw.get()) == 0 }
     }
 
     /// Takes in what has arrived: `Read` if a result is not complete yet.
@@ -361,16 +359,14 @@ impl Connection {
         }
     }
 
-    /// Asks the server to cancel the current statement. After `false` the request may still arrive, so the connection must not be used for another one.
-    pub fn cancel(&self, deadline: Instant) -> bool {
+    /// A request to cancel the current statement.
+    pub fn cancel_request(&self) -> CancelRequest {
         // SAFETY: the connection is open or null.
-        let request = CancelRequest(unsafe { (self.library.PQgetCancel)(self.raw.get()) }, self.library);
-        let (sender, outcome) = mpsc::channel();
-        // libpq has no non-blocking cancellation before version 17. The thread ends when the server answers, or TCP gives up on it.
-        let thread = process::spawn_thread("orochi cancel", move || {
-            let _ = sender.send(request.send());
-        });
-        thread.is_ok() && outcome.recv_timeout(deadline.saturating_duration_since(Instant::now())) == Ok(true)
+        CancelRequest(unsafe { (self.library.PQgetCancel)(self.raw.get()) }, self.library)
+    }
+
+    pub fn swap(&self, other: &Self) {
+        self.raw.swap(&other.raw);
     }
 
     /// Closes the connection, whoever still refers to it.

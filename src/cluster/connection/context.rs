@@ -1,13 +1,15 @@
 //! The roles, settings and timestamps that accompany each statement to another node.
 
 use super::link::Link;
-use super::notices;
 use super::protocol::{Message, Origin, Session, Setting};
+use super::{notices, participant};
 use crate::pg::server::identity::{Identity, role_name};
+use crate::pg::server::replication;
 use crate::pg::server::timestamps::Timestamps;
 use crate::pg::{compat, session_settings};
 use pgrx::pg_sys;
 use std::ffi::CStr;
+use std::rc::Rc;
 
 /// Forwarded if they were set for the session or its role, as are all settings with a dot in their name.
 const FORWARDED_IF_SET: &[&str] = &[
@@ -35,6 +37,13 @@ fn is_forwarded(name: &str) -> bool {
     name.contains('.') && name != "orochi.consistent_reads" || FORWARDED_IF_SET.contains(&name)
 }
 
+pub(super) const BOOTSTRAP_SUPERUSER: pg_sys::Oid = pg_sys::Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);
+
+/// Whether this is a background worker that acts for no user.
+pub(super) fn is_system_worker(identity: Identity) -> bool {
+    identity.session_user == BOOTSTRAP_SUPERUSER && !replication::is_client_backend()
+}
+
 /// What a [`Session`] is built from, in a form that is cheap to read and compare.
 #[derive(PartialEq)]
 pub struct SessionState {
@@ -42,6 +51,7 @@ pub struct SessionState {
     search_path: String,
     always_forwarded: [String; ALWAYS_FORWARDED.len()],
     date_order: u32,
+    consistent_reads: bool,
     serialized_settings: Vec<u8>,
 }
 
@@ -54,6 +64,7 @@ impl SessionState {
             always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
             // SAFETY: only the main thread changes settings.
             date_order: unsafe { pg_sys::DateOrder } as u32,
+            consistent_reads: participant::wants_consistent_reads(),
             serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
         }
     }
@@ -76,7 +87,13 @@ impl SessionState {
                 settings.push(setting(name, value, is_privileged));
             }
         });
+        let is_elevated = self.identity.current.role == BOOTSTRAP_SUPERUSER
+            && self.identity.current.context & pg_sys::SECURITY_RESTRICTED_OPERATION as i32 != 0;
         Session {
+            system_role: (is_elevated || is_system_worker(self.identity))
+                .then_some(BOOTSTRAP_SUPERUSER)
+                .and_then(role_name),
+            consistent_reads: self.consistent_reads,
             session_user: role_name(self.identity.session_user),
             role: role_name(self.identity.role),
             current_user: role_name(self.identity.current.role),
@@ -87,14 +104,32 @@ impl SessionState {
     }
 }
 
+/// The session at the moment when a statement is sent.
+#[derive(Clone)]
+pub(super) struct Context {
+    origin: Origin,
+    level: i32,
+    timestamps: Timestamps,
+    state: Rc<SessionState>,
+}
+
 impl Link {
+    pub(super) fn context(&self, origin: Origin) -> Context {
+        Context {
+            origin,
+            level: self.level.get().max(1),
+            timestamps: Timestamps::get(),
+            state: Rc::new(SessionState::get()),
+        }
+    }
+
     /// The control message for the next statement. It must be sent before anything else can fail.
-    pub(super) fn context(&self, origin: Origin) -> String {
-        let state = SessionState::get();
+    pub(super) fn describe(&self, context: &Context) -> String {
+        let Context { origin, level, timestamps, state } = context.clone();
         let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
         self.sent_session.replace(Some(state));
         self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
-        Message::Context(origin, self.level.get().max(1), Timestamps::get(), session).to_sql()
+        Message::Context(origin, level, timestamps, session).to_sql()
     }
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.

@@ -1,11 +1,12 @@
 //! Statements that are ours: those that begin, follow and end transactions.
 
+use super::failover::Request;
 use super::link::Link;
 use super::notices;
 use super::protocol::{Message, Origin};
 use super::wait::{self, Patience, Stopped};
 use crate::pg::error::OrochiError;
-use crate::pg::libpq::{Answer, Connection, Progress, Status, TransactionState};
+use crate::pg::libpq::{Answer, Progress, Status, TransactionState};
 use crate::pg::server;
 use std::ffi::CString;
 use std::time::{Duration, Instant};
@@ -21,12 +22,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 impl Link {
     /// Sends the pending statements and these, without a context: they must run no user code.
     pub fn start_script(&self, statements: &str, patience: Patience) -> Result<(), Stopped> {
-        self.queue_script(None, statements)?;
+        self.replay.take();
+        self.queue_script(None, self.unsent.take(), statements)?;
         self.wait_for(wait::flush, patience)
     }
 
-    fn queue_script(&self, control: Option<String>, statements: &str) -> Result<(), Stopped> {
-        let script: Vec<_> = control.into_iter().chain(self.unsent.take()).chain([statements.to_owned()]).collect();
+    pub(super) fn queue_script(
+        &self,
+        control: Option<String>,
+        pending: Vec<String>,
+        statements: &str,
+    ) -> Result<(), Stopped> {
+        let script: Vec<_> = control.into_iter().chain(pending).chain([statements.to_owned()]).collect();
         let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
         if is_sent { Ok(()) } else { Err(Stopped::Lost) }
     }
@@ -34,14 +41,19 @@ impl Link {
     /// Sends a control message by itself, and waits for the outcome.
     pub(super) fn control(&self, message: &Message) -> Result<(), OrochiError> {
         self.make_free()?;
-        self.queue_script(Some(message.to_sql()), "").map_err(|stopped| self.gone(stopped))?;
-        self.flush()?;
+        self.replay.take();
+        self.transmit(self.queue_script(Some(message.to_sql()), self.unsent.take(), ""))?;
         self.end().map(drop)
     }
 
     /// Certifies the participant's part of a serializable transaction.
     pub fn certify(&self) -> Result<(), OrochiError> {
         self.control(&Message::Certify)
+    }
+
+    /// Succeeds once all that the node has answered so far would survive its failover.
+    pub fn standby_barrier(&self) -> Result<(), OrochiError> {
+        self.control(&Message::StandbyBarrier)
     }
 
     /// Waits for the end of statements that are ours, and returns the last rows. An error is that of the first one that has failed.
@@ -62,7 +74,10 @@ impl Link {
             match self.connection.result() {
                 None => return Ok(()),
                 Some(answer) if answer.status() == Status::Failed && outcome.is_ok() => {
-                    *outcome = Err(self.failed(&answer))
+                    *outcome = Err(self.failed(&answer));
+                    if !self.connection.is_usable() {
+                        return Ok(());
+                    }
                 }
                 Some(answer) if answer.status() == Status::Rows && outcome.is_ok() => *outcome = Ok(Some(answer)),
                 Some(_) if !self.connection.is_usable() => return Err(Stopped::Lost),
@@ -90,13 +105,15 @@ impl Link {
 
     fn start_as(&self, origin: Origin, statements: &str) -> Result<(), OrochiError> {
         self.make_free()?;
-        self.queue_script(Some(self.context(origin)), statements).map_err(|stopped| self.gone(stopped))?;
-        self.flush()
+        let context = self.context(origin);
+        self.keep_for_replay(&context, false, || Request::Script(statements.into()));
+        self.transmit(self.queue_script(Some(self.describe(&context)), self.unsent.take(), statements))
     }
 
     /// Waits for the end of what was started, and returns its last rows.
     pub fn end(&self) -> Result<Option<Answer>, OrochiError> {
-        let outcome = self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+        let outcome =
+            self.first_result(|| self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?);
         notices::deliver();
         outcome
     }
@@ -115,16 +132,12 @@ impl Link {
     }
 
     /// Without a deadline, a silent node counts as busy for as long as it answers new connections.
-    fn wait_for(
-        &self,
-        step: fn(&Connection, Patience) -> Result<(), Stopped>,
-        patience: Patience,
-    ) -> Result<(), Stopped> {
-        let Patience::Session(None) = patience else { return step(&self.connection, patience) };
+    fn wait_for(&self, step: fn(&Self, Patience) -> Result<(), Stopped>, patience: Patience) -> Result<(), Stopped> {
+        let Patience::Session(None) = patience else { return step(self, patience) };
         let mut interval = SILENCE;
         loop {
-            match step(&self.connection, Patience::Session(Some(Instant::now() + interval))) {
-                Err(Stopped::Late) if !self.is_unreachable() => interval = (interval * 2).min(MAX_PROBE_INTERVAL),
+            match step(self, Patience::Session(Some(Instant::now() + interval))) {
+                Err(Stopped::Late) if !self.is_unreachable(true) => interval = (interval * 2).min(MAX_PROBE_INTERVAL),
                 outcome => return outcome,
             }
         }
@@ -137,17 +150,17 @@ impl Link {
         let (mut asked, mut patience) = (Instant::now(), SILENCE);
         let mut outcome = Ok(None);
         while let Err(stopped) = self.read_script(&mut outcome, Patience::Until(Instant::now() + LOOK)) {
-            if stopped == Stopped::Lost || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            if stopped != Stopped::Late || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Err(self.gone(stopped));
             }
             if asked.elapsed() > patience {
-                if self.is_unreachable() {
+                if self.is_unreachable(false) {
                     return Err(self.gone(stopped));
                 }
                 (asked, patience) = (Instant::now(), patience * 2);
             }
             if deadline.is_none() && server::is_interrupted() {
-                is_cancel_pending = !self.connection.cancel(*deadline.insert(Instant::now() + ANSWER_TIMEOUT));
+                is_cancel_pending = !wait::cancel(self, *deadline.insert(Instant::now() + ANSWER_TIMEOUT));
             }
         }
         if is_cancel_pending {
@@ -178,6 +191,11 @@ impl Link {
             }
             _ => Err(self.gone(Stopped::Lost)),
         }
+    }
+
+    /// Fails if the node has failed over, which has lost the transaction there.
+    pub fn require_current(&self) -> Result<(), OrochiError> {
+        if self.is_superseded() { Err(self.gone(Stopped::Superseded)) } else { Ok(()) }
     }
 
     /// The transaction at the other end is over.

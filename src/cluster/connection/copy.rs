@@ -14,7 +14,12 @@ impl Link {
     pub fn begin_copy(&self, statement: &str) -> Result<CopyIn, OrochiError> {
         // libpq does not allow COPY in a pipeline.
         self.start_for_client(statement)?;
-        let begun = self.has_launched(Statement::default())?;
+        let begun = self.begin_statement();
+        self.first_result(|| self.await_copy_in(statement))?;
+        Ok(CopyIn(begun))
+    }
+
+    fn await_copy_in(&self, statement: &str) -> Result<(), OrochiError> {
         while !self.takes_rows.get() {
             self.await_answer()?;
             match self.connection.result() {
@@ -24,7 +29,7 @@ impl Link {
                 _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
             }
         }
-        Ok(CopyIn(begun))
+        Ok(())
     }
 
     /// Whether it has not been ended.

@@ -25,6 +25,14 @@ struct Member {
     secret: Option<String>,
     /// The cluster's random name, which only superusers can read. It is the secret of clusters created before version 0.3.0.
     cluster: String,
+    /// The superuser who has founded the cluster.
+    user: String,
+}
+
+impl Member {
+    fn read() -> io::Result<Self> {
+        Ok(serde_json::from_slice(&fs::read(MEMBER_FILE)?)?)
+    }
 }
 
 thread_local! {
@@ -42,7 +50,7 @@ fn read_secret() -> io::Result<String> {
         Ok(secret) if secret.trim().len() >= MIN_SECRET_LENGTH => Ok(secret.trim().into()),
         Ok(_) => Err(io::Error::other(format!("{SECRET_FILE} has fewer than {MIN_SECRET_LENGTH} characters"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let member: Member = serde_json::from_slice(&fs::read(MEMBER_FILE)?)?;
+            let member = Member::read()?;
             Ok(member.secret.unwrap_or(member.cluster))
         }
         Err(error) => Err(error),
@@ -50,12 +58,26 @@ fn read_secret() -> io::Result<String> {
 }
 
 pub fn secret() -> Result<String, OrochiError> {
-    read_secret().map_err(|error| OrochiError::NotDone {
+    read_secret().map_err(unreadable)
+}
+
+/// Identifies the cluster without revealing its id, which may be the secret.
+pub fn cluster_fingerprint() -> Result<String, OrochiError> {
+    authentication::hmac(&Member::read().map_err(unreadable)?.cluster, "cluster")
+}
+
+/// The role as which Raft connects, so every node admits it.
+pub fn cluster_superuser() -> Result<String, OrochiError> {
+    Ok(Member::read().map_err(unreadable)?.user)
+}
+
+fn unreadable(error: io::Error) -> OrochiError {
+    OrochiError::NotDone {
         what: "could not read the cluster secret".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: format!("{error}."),
         hint: Some("Check orochi_cluster in the data directory."),
-    })
+    }
 }
 
 fn sign(message: &str) -> Result<String, OrochiError> {

@@ -1,6 +1,7 @@
 //! A connection to a node, in a transaction that follows the session's.
 
 use super::context::SessionState;
+use super::failover::{Replay, Request};
 use super::nesting::Levels;
 use super::notices;
 use super::planned::Plans;
@@ -20,16 +21,19 @@ use std::time::Instant;
 
 /// A connection to a node. It has one statement at a time; what is left of the one before is kept for whoever reads it.
 pub struct Link {
-    node: Node,
+    node: RefCell<Rc<Node>>,
     pub(super) connection: Connection,
     _socket: Socket,
     /// The process at the other end.
-    process: i32,
+    process: Cell<i32>,
+    /// Whether the node has a standby, and when that was read.
+    pub(super) has_standby: Cell<Option<(bool, Instant)>>,
+    pub(super) replay: RefCell<Option<Box<Replay>>>,
     /// How many transactions deep the other end is: 0 has none, 1 a transaction, more are savepoints.
     pub(super) level: Cell<i32>,
     pub(super) levels: RefCell<Levels>,
     /// The session as the participant knows it.
-    pub(super) sent_session: RefCell<Option<SessionState>>,
+    pub(super) sent_session: RefCell<Option<Rc<SessionState>>>,
     /// By which of the session's snapshots the other end reads parts of tables.
     pub(in crate::cluster) point: Cell<i64>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
@@ -66,10 +70,12 @@ impl Link {
         }
         let socket = Socket;
         Ok(Self {
-            node,
+            node: RefCell::new(Rc::new(node)),
             connection: start()?,
             _socket: socket,
-            process: 0,
+            process: Cell::new(0),
+            has_standby: Cell::new(None),
+            replay: RefCell::default(),
             level: Cell::new(0),
             levels: RefCell::default(),
             sent_session: RefCell::default(),
@@ -86,14 +92,22 @@ impl Link {
     }
 
     /// Tells deadlock detection which backend serves this link.
-    pub(super) fn register_backend(&mut self) {
-        self.process = self.connection.process();
-        waits::add(self.node.id, self.process);
+    pub(super) fn register_backend(&self) {
+        self.process.set(self.connection.process());
+        waits::add(self.node().id, self.process.get());
+    }
+
+    /// Continues on another link's connection, and closes its own.
+    pub(super) fn take_connection_of(&self, other: Self) {
+        self.connection.swap(&other.connection);
+        self.node.swap(&other.node);
+        self.process.swap(&other.process);
+        self.forget_remote_state();
     }
 
     /// The node at the other end.
-    pub fn node(&self) -> &Node {
-        &self.node
+    pub fn node(&self) -> Rc<Node> {
+        self.node.borrow().clone()
     }
 
     /// Sends a statement, and does not wait for what comes of it; [`next`](Self::next) reads that. What has not been read of the one before is dropped: who
@@ -134,12 +148,9 @@ impl Link {
         Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), &[])?))
     }
 
-    pub(super) fn has_launched(&self, statement: Statement) -> Result<Rc<Statement>, OrochiError> {
+    pub(super) fn begin_statement(&self) -> Rc<Statement> {
         counters::add(Counter::RemoteStatements, 1);
-        let started = Rc::new(statement);
-        self.running.replace(Some(started.clone()));
-        self.flush()?;
-        Ok(started)
+        self.running.borrow_mut().insert(Rc::default()).clone()
     }
 
     /// Executes a statement, and returns how many rows it has written.
@@ -161,7 +172,9 @@ impl Link {
     ) -> Result<Rc<Statement>, OrochiError> {
         let text = CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
         self.make_free()?;
-        self.launch_pipeline(self.context(origin), None, || self.connection.send(&text, parameters))
+        let context = self.context(origin);
+        self.keep_for_replay(&context, false, || Request::Statement(text.clone(), parameters.to_vec()));
+        self.launch_pipeline(self.describe(&context), None, || self.connection.send(&text, parameters))
     }
 
     /// Sends in one round trip: the context, the pending statements, a further control message, and the statement that `send` queues.
@@ -171,8 +184,22 @@ impl Link {
         control: Option<String>,
         send: impl FnOnce() -> bool,
     ) -> Result<Rc<Statement>, OrochiError> {
-        let (connection, pending) = (&self.connection, self.unsent.take());
-        let preceding = 1 + pending.len() + usize::from(control.is_some());
+        let statement = self.begin_statement();
+        self.transmit(self.queue_pipeline(context, self.unsent.take(), control, send))?;
+        Ok(statement)
+    }
+
+    pub(super) fn queue_pipeline(
+        &self,
+        context: String,
+        pending: Vec<String>,
+        control: Option<String>,
+        send: impl FnOnce() -> bool,
+    ) -> Result<(), Stopped> {
+        if let Some(statement) = &*self.running.borrow() {
+            statement.set_preceding(1 + pending.len() + usize::from(control.is_some()));
+        }
+        let connection = &self.connection;
         let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
         let is_sent = connection.begin_pipeline()
             && parse(context)
@@ -180,10 +207,15 @@ impl Link {
             && control.is_none_or(parse)
             && send()
             && connection.sync();
-        if !is_sent {
-            return Err(self.gone(Stopped::Lost));
-        }
-        self.has_launched(Statement::after(preceding))
+        if is_sent { Ok(()) } else { Err(Stopped::Lost) }
+    }
+
+    /// Sends a statement that has been queued.
+    pub(super) fn transmit(&self, queued: Result<(), Stopped>) -> Result<(), OrochiError> {
+        queued
+            .map_err(|stopped| self.gone(stopped))
+            .and_then(|()| self.flush())
+            .or_else(|error| self.replay_after(error))
     }
 
     /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
@@ -214,10 +246,17 @@ impl Link {
         if !self.is_running(statement) {
             return Err(OrochiError::Internal("the transaction of a statement on another node has ended".into()));
         }
+        self.first_result(|| self.receive_once(statement))
+    }
+
+    fn receive_once(&self, statement: &Statement) -> Result<Option<Answer>, OrochiError> {
         loop {
             match self.result()? {
                 Some(answer) if answer.status() == Status::Failed => {
                     let error = self.failed(&answer);
+                    if !self.connection.is_usable() {
+                        return Err(error);
+                    }
                     while self.connection.is_usable() && self.result()?.is_some() {}
                     self.end_running();
                     notices::deliver();
@@ -281,13 +320,14 @@ impl Link {
     pub fn calm(&self, deadline: Instant) -> bool {
         self.sent.take();
         self.running.take();
+        self.replay.take();
         self.takes_rows.set(false);
         if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
             self.forget_remote_state();
             let patience = Patience::Until(deadline);
-            let mut is_calm = self.connection.cancel(deadline);
+            let mut is_calm = wait::cancel(self, deadline);
             while is_calm {
-                if wait::receive(&self.connection, patience).is_err() {
+                if wait::receive(self, patience).is_err() {
                     is_calm = false;
                     break;
                 }
@@ -300,7 +340,7 @@ impl Link {
                     }
                     Some(Status::CopyIn) => {
                         self.connection.end_copy(Some(c"cancelled"));
-                        is_calm = wait::flush(&self.connection, patience).is_ok();
+                        is_calm = wait::flush(self, patience).is_ok();
                     }
                     Some(Status::CopyOut) => is_calm = false,
                     Some(_) => {}
@@ -315,10 +355,11 @@ impl Link {
 
     /// The error that a connection is lost, or a node does not answer.
     pub(super) fn gone(&self, stopped: Stopped) -> OrochiError {
-        let Node { id, host, port, .. } = &self.node;
+        let Node { id, host, port, .. } = &*self.node();
         let detail = match stopped {
             Stopped::Lost => self.connection.message(),
             Stopped::Late => "It did not answer in time.".into(),
+            Stopped::Superseded => "Another server has taken over the node.".into(),
         };
         self.connection.close();
         OrochiError::NotDone {
@@ -337,7 +378,7 @@ impl Link {
         if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
             return self.gone(Stopped::Lost);
         }
-        let Node { id, host, port, .. } = &self.node;
+        let Node { id, host, port, .. } = &*self.node();
         let place = format!("node {id} at {host}:{port}");
         report.context = Some(report.context.map_or(place.clone(), |context| format!("{context}\n{place}")));
         OrochiError::Reported(Box::new(report))
@@ -346,7 +387,7 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        waits::forget(self.node.id, self.process);
+        waits::forget(self.node().id, self.process.get());
     }
 }
 

@@ -1,13 +1,14 @@
 //! Opening a connection to a node, and proving cluster membership on it.
 
-use super::credentials;
 use super::link::Link;
-use super::protocol::{CHALLENGE, Message};
+use super::protocol::{CHALLENGE, Handshake, Incarnation, Message};
 use super::wait::{self, Patience, Stopped};
-use crate::cluster::map::{self, Node, NodeId};
+use super::{context, credentials};
+use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::libpq::Connection;
 use crate::pg::server::identity::{Identity, role_name};
+use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -18,28 +19,64 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Values are written in portable formats, and a statement ends when its coordinator is gone.
 const OPTIONS: &CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c standard_conforming_strings=on -c array_nulls=on \
     -c search_path=pg_catalog -c client_min_messages=notice -c orochi.consistent_reads=off -c client_connection_check_interval=1s \
+    -c tcp_keepalives_idle=5 -c tcp_keepalives_interval=3 -c tcp_keepalives_count=3 \
     -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
 
 impl Link {
     pub(super) fn open(id: NodeId) -> Result<Self, OrochiError> {
-        let mut link = match connect(id, credentials::ROLE, &credentials::password()?)? {
+        let missing = |id| OrochiError::NoSuchObject {
+            what: format!("node {id} does not exist"),
+            hint: "orochi.nodes lists the nodes of the cluster.",
+        };
+        let map = map::current()?.ok_or_else(|| missing(id))?;
+        let node = map.node(id).ok_or_else(|| missing(id))?;
+        let handshake = Handshake {
+            cluster: credentials::cluster_fingerprint()?,
+            map_version: map.version,
+            coordinator: Incarnation::of(&map, map.me).ok_or_else(|| missing(map.me))?,
+            participant: Incarnation { node: id, epoch: node.epoch },
+        };
+        let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
             (link, Ok(())) => link,
-            (link, Err(Stopped::Lost)) => connect_as_client(id)?.ok_or_else(|| link.gone(Stopped::Lost))?,
-            (link, Err(Stopped::Late)) => return Err(link.gone(Stopped::Late)),
+            (link, Err(Stopped::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(Stopped::Lost))?,
+            (link, Err(stopped)) => return Err(link.gone(stopped)),
         };
         link.register_backend();
+        link.control(&Message::Identify(handshake)).map_err(|error| rejected(node, error))?;
         link.control(&Message::Hello)?;
         link.control(&Message::Proof(credentials::proof(id, &link.connection.parameter(CHALLENGE))?))?;
         Ok(link)
     }
 
     /// Whether the node is frozen or cut off. One that rejects a connection is alive.
-    pub(super) fn is_unreachable(&self) -> bool {
-        match credentials::password().and_then(|password| connect(self.node().id, credentials::ROLE, &password)) {
+    pub(super) fn is_unreachable(&self, is_interruptible: bool) -> bool {
+        let (Ok(Some(map)), Ok(password)) = (map::current(), credentials::password()) else { return false };
+        let node = Node::clone(&self.node());
+        match connect(&map, &node, credentials::ROLE, &password, timeout(is_interruptible)) {
             Ok((_, Err(Stopped::Late))) => true,
-            Ok((_, Err(Stopped::Lost))) => !host_answers(self.node()),
+            Ok((_, Err(Stopped::Lost))) => {
+                !wait::blocking(self, timeout(is_interruptible), move || host_answers(&node))
+            }
             _ => false,
         }
+    }
+}
+
+fn timeout(is_interruptible: bool) -> Patience {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    if is_interruptible { Patience::Session(Some(deadline)) } else { Patience::Until(deadline) }
+}
+
+/// The server that has answered cannot act as the node.
+fn rejected(Node { id, host, port, .. }: &Node, error: OrochiError) -> OrochiError {
+    let OrochiError::Reported(report) = error else { return error };
+    OrochiError::NotDone {
+        what: format!("could not connect to node {id} at {host}:{port}"),
+        sqlstate: PgSqlErrorCode::ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
+        detail: report.detail.unwrap_or(report.message),
+        hint: Some(
+            "Check orochi.replication_status(). orochi.update_node() changes a node's address, and orochi.resume_node() brings back a restored node.",
+        ),
     }
 }
 
@@ -52,12 +89,14 @@ fn host_answers(node: &Node) -> bool {
 }
 
 /// For clusters whose `pg_hba.conf` admits the clients' roles, with a password file or certificates, but not the cluster role.
-fn connect_as_client(id: NodeId) -> Result<Option<Link>, OrochiError> {
+fn connect_as_client(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
     let identity = Identity::get();
-    let mut roles = vec![identity.session_user, identity.current.role];
+    let mut roles =
+        Vec::from_iter(context::is_system_worker(identity).then(credentials::cluster_superuser).transpose()?);
+    roles.extend([identity.session_user, identity.current.role].into_iter().filter_map(role_name));
     roles.dedup();
-    for name in roles.into_iter().filter_map(role_name) {
-        if let (link, Ok(())) = connect(id, &CString::new(name).unwrap_or_default(), c"")? {
+    for name in roles {
+        if let (link, Ok(())) = connect(map, node, &CString::new(name).unwrap_or_default(), c"", timeout(true))? {
             return Ok(Some(link));
         }
     }
@@ -65,16 +104,16 @@ fn connect_as_client(id: NodeId) -> Result<Option<Link>, OrochiError> {
 }
 
 /// With an empty password, libpq reads the password file.
-fn connect(id: NodeId, user: &CStr, password: &CStr) -> Result<(Link, Result<(), Stopped>), OrochiError> {
-    let map = map::current()?;
-    let found = map.as_ref().and_then(|map| Some((map.node(id)?.clone(), map.database.clone())));
-    let (node, database) = found.ok_or_else(|| OrochiError::NoSuchObject {
-        what: format!("node {id} does not exist"),
-        hint: "orochi.nodes lists the nodes of the cluster.",
-    })?;
-    let [host, port, database] =
-        [node.host.clone(), node.port.to_string(), database].map(|text| CString::new(text).unwrap_or_default());
-    let link = Link::new(node, || {
+fn connect(
+    map: &ClusterMap,
+    node: &Node,
+    user: &CStr,
+    password: &CStr,
+    patience: Patience,
+) -> Result<(Link, Result<(), Stopped>), OrochiError> {
+    let [host, port, database] = [node.host.clone(), node.port.to_string(), map.database.clone()]
+        .map(|text| CString::new(text).unwrap_or_default());
+    let link = Link::new(node.clone(), || {
         Connection::start(&[
             (c"host", &host),
             (c"port", &port),
@@ -90,6 +129,6 @@ fn connect(id: NodeId, user: &CStr, password: &CStr) -> Result<(Link, Result<(),
             (c"options", OPTIONS),
         ])
     })?;
-    let connected = wait::connect(&link.connection, Patience::Session(Some(Instant::now() + CONNECT_TIMEOUT)));
+    let connected = wait::connect(&link, patience);
     Ok((link, connected))
 }

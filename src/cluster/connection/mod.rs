@@ -1,7 +1,8 @@
 //! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
 //!
 //! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`]: how many there are in all.
-//! - [`planned`]: deparsed statements. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
+//! - [`wait`]: waits on a socket. [`failover`]: reconnecting to a new primary. [`standby`]: waits for replication.
+//! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
 //! - [`protocol`]: control messages. [`context`]: the session that they describe. [`participant`]: the backend that receives them.
 //! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit. `cluster::transaction` ends transactions.
 
@@ -12,9 +13,11 @@ mod control;
 mod copy;
 pub mod credentials;
 mod events;
+pub mod failover;
 mod link;
 mod login;
 mod nesting;
+pub mod node_query;
 pub mod notices;
 pub mod participant;
 mod planned;
@@ -22,6 +25,7 @@ mod protocol;
 mod reply;
 pub mod serializable;
 mod sql;
+pub mod standby;
 pub mod wait;
 
 pub use copy::{CopyIn, copy_row, copy_value};
@@ -31,6 +35,7 @@ pub use reply::Reply;
 
 use super::map::{self, NodeId};
 use crate::pg::error::OrochiError;
+use crate::pg::libpq::TransactionState;
 use crate::pg::server;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
@@ -55,6 +60,7 @@ thread_local! {
 pub fn register() {
     budget::register();
     events::register();
+    server::shmem::register(&participant::registry::AREA);
 }
 
 /// The session's connection to a node, in a transaction. Each statement runs with the roles and settings in effect when it is sent.
@@ -81,16 +87,24 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
         check_new(id)?;
         budget::begin();
         // The node may have been restarted since, or be another server now.
-        let is_current = map::current()?.is_some_and(|map| map.node(id) == Some(link.node()));
+        let is_current = map::current()?.is_some_and(|map| map.node(id) == Some(&*link.node()));
         if is_current && link.is_ready() {
             return Ok(link);
         }
         LINKS.with_borrow_mut(|links| links.remove(&id));
     }
+    if server::in_recovery() {
+        return Err(OrochiError::NotDone {
+            what: format!("cannot use node {id} during recovery"),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: "A standby does not coordinate distributed statements, because its own shards may lag.".into(),
+            hint: Some("Connect to a primary, for example with target_session_attrs=primary."),
+        });
+    }
     check_new(id)?;
     close_idle(MOST_IDLE);
     budget::take()?;
-    let link = Rc::new(Link::open(id)?);
+    let link = Rc::new(failover::open(id)?);
     finish(&link)?;
     LINKS.with_borrow_mut(|links| links.insert(id, link.clone()));
     Ok(link)
@@ -118,13 +132,13 @@ pub(super) fn finish_later(link: &Link, statement: String) {
     UNFINISHED.with_borrow_mut(|unfinished| unfinished.push((link.node().id, server::current_user(), statement)));
 }
 
-/// Executes the statements of [`finish_later`]. The node may have recovered the transaction meanwhile.
+/// Executes the statements of [`finish_later`]. The node may have recovered the transaction, or be doing so.
 fn finish(link: &Link) -> Result<(), OrochiError> {
     let statements: Vec<_> =
         UNFINISHED.with_borrow_mut(|all| all.extract_if(.., |(id, ..)| *id == link.node().id).collect());
     for (_, owner, statement) in statements {
         match server::as_user(owner, || link.execute(&statement, &[])) {
-            Err(OrochiError::Reported(report)) if report.sqlstate == "42704" => {}
+            Err(OrochiError::Reported(report)) if ["42704", "55000"].contains(&report.sqlstate.as_str()) => {}
             outcome => drop(outcome?),
         }
     }
@@ -139,6 +153,11 @@ pub(super) fn is_unused() -> bool {
 /// Whether the transaction has written rows on another node.
 pub fn has_written() -> bool {
     LINKS.with_borrow(|links| links.values().any(|link| link.has_written_rows.get()))
+}
+
+/// Whether the transaction may have written on another node. Raises nothing.
+pub(super) fn may_have_written() -> bool {
+    LINKS.with_borrow(|links| links.values().any(|link| link.may_have_written.get()))
 }
 
 /// Ends queries that have no transaction on their nodes, for nobody waits for them any more.
@@ -194,6 +213,9 @@ impl Link {
     fn follow(&self, level: i32) -> Result<(), OrochiError> {
         if !self.connection.is_usable() {
             return Err(self.gone(wait::Stopped::Lost));
+        }
+        if self.transaction() == TransactionState::Open {
+            self.require_current()?;
         }
         let script = self.levels.borrow_mut().follow(self.level.get(), level);
         if !script.is_empty() {

@@ -8,9 +8,10 @@ use crate::pg::libpq::{Answer, NoticeHandler};
 use crate::pg::report::Report;
 use crate::pg::server;
 use pgrx::PgLogLevel;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 thread_local! {
+    static COUNT: Cell<u64> = const { Cell::new(0) };
     static NOTICES: RefCell<Vec<(PgLogLevel, Report)>> = const { RefCell::new(Vec::new()) };
     static RECEIVED: RefCell<Vec<Notification>> = const { RefCell::new(Vec::new()) };
 }
@@ -31,7 +32,15 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         RECEIVED.with_borrow_mut(|received| received.extend(serde_json::from_str::<Notification>(&report.message)));
     } else if forwards_notices && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
+    } else {
+        return;
     }
+    COUNT.set(COUNT.get() + 1);
+}
+
+/// How many notices and notifications this session has queued so far.
+pub(super) fn count() -> u64 {
+    COUNT.get()
 }
 
 /// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake.

@@ -1,5 +1,6 @@
 //! Deparsed statements, which a participant prepares once and then executes with parameters.
 
+use super::failover::Request;
 use super::link::Link;
 use super::protocol::{Message, Origin, STATEMENT_PREFIX};
 use super::reply::Reply;
@@ -88,6 +89,22 @@ impl Link {
         self.make_free()?;
         let (target_role, source_role) = (role_name(statement.check_as.target), role_name(statement.check_as.sources));
         let context = self.context(Origin::Client);
+        self.keep_for_replay(&context, !self.may_have_written.get(), || {
+            let (name, target_role, source_role) =
+                (format!("{STATEMENT_PREFIX}{UNCACHED}"), target_role.clone(), source_role.clone());
+            Request::Deparsed {
+                name: CString::new(name.as_str()).unwrap_or_default(),
+                prepare: Message::Prepare {
+                    name,
+                    text: statement.text.into(),
+                    target_role,
+                    source_role,
+                    drop_others: false,
+                },
+                parameters: parameters.to_vec(),
+            }
+        });
+        let context = self.describe(&context);
         let drop_others = self.plans.drop_stale();
         let (number, is_new) = shape.map_or((UNCACHED, true), |shape| self.plans.number(statement, shape));
         let name = format!("{STATEMENT_PREFIX}{number}");

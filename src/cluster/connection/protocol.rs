@@ -4,6 +4,7 @@
 //! analysis, so in a pipeline a Parse message is enough. It counts only at the very start of the text that came over the connection: functions cannot send one, and
 //! the coordinator never puts user text there.
 
+use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::server::timestamps::Timestamps;
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
@@ -18,6 +19,8 @@ pub const NOTIFICATION_SQLSTATE: &str = "00OR1";
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
+    /// States who the two ends should be.
+    Identify(Handshake),
     /// Asks for a challenge.
     Hello,
     /// Answers it. All further messages require this one.
@@ -28,6 +31,30 @@ pub enum Message {
     Prepare { name: String, text: String, target_role: Option<String>, source_role: Option<String>, drop_others: bool },
     /// Certifies this node's part of a serializable transaction.
     Certify,
+    /// Fails unless the synchronous standby soon has all of this node's WAL.
+    StandbyBarrier,
+}
+
+/// A node between two failovers.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incarnation {
+    pub node: NodeId,
+    pub epoch: u64,
+}
+
+impl Incarnation {
+    pub fn of(map: &ClusterMap, node: NodeId) -> Option<Self> {
+        map.node(node).map(|found| Self { node, epoch: found.epoch })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Handshake {
+    /// A fingerprint of the cluster id.
+    pub cluster: String,
+    pub map_version: u64,
+    pub coordinator: Incarnation,
+    pub participant: Incarnation,
 }
 
 /// Who wrote a statement, and for whom it runs.
@@ -50,6 +77,12 @@ pub struct Session {
     pub security_context: i32,
     pub search_path: String,
     pub settings: Vec<Setting>,
+    /// The name of the coordinator's bootstrap superuser, if Orochi itself acts as that role. It stands for the participant's, which may have another name.
+    #[serde(default)]
+    pub system_role: Option<String>,
+    /// The client's `orochi.consistent_reads`.
+    #[serde(default)]
+    pub consistent_reads: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -26,9 +26,9 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// The last of several statements.
-    pub(super) fn after(others: usize) -> Self {
-        Self { place: Cell::new(-i32::try_from(others).unwrap_or(0)), ..Self::default() }
+    /// It is sent after so many others.
+    pub(super) fn set_preceding(&self, others: usize) {
+        self.place.set(-i32::try_from(others).unwrap_or(0));
     }
 
     /// Which statement a result belongs to.

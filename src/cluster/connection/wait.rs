@@ -1,138 +1,173 @@
-//! Waiting for a connection.
+//! Waiting for a connection. Every wait ends when the node fails over, even if its old server is frozen.
 
+use super::link::Link;
 use crate::cluster::waits;
-use crate::pg::libpq::{Connection, Progress};
+use crate::pg::libpq::Progress;
+use crate::pg::server::process;
 use pgrx::pg_sys;
 use std::ffi::{c_int, c_long};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Who has waited for so many milliseconds may be part of a deadlock.
-const LOOK_MS: c_int = 1_000;
+/// A session that has waited this long may be part of a deadlock.
+const STALL: Duration = Duration::from_secs(1);
+/// How often the node's epoch is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Most answers take less, also those that wait for a disk.
 const SHORT_MS: c_int = 20;
 
-/// Why a wait has ended before what it was for.
+/// Why a wait has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stopped {
-    /// The connection is of no use any more; it has a message.
+    /// The connection is broken; it has a message.
     Lost,
-    /// Time is up.
+    /// The deadline has passed.
     Late,
+    /// Another server has become the node.
+    Superseded,
 }
 
 /// What may end a wait early.
 #[derive(Clone, Copy)]
 pub enum Patience {
-    /// Whoever interrupts the session, with an ERROR; and the time, if one is given.
+    /// An interrupt, which raises an error, or the deadline if there is one.
     Session(Option<Instant>),
-    /// The time only. Nothing is raised, so that transactions can end with it.
+    /// The deadline only. Nothing is raised, so that transactions can end with it.
     Until(Instant),
 }
 
 impl Patience {
-    /// Waits until there is something to read, or room to write if that is wanted as well.
-    fn wait(self, connection: &Connection, read: bool, write: bool) -> Result<(), Stopped> {
-        let socket = connection.socket();
+    /// How long to sleep before the next check.
+    fn slice(self) -> Result<Duration, Stopped> {
+        let (Self::Session(Some(deadline)) | Self::Until(deadline)) = self else { return Ok(POLL_INTERVAL) };
+        deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(Stopped::Late)
+    }
+
+    /// Waits until the socket is ready for one of `events`.
+    fn wait(self, link: &Link, events: i16) -> Result<(), Stopped> {
+        let socket = link.connection.socket();
         if socket < 0 {
             return Err(Stopped::Lost);
         }
-        if matches!(self, Self::Session(_)) {
+        let is_interruptible = matches!(self, Self::Session(_));
+        if is_interruptible {
             super::notices::deliver();
-        }
-        match self {
-            // Most answers come at once, and a wait for several things takes longer to prepare. A signal ends this one.
-            Self::Session(_) if read && !write && is_readable(socket, SHORT_MS) => {
+            // Most answers come at once, and a wait on the latch takes longer to set up.
+            if events == libc::POLLIN && poll(socket, events, SHORT_MS) {
                 pgrx::check_for_interrupts!();
-            }
-            Self::Session(deadline) => {
-                let time = deadline.map(left).transpose()?.map_or(LOOK_MS, |time| time.min(LOOK_MS));
-                let mut events = pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
-                events |= if read { pg_sys::WL_SOCKET_READABLE } else { 0 };
-                events |= if write { pg_sys::WL_SOCKET_WRITEABLE } else { 0 };
-                // SAFETY: the latch is this process's own; the socket is open.
-                let happened = unsafe {
-                    let latch = pg_sys::MyLatch;
-                    let time = c_long::from(time);
-                    let happened =
-                        pg_sys::WaitLatchOrSocket(latch, events as c_int, socket, time, pg_sys::PG_WAIT_EXTENSION);
-                    pg_sys::ResetLatch(latch);
-                    happened
-                };
-                if happened as u32 & pg_sys::WL_TIMEOUT != 0 {
-                    waits::note_stall();
-                }
-                waits::check();
-                pgrx::check_for_interrupts!();
-            }
-            Self::Until(deadline) => {
-                let events = if read { libc::POLLIN } else { 0 } | if write { libc::POLLOUT } else { 0 };
-                poll(socket, events, left(deadline)?);
+                return Ok(());
             }
         }
-        Ok(())
+        let began = Instant::now();
+        while !link.is_superseded() {
+            let milliseconds = self.slice()?.as_millis().max(1) as c_int;
+            if if is_interruptible {
+                poll_with_latch(socket, events, milliseconds)
+            } else {
+                poll(socket, events, milliseconds)
+            } {
+                return Ok(());
+            }
+            if began.elapsed() >= STALL {
+                waits::note_stall();
+            }
+        }
+        Err(Stopped::Superseded)
     }
 }
 
-/// Waits for a socket; false if nothing has happened there. A signal ends the wait early, which does no harm.
+/// False after the timeout or a signal.
 fn poll(socket: c_int, events: i16, milliseconds: c_int) -> bool {
     let mut one = libc::pollfd { fd: socket, events, revents: 0 };
-    // SAFETY: one entry, as said.
+    // SAFETY: the array has one entry.
     unsafe { libc::poll(&mut one, 1, milliseconds) > 0 }
 }
 
-fn is_readable(socket: c_int, milliseconds: c_int) -> bool {
-    poll(socket, libc::POLLIN, milliseconds)
+/// The same, and serves interrupts.
+fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let flag = |event: i16, flag: u32| if events & event != 0 { flag } else { 0 };
+    let ready = flag(libc::POLLIN, pg_sys::WL_SOCKET_READABLE) | flag(libc::POLLOUT, pg_sys::WL_SOCKET_WRITEABLE);
+    let all = (ready | pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH) as c_int;
+    // SAFETY: the latch is this process's own; the socket is open.
+    let happened = unsafe {
+        let happened = pg_sys::WaitLatchOrSocket(
+            pg_sys::MyLatch,
+            all,
+            socket,
+            c_long::from(milliseconds),
+            pg_sys::PG_WAIT_EXTENSION,
+        );
+        pg_sys::ResetLatch(pg_sys::MyLatch);
+        happened
+    };
+    waits::check();
+    pgrx::check_for_interrupts!();
+    happened as u32 & ready != 0
 }
 
-/// Milliseconds until then.
-fn left(deadline: Instant) -> Result<c_int, Stopped> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left == Duration::ZERO {
-        Err(Stopped::Late)
-    } else {
-        Ok(c_int::try_from(left.as_millis()).unwrap_or(c_int::MAX).max(1))
+/// Runs a blocking network call in a thread, which is abandoned if the wait fails. The call must not use PostgreSQL.
+pub fn blocking(link: &Link, patience: Patience, call: impl FnOnce() -> bool + Send + 'static) -> bool {
+    let (sender, outcome) = mpsc::channel();
+    if link.is_superseded() || process::spawn_thread("orochi link", move || sender.send(call())).is_err() {
+        return false;
     }
+    while let Ok(slice) = patience.slice() {
+        match outcome.recv_timeout(slice) {
+            Err(RecvTimeoutError::Timeout) if !link.is_superseded() => {}
+            outcome => return outcome == Ok(true),
+        }
+        if matches!(patience, Patience::Session(_)) {
+            pgrx::check_for_interrupts!();
+        }
+    }
+    false
 }
 
-/// Connects.
-pub fn connect(connection: &Connection, patience: Patience) -> Result<(), Stopped> {
+/// Cancels the current statement. After `false` the request may still arrive, so the connection must not be used for another one.
+pub fn cancel(link: &Link, deadline: Instant) -> bool {
+    // libpq has no non-blocking cancellation before version 17.
+    let request = link.connection.cancel_request();
+    blocking(link, Patience::Until(deadline), move || request.send())
+}
+
+pub fn connect(link: &Link, patience: Patience) -> Result<(), Stopped> {
     let mut wanted = Progress::Write;
     loop {
         match wanted {
             Progress::Done => return Ok(()),
             Progress::Failed => return Err(Stopped::Lost),
-            Progress::Read => patience.wait(connection, true, false)?,
-            Progress::Write => patience.wait(connection, false, true)?,
+            Progress::Read => patience.wait(link, libc::POLLIN)?,
+            Progress::Write => patience.wait(link, libc::POLLOUT)?,
         }
-        wanted = connection.go_on_connecting();
+        wanted = link.connection.go_on_connecting();
     }
 }
 
-/// Sends all that is waiting to be sent. What arrives meanwhile is taken in, for the other end may not read on before it is.
-pub fn flush(connection: &Connection, patience: Patience) -> Result<(), Stopped> {
+/// Sends all buffered output. Input is consumed meanwhile, because the other end may be blocked on writing.
+pub fn flush(link: &Link, patience: Patience) -> Result<(), Stopped> {
     loop {
-        match connection.flush() {
+        match link.connection.flush() {
             Progress::Done => return Ok(()),
             Progress::Failed => return Err(Stopped::Lost),
-            Progress::Read | Progress::Write => patience.wait(connection, true, true)?,
+            Progress::Read | Progress::Write => patience.wait(link, libc::POLLIN | libc::POLLOUT)?,
         }
-        if connection.receive() == Progress::Failed {
+        if link.connection.receive() == Progress::Failed {
             return Err(Stopped::Lost);
         }
     }
 }
 
-/// Takes in what arrives until a result is complete.
-pub fn receive(connection: &Connection, patience: Patience) -> Result<(), Stopped> {
-    // The library moves all that it has whenever it takes in more: with many rows waiting that would take longer for each of them.
-    if connection.has_result() {
+/// Consumes input until a result is complete.
+pub fn receive(link: &Link, patience: Patience) -> Result<(), Stopped> {
+    // libpq moves its whole buffer whenever it reads, which would be quadratic with many rows waiting.
+    if link.connection.has_result() {
         return Ok(());
     }
     loop {
-        match connection.receive() {
+        match link.connection.receive() {
             Progress::Done => return Ok(()),
             Progress::Failed => return Err(Stopped::Lost),
-            Progress::Read | Progress::Write => patience.wait(connection, true, false)?,
+            Progress::Read | Progress::Write => patience.wait(link, libc::POLLIN)?,
         }
     }
 }

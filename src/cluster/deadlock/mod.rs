@@ -5,8 +5,8 @@
 
 mod graph;
 
-use crate::cluster::connection::{self, budget};
-use crate::cluster::map::{self, ClusterMap};
+use crate::cluster::connection::{self, budget, failover};
+use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::cluster::waits;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 /// As often as a server looks by default.
 const PERIOD: Duration = Duration::from_secs(1);
 const STALL_LIMIT: Duration = Duration::from_secs(60);
-/// After a node could not be asked.
-const PAUSE: Duration = Duration::from_secs(30);
+/// A node that could not be asked is skipped for this long, and for three times what the attempt took, unless it fails over.
+const PAUSE: Duration = Duration::from_secs(5);
 
 /// Whether anybody waits for a lock here.
 const WAITS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = pg_catalog.current_database())";
@@ -37,7 +37,7 @@ const REPORT: &str = "SELECT 'link ' || link FROM orochi_internal.links() link
 thread_local! {
     /// Who had to give up at the last look. Nodes are asked one after the other, so what they tell together may never have been: it has to be so twice.
     static SUSPECTS: RefCell<BTreeSet<Process>> = const { RefCell::new(BTreeSet::new()) };
-    static PAUSED_UNTIL: RefCell<Option<Instant>> = const { RefCell::new(None) };
+    static SKIPPED_UNTIL: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
 }
 
 pub fn register() {
@@ -52,22 +52,15 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     context.attempt("looking for sessions that keep others from finishing", || {
         budget::end_deadlocks().map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
     });
-    let is_paused = PAUSED_UNTIL.with_borrow(|until| until.is_some_and(|until| until > Instant::now()));
     // Who has to give up waits for another node, or for a lock of this one.
     let is_wanted = || {
         !database::is_other_than(&map.database)
             && (waits::has_stalled() || Spi::get_one::<bool>(WAITS) == Ok(Some(true)))
     };
-    if is_paused || !server::transaction(is_wanted) {
+    if !server::transaction(is_wanted) {
         return Ok(JobReport::default());
     }
-    let found = context.attempt("looking for deadlocks", || ask(&map).or_raise());
-    context.progress();
-    let Some(report) = found else {
-        PAUSED_UNTIL.set(Some(Instant::now() + PAUSE));
-        return Ok(JobReport::default());
-    };
-    let victims = report.victims();
+    let victims = failover::without_waiting(|| collect(context, &map)).victims();
     let before = SUSPECTS.replace(victims.clone());
     let certain: Vec<_> = victims.intersection(&before).filter(|(node, _)| *node == map.me).collect();
     for (_, session) in &certain {
@@ -81,26 +74,29 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     Ok(JobReport { work_done: certain.len() as u64, more: false })
 }
 
-/// What all nodes tell.
-fn ask(map: &ClusterMap) -> Result<Report, OrochiError> {
+/// The wait-for graph of the reachable nodes. A cycle in a part of the graph is a deadlock all the same.
+fn collect(context: &JobContext, map: &ClusterMap) -> Report {
     let mut report = Report::default();
-    let replies = map.others().map(|node| Ok((node.id, connection::to(node.id)?.query(REPORT, &[])?)));
-    let replies = replies.collect::<Result<Vec<_>, OrochiError>>()?;
-    let here = Spi::connect(|client| {
-        let found = client.select(REPORT, None, &[])?;
-        found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
-    });
-    for line in here.map_err(|error| OrochiError::Internal(error.to_string()))? {
-        report.add(map.me, &line);
-    }
-    for (node, reply) in replies {
-        while let Some(answer) = reply.next()? {
-            for row in 0..answer.rows() {
-                answer.value(row, 0).and_then(|line| report.add(node, &line.to_string_lossy()));
-            }
+    let mut skipped = SKIPPED_UNTIL.take();
+    skipped.retain(|(_, until)| *until > Instant::now());
+    for node in &map.nodes {
+        let began = Instant::now();
+        if skipped.iter().all(|(other, _)| other != node)
+            && context.attempt("looking for deadlocks", || ask(map, node.id, &mut report).or_raise()).is_none()
+        {
+            skipped.push((node.clone(), Instant::now() + PAUSE + 3 * began.elapsed()));
         }
+        context.progress();
     }
-    Ok(report)
+    SKIPPED_UNTIL.set(skipped);
+    report
+}
+
+fn ask(map: &ClusterMap, node: NodeId, report: &mut Report) -> Result<(), OrochiError> {
+    for line in connection::node_query::run(map, node, REPORT, &[])? {
+        report.add(node, &line);
+    }
+    Ok(())
 }
 
 /// For each connection to another node the session, the node, and the process there.

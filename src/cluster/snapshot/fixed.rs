@@ -5,7 +5,7 @@
 
 use super::{gate, take};
 use crate::cluster::connection;
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
 use crate::pg::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
 use pgrx::{PgSqlErrorCode, pg_sys};
@@ -28,7 +28,7 @@ enum Fixed {
 
 thread_local! {
     static FIXED: Cell<Fixed> = const { Cell::new(Fixed::No) };
-    static AWAY: RefCell<Vec<(NodeId, Instant)>> = const { RefCell::new(Vec::new()) };
+    static AWAY: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The transaction is over.
@@ -61,7 +61,7 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
     }
     let mut links = Vec::new();
     for node in map.others() {
-        let is_away = AWAY.with_borrow(|away| away.iter().any(|(id, since)| *id == node.id && since.elapsed() < PAUSE));
+        let is_away = AWAY.with_borrow(|away| away.iter().any(|(away, since)| away == node && since.elapsed() < PAUSE));
         if is_away && !asks {
             continue;
         }
@@ -69,8 +69,8 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
             Ok(link) => links.push(link),
             // Whoever needs it learns that it is away.
             Err(OrochiError::NotDone { .. }) => AWAY.with_borrow_mut(|away| {
-                away.retain(|(id, _)| *id != node.id);
-                away.push((node.id, Instant::now()));
+                away.retain(|(away, _)| away.id != node.id);
+                away.push((node.clone(), Instant::now()));
             }),
             Err(error) => return Err(error),
         }

@@ -4,9 +4,11 @@
 //! keep, also when the server is killed and starts again. Nobody waits for the lock: who takes a snapshot looks whether anybody holds it. How often it has been
 //! taken is counted, so that it can be told afterwards whether anybody has meanwhile.
 
+use crate::cluster::fence;
+use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::server::process;
 use crate::pg::server::shmem::Area;
+use crate::pg::server::{database, process};
 use crate::workers;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::Cell;
@@ -15,8 +17,8 @@ use std::time::{Duration, Instant};
 
 /// Commits let readers go first for so long, in microseconds; and only for those who came as recently.
 const COURTESY: i64 = 20_000;
-/// A transaction is committed on all nodes within milliseconds, unless one of them has crashed. Then that takes as long as that node is away.
-const PATIENCE: Duration = Duration::from_secs(8);
+/// How long a query waits for in-doubt transactions beyond `orochi.failover_timeout`.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -42,10 +44,9 @@ thread_local! {
     static ASKS: Cell<bool> = const { Cell::new(false) };
 }
 
-fn tag() -> pg_sys::LOCKTAG {
+fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
     pg_sys::LOCKTAG {
-        // SAFETY: a plain variable of this process.
-        locktag_field1: unsafe { pg_sys::MyDatabaseId }.to_u32(),
+        locktag_field1: database.to_u32(),
         locktag_field4: CLASS,
         locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
         locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
@@ -56,7 +57,9 @@ fn tag() -> pg_sys::LOCKTAG {
 /// Marks this node's part of a distributed transaction, until it has ended. Before anybody can decide that it is committed.
 pub fn mark() {
     // SAFETY: within a transaction; nobody holds a mode of this lock that conflicts.
-    unsafe { pg_sys::LockAcquire(&tag(), pg_sys::RowExclusiveLock as pg_sys::LOCKMODE, false, false) };
+    unsafe {
+        pg_sys::LockAcquire(&tag(database::current()), pg_sys::RowExclusiveLock as pg_sys::LOCKMODE, false, false)
+    };
     // After the lock is there, and before anybody can see what it stands for.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);
@@ -70,13 +73,28 @@ pub fn marks() -> u64 {
 
 /// Whether any transaction is marked now.
 pub fn is_marked() -> bool {
-    let mut count = 0;
-    // SAFETY: the result is ours to free.
-    unsafe {
-        let holders = pg_sys::GetLockConflicts(&tag(), pg_sys::ShareLock as pg_sys::LOCKMODE, &mut count);
-        pg_sys::pfree(holders.cast());
+    !holders(database::current()).is_empty()
+}
+
+/// The marked transactions.
+pub fn holders(database: pg_sys::Oid) -> Vec<locks::Holder> {
+    locks::writers(&tag(database))
+}
+
+/// When a wait for in-doubt transactions that begins now fails with [`in_doubt`].
+pub fn deadline() -> Instant {
+    Instant::now() + fence::settings::failover_timeout() + RECOVERY_TIMEOUT
+}
+
+pub fn in_doubt() -> OrochiError {
+    OrochiError::NotDone {
+        what: "could not read a distributed transaction as a whole".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: "The transaction is in doubt, because a node or its synchronous standby does not answer.".into(),
+        hint: Some(
+            "orochi.health() names the node. Retry the query when it is back, or turn off orochi.consistent_reads.",
+        ),
     }
-    count > 0
 }
 
 /// Waits until no transaction is marked here, and returns how many had been before that was so.
@@ -87,23 +105,14 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
             gate.readers.fetch_add(1, SeqCst);
         }
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = deadline();
     loop {
         let before = marks();
         if !is_marked() {
             return Ok(before);
         }
         if Instant::now() > deadline {
-            return Err(OrochiError::NotDone {
-                what: "could not read a distributed transaction as a whole".into(),
-                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                detail:
-                    "It is not known yet whether it was committed, for a node that took part in it does not answer."
-                        .into(),
-                hint: Some(
-                    "orochi.health() names the node. Repeat the query when it is back, or turn off orochi.consistent_reads.",
-                ),
-            });
+            return Err(in_doubt());
         }
         process::wait(PAUSE);
     }

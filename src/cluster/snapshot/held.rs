@@ -80,11 +80,11 @@ fn use_snapshot(number: i64) -> bool {
     })
 }
 
-/// Gives a query that is about to start the snapshot in use, if it asks for that.
+/// Gives a query that is about to start the snapshot in use, if it asks for that. Returns whether it does.
 ///
 /// # Safety
 /// `query` must be valid.
-pub unsafe fn give(query: *mut QueryDesc) -> Result<(), OrochiError> {
+pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
     // SAFETY: the caller's promise; a range table is a list of entries.
     unsafe {
         let mut entries = pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter();
@@ -92,7 +92,7 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<(), OrochiError> {
             !(*entry).eref.is_null() && part::is_by_snapshot(CStr::from_ptr((*(*entry).eref).aliasname).to_bytes())
         });
         if !asks {
-            return Ok(());
+            return Ok(false);
         }
         let found = HELD.with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == held.used).copied());
         let (_, snapshot) = found.ok_or_else(|| OrochiError::Internal("the snapshot of a query is gone".into()))?;
@@ -100,6 +100,6 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<(), OrochiError> {
             return Err(OrochiError::Internal("a query has no snapshot".into()));
         }
         snapshot.give_to(query);
-        Ok(())
+        Ok(true)
     }
 }

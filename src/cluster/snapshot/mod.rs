@@ -12,11 +12,12 @@
 //!
 //! A crash changes nothing in this: marks are locks of prepared transactions, which come back with them.
 //!
-//! - [`held`]: what the other nodes do. [`fixed`]: transactions that have one snapshot for all their queries.
+//! - [`held`]: what the other nodes do. [`fixed`]: transactions that have one snapshot for all their queries. [`orphans`]: reads of one node.
 
 mod fixed;
 mod gate;
 mod held;
+pub mod orphans;
 
 pub use gate::{let_readers_go_first, mark};
 
@@ -86,6 +87,7 @@ thread_local! {
 pub fn register(reader: Reader) {
     let _ = READER.set(reader);
     crate::pg::server::shmem::register(&gate::AREA);
+    crate::pg::server::shmem::register(&orphans::AREA);
     // SAFETY: the callback lives as long as the process.
     unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
 }
@@ -128,7 +130,7 @@ pub fn note_plan_of_part() {
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
     flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
-        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first())
+        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first() || orphans::may_exist())
 }
 
 /// Gives a query that is about to start its snapshots. What it returns is for [`after_start`].
@@ -143,7 +145,9 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> u
         if PLANNED_PART.get() {
             part::check_plan((*query).plannedstmt).or_raise();
         }
-        held::give(query).or_raise();
+        if !held::give(query).or_raise() && orphans::may_exist() {
+            orphans::await_for(query, !HAS_READ.get()).or_raise();
+        }
         let point = find_point(query).or_raise();
         STARTING.with_borrow_mut(|starting| starting.push(((*query).snapshot, point)));
     });

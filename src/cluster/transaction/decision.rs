@@ -1,21 +1,30 @@
 //! The table in which this node has the decisions about transactions that wrote on others.
 
-use crate::cluster::map::NodeId;
+use crate::cluster::connection::node_query;
+use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, commit_guard, server};
 use pgrx::prelude::*;
 
-/// Writes that a transaction is committed: it counts when the current transaction, which is that, has been. What is written here is on disk then, whatever
-/// `synchronous_commit` says, for others will rely on it.
-pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
-    // SAFETY: looks into the catalog.
+/// Opens the table for writing, which a restore point blocks.
+fn open() -> Option<OpenRel> {
+    // SAFETY: catalog lookups by terminated names, within a transaction.
     let table = unsafe {
-        let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), false);
+        let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true);
         pg_sys::get_relname_relid(c"distributed_transaction".as_ptr(), schema)
     };
-    let table = (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, pg_sys::RowExclusiveLock));
+    (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, pg_sys::RowExclusiveLock))
+}
+
+/// Waits while a restore point is being created.
+pub fn await_restore_point() {
+    open();
+}
+
+/// Records that the current transaction is committed, which counts once it is. Other nodes rely on that, so its commit is synchronous.
+pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
     // SAFETY: the descriptor is valid while the table is open.
-    let table = table.filter(|table| unsafe { (*table.rel().desc()).natts } == 4);
+    let table = open().filter(|table| unsafe { (*table.rel().desc()).natts } == 4);
     let table =
         table.ok_or_else(|| OrochiError::Internal("the table of distributed transactions is not there".into()))?;
     let participants: Vec<i32> = participants.map(NodeId::cast_signed).collect();
@@ -33,9 +42,14 @@ pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(
         let tuple = pg_sys::heap_form_tuple(table.rel().desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
         pg_sys::CatalogTupleInsert(table.rel().raw(), tuple);
     });
-    // SAFETY: a flag of the transaction.
-    unsafe { pg_sys::ForceSyncCommit() };
+    commit_guard::force_synchronous();
     Ok(())
+}
+
+/// Whether a transaction is committed, if a node has a decision about it.
+pub fn read(map: &ClusterMap, node: NodeId, name: &str) -> Result<Option<bool>, OrochiError> {
+    let query = "SELECT is_committed::text FROM orochi_internal.distributed_transaction WHERE name = $1";
+    Ok(node_query::run(map, node, query, &[name])?.pop().map(|is_committed| is_committed == "true"))
 }
 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.

@@ -7,7 +7,7 @@ use crate::pg::select;
 /// Recovery takes some seconds where the node that has decided can be reached.
 const STUCK: &str = "SELECT gid, format('This node has prepared it %s seconds ago, and has not learnt from node %s whether it was committed. Its locks are held.',
         extract(epoch FROM clock_timestamp() - prepared)::int, split_part(gid, '_', 2)),
-        format('Bring back node %s.', split_part(gid, '_', 2))
+        format('Bring back node %1$s. If it is lost for good, call orochi.settle_transactions(%1$s).', split_part(gid, '_', 2))
     FROM pg_prepared_xacts WHERE gid LIKE 'orochi\\_%' AND prepared < clock_timestamp() - interval '15 seconds' ORDER BY prepared LIMIT 100";
 
 const CHECK: &str = "distributed transactions";

@@ -6,11 +6,22 @@
 //!
 //! The row is inserted before anybody prepares. So whoever asks can insert one of the same name: either it has to wait for the transaction and finds
 //! its row, or the transaction is gone and will never commit, for no name is used twice.
+//!
+//! - [`durability`]: commits and standbys. [`supervisor`]: recovery after a failover. [`settle`]: transactions of a lost node.
+//! - [`restore_point`]: consistent physical backups. [`ddl_lock`]: one schema change at a time.
 
+pub mod ddl_lock;
 mod decision;
+mod durability;
 mod health;
 mod name;
 mod recovery;
+mod restore_point;
+mod settle;
+mod supervisor;
+
+#[allow(unused_imports)]
+pub use {settle::require_settled, supervisor::supervise};
 
 use super::connection::wait::{Patience, Stopped};
 use super::connection::{self, Link, serializable};
@@ -20,8 +31,9 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::error_fields;
 use crate::pg::libpq::TransactionState;
 use crate::pg::server;
+use durability::Step;
 use pgrx::{PgSqlErrorCode, pg_sys};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ffi::{CStr, c_void};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -39,8 +51,6 @@ struct Prepared {
 
 thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
-    /// The last PREPARE TRANSACTION was that of another node.
-    static IS_PART: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Registers the callbacks of this process. Once, in `_PG_init`, before those of whoever writes at the end of a transaction: the last to be registered is
@@ -52,14 +62,24 @@ pub fn register() {
         server::set_default(c"max_prepared_transactions", server::max_connections());
     }
     server::shmem::register(&serializable::AREA);
+    server::shmem::register(&supervisor::AREA);
+    crate::pg::sequence_wal::register();
     recovery::register();
     crate::monitor::health::register(health::check);
+    crate::monitor::health::register(restore_point::check_health);
 }
 
 /// Not guarded: it owns nothing, and what it calls is.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    let may_be_member = !map::is_absent();
+    if may_be_member {
+        durability::before_event(event);
+    }
     if !connection::is_unused() {
         end_transaction(event);
+    }
+    if may_be_member {
+        durability::after_event(event);
     }
     use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};
     if [XACT_EVENT_COMMIT, XACT_EVENT_ABORT, XACT_EVENT_PREPARE].contains(&event) {
@@ -74,7 +94,9 @@ extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
     use pg_sys::XactEvent::*;
     error_fields::keep(|| match event {
         XACT_EVENT_PRE_COMMIT => prepare_to_commit(connection::in_transaction()).or_raise(),
-        XACT_EVENT_PRE_PREPARE if IS_PART.take() => end_reading(connection::in_transaction()).or_raise(),
+        XACT_EVENT_PRE_PREPARE if durability::step() == Some(Step::Prepare) => {
+            end_reading(connection::in_transaction()).or_raise()
+        }
         XACT_EVENT_PRE_PREPARE if !connection::in_transaction().is_empty() => OrochiError::Unsupported {
             what: "cannot PREPARE a transaction that uses distributed tables".into(),
             hint: Some("COMMIT is atomic on all nodes."),
@@ -126,7 +148,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     if writers.len() + usize::from(counts_here) <= 1 {
         return commit(&writers);
     }
-    let name = name::new(map.me);
+    let name = name::new(map.me, writers.len());
     snapshot::let_readers_go_first();
     snapshot::mark();
     decision::write(&name, writers.iter().map(|link| link.node().id))?;
@@ -134,17 +156,28 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     run_on_all(&writers, &format!("PREPARE TRANSACTION '{name}'"))
 }
 
-/// Has a transaction marked that another node is about to have committed with its own.
+/// Call before PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED.
 ///
 /// # Safety
-/// `statement` must be a PREPARE TRANSACTION.
+/// `statement` must be one of these.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::TransactionStmt) {
-    // SAFETY: the caller's promise; PREPARE TRANSACTION has a name.
-    let is_ours = unsafe { CStr::from_ptr((*statement).gid).to_str().is_ok_and(|name| name::decides(name).is_some()) };
-    IS_PART.set(is_ours);
-    if is_ours && server::in_transaction() {
-        snapshot::mark();
+    if !server::in_transaction() || matches!(map::of_server(), Ok(None)) {
+        return;
+    }
+    // SAFETY: all three statements have a name.
+    let (kind, name, is_in_block) =
+        unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid), pg_sys::IsTransactionBlock()) };
+    let is_ours = name.to_str().is_ok_and(|name| name::coordinator(name).is_some());
+    if kind == pg_sys::TransactionStmtKind::TRANS_STMT_PREPARE {
+        if is_ours {
+            durability::set_step(Some(Step::Prepare));
+            durability::orphan_at_exit();
+            snapshot::mark();
+        }
+    } else if !is_in_block {
+        durability::set_step(is_ours.then_some(Step::Finish));
+        durability::guard();
     }
 }
 
@@ -182,7 +215,8 @@ fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
 
 fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
     for link in links {
-        link.start_for_client("COMMIT")?;
+        link.require_current()?;
+        link.start_for_client("COMMIT").map_err(|error| unknown(link, error))?;
     }
     for link in links {
         link.end_commit().map_err(|error| unknown(link, error))?;
@@ -198,7 +232,7 @@ fn unknown(link: &Link, error: OrochiError) -> OrochiError {
             what,
             sqlstate: PgSqlErrorCode::ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN,
             detail: format!("The transaction may have been committed there. {detail}"),
-            hint: Some("Look whether its changes are there before you repeat it."),
+            hint: Some("Check whether its changes exist before you retry it."),
         },
         error => error,
     }

@@ -6,16 +6,26 @@ use crate::pg::random;
 /// What they begin with.
 pub const PREFIX: &str = "orochi_";
 
-/// A name that is never used again: `orochi_`, the node that decides, and 128 random bits.
-pub fn new(decides: NodeId) -> String {
-    format!("{PREFIX}{decides}_{:016x}{:016x}", random::number(), random::number())
+/// `orochi_`, the coordinator, 128 random bits, and the number of nodes that prepare. Unlike a transaction id, it is not reused after a failover or a restore.
+pub fn new(coordinator: NodeId, participants: usize) -> String {
+    format!("{PREFIX}{coordinator}_{:016x}{:016x}_{participants}", random::number(), random::number())
 }
 
-/// The node that decides about a transaction; `None` if the name is not one of ours.
-pub fn decides(name: &str) -> Option<NodeId> {
-    let (node, number) = name.strip_prefix(PREFIX)?.split_once('_')?;
-    let is_number = number.len() == 32 && number.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if is_number { node.parse().ok() } else { None }
+fn parse(name: &str) -> Option<(NodeId, Option<usize>)> {
+    let mut fields = name.strip_prefix(PREFIX)?.splitn(3, '_');
+    let node = fields.next()?.parse().ok()?;
+    fields.next().filter(|number| number.len() == 32 && number.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+    Some((node, fields.next().map(str::parse).transpose().ok()?))
+}
+
+/// The node that decides a transaction; `None` if the name is not one of ours.
+pub fn coordinator(name: &str) -> Option<NodeId> {
+    Some(parse(name)?.0)
+}
+
+/// `None` in names of version 0.2.0-dev.
+pub fn participants(name: &str) -> Option<usize> {
+    parse(name)?.1
 }
 
 #[cfg(test)]
@@ -25,18 +35,20 @@ mod unit {
     #[test]
     fn names_say_who_decides() {
         let name = format!("{PREFIX}12_{:032x}", u128::MAX);
-        assert_eq!(decides(&name), Some(12));
+        assert_eq!(parse(&name), Some((12, None)));
+        assert_eq!(parse(&format!("{name}_3")), Some((12, Some(3))));
         for other in [
             "",
             "orochi_",
             "orochi_1_",
             "orochi_1_ff",
             "mine",
+            &format!("{name}_'"),
             &name[1..],
             &format!("{name}0"),
             &name.replace("12", "x"),
         ] {
-            assert_eq!(decides(other), None, "{other}");
+            assert_eq!(coordinator(other), None, "{other}");
         }
     }
 }

@@ -1,34 +1,38 @@
-//! Ends what crashes have left: a job of the maintenance worker of every node.
+//! Recovery of two-phase commit.
 //!
-//! As a participant a node asks about each transaction that it has prepared and not heard about for a while, and does what has been decided. As the one who
-//! decides it forgets what every participant has done.
+//! As a participant, a node asks the coordinator about each prepared transaction that is orphaned or overdue. As a coordinator, it deletes the decisions that all
+//! participants have applied. An answer counts only once the synchronous standby of the answering node has the WAL behind it.
 
-use super::decision::done;
-use super::name;
-use crate::cluster::connection::{self, Link, credentials};
+use super::decision::{self, done};
+use super::{name, supervisor};
+use crate::cluster::connection::{self, credentials, failover, node_query, standby};
 use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::snapshot::orphans;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
+use crate::pg::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
 use std::collections::BTreeMap;
 use std::ffi::CString;
-use std::rc::Rc;
 use std::time::Duration;
 
+/// Phase two normally follows within milliseconds. This is less than `END_TIMEOUT`, after which the client is answered without it.
+pub const OVERDUE: Duration = Duration::from_secs(2);
 /// How often the maintenance worker looks. What is in doubt holds locks.
 const PERIOD: Duration = Duration::from_secs(1);
 /// A look takes milliseconds, but each node may keep it waiting for some seconds.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
-/// Transactions that one run ends or forgets.
+/// Decisions that one run deletes.
 const BATCH: i64 = 1_000;
 
-/// What has been prepared here and should have been ended: who prepared it ends it within milliseconds.
-const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts
-    WHERE database = pg_catalog.current_database() AND gid LIKE 'orochi\\_%' AND prepared < pg_catalog.clock_timestamp() - interval '2 seconds'
-    ORDER BY prepared LIMIT $1";
+/// The transactions that are older than `$1` seconds, or have one of the ids `$2`.
+const PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()
+    AND (prepared < clock_timestamp() - $1::interval OR transaction::text = ANY (string_to_array($2, ','))) ORDER BY prepared";
+
+const STILL_PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE gid = ANY (string_to_array($1, ','))";
 
 /// What was decided here, with each participant.
 const DECIDED: &str =
@@ -38,7 +42,7 @@ const DECIDED: &str =
 
 /// Waits for the transaction that has this name, if it runs. Rows that come of it say that it will never commit.
 const ASK: &str = "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants)
-    VALUES ($1, false, '{}') ON CONFLICT (name) DO NOTHING";
+    VALUES ($1, false, '{}') ON CONFLICT (name) DO NOTHING RETURNING name";
 
 pub fn register() {
     jobs::register(JobSpec { name: "transactions", interval: || PERIOD, stall_limit: STALL_LIMIT, run });
@@ -61,51 +65,70 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         return Ok(JobReport::default());
     }
     context.attempt("setting up the cluster role", || credentials::ensure_role().or_raise());
-    let ended = end_prepared(context, &map);
-    let forgotten = forget_done(context, &map);
+    supervisor::supervise();
+    let attempt = |ask: &dyn Fn() -> Option<bool>| {
+        context.progress();
+        if context.should_stop() {
+            None
+        } else {
+            context.attempt("asking how a distributed transaction has ended", ask)
+        }
+    };
+    let ended = if supervisor::is_running() { 0 } else { resolve_all(attempt) };
+    let forgotten = failover::without_waiting(|| forget_done(context, &map));
     Ok(JobReport { work_done: ended + forgotten, more: forgotten >= BATCH as u64 })
 }
 
-/// Asks about what is prepared here, and ends it.
-fn end_prepared(context: &JobContext, map: &ClusterMap) -> u64 {
-    let names = server::transaction(|| list(PREPARED, |row| row.get::<String>(1)));
-    let mut silent = Vec::new();
-    let mut ended = 0;
+/// Recovery must not wait for the orphans that it resolves, nor for a standby in a commit that cannot be cancelled. A crash may lose what it writes.
+fn configure_transaction() {
+    server::set_for_transaction(c"orochi.consistent_reads", c"off");
+    server::set_for_transaction(c"synchronous_commit", c"off");
+}
+
+/// Ends the in-doubt transactions of this node whose outcome is known, and returns their number. `attempt` runs its argument in a transaction, and returns `None` on an error.
+pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<bool>) -> Option<Option<bool>>) -> u64 {
+    let Ok(Some(map)) = map::current() else { return 0 };
+    let names = server::transaction(|| {
+        let orphans: Vec<_> =
+            orphans::pending(database::current()).into_iter().map(|xid| u32::from(xid).to_string()).collect();
+        node_query::run_here(PREPARED, &[&OVERDUE.as_secs().to_string(), &orphans.join(",")]).or_raise()
+    });
+    let (mut unreachable, mut ended) = (Vec::new(), 0);
     for name in names {
-        let Some(node) = name::decides(&name).filter(|node| !silent.contains(node)) else { continue };
-        let what = "asking how a distributed transaction has ended";
-        let answer = context.attempt(what, || is_committed(map, node, &name).or_raise());
-        match answer {
-            Some(is_committed) => ended += u64::from(end(&name, is_committed)),
-            None => silent.push(node),
-        }
-        context.progress();
-        if context.should_stop() {
-            break;
+        let Some(node) = name::coordinator(&name) else { continue };
+        let may_ask = !unreachable.contains(&node);
+        let find = || {
+            configure_transaction();
+            // `settle_transactions()` leaves its decision here.
+            let settled = decision::read(&map, map.me, &name).or_raise();
+            settled.or_else(|| may_ask.then(|| ask(&map, node, &name)).flatten())
+        };
+        match failover::without_waiting(|| attempt(&find)) {
+            Some(Some(is_committed)) => ended += u64::from(end(&name, is_committed)),
+            Some(None) => {}
+            None => unreachable.push(node),
         }
     }
     counters::add(Counter::DistributedTransactionsRecovered, ended);
     ended
 }
 
-/// What a node has decided.
-fn is_committed(map: &ClusterMap, node: NodeId, name: &str) -> Result<bool, OrochiError> {
-    let query = "SELECT 1 FROM orochi_internal.distributed_transaction WHERE name = $1 AND is_committed";
-    if node == map.me {
-        done(Spi::run_with_args(ASK, &[name.into()]));
-        return Ok(done(Spi::get_one_with_args::<i32>(query, &[name.into()]).or_else(none)).is_some());
+/// Whether the coordinator has committed a transaction; `None` while it is still running there.
+fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<bool> {
+    server::set_for_transaction(c"lock_timeout", c"20ms");
+    match subtransaction::attempt(|| node_query::run(map, node, ASK, &[name]).or_raise()) {
+        Ok(_) => {}
+        Err(failure) if subtransaction::is_locked(&failure) => return None,
+        Err(failure) => failure.raise_as(format!("could not ask node {node} about transaction \"{name}\"")),
     }
-    let link = connection::to(node)?;
-    link.run("SET LOCAL lock_timeout = '2s'")?;
-    let argument = [CString::new(name).ok()];
-    link.execute(ASK, &argument)?;
-    // A new statement sees what the one before has waited for.
-    Ok(link.execute(query, &argument)? > 0)
+    // A new statement sees what the previous one has waited for.
+    let decision = decision::read(map, node, name).or_raise();
+    standby_barrier(map, node).or_raise();
+    decision
 }
 
-/// No row is no error.
-fn none<T>(error: spi::Error) -> Result<Option<T>, spi::Error> {
-    if matches!(error, spi::Error::InvalidPosition) { Ok(None) } else { Err(error) }
+fn standby_barrier(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
+    if node == map.me { standby::barrier() } else { connection::to(node)?.standby_barrier() }
 }
 
 /// Ends a transaction that is prepared here; false if somebody else has.
@@ -117,8 +140,10 @@ fn end(name: &str, is_committed: bool) -> bool {
 
 /// Forgets decisions that no participant needs any more: each had prepared before the decision, and has nothing prepared now.
 fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
-    let decided =
-        server::transaction(|| list(DECIDED, |row| Ok(row.get::<String>(1)?.map(|name| (name, row.get::<i32>(2))))));
+    let decided = server::transaction(|| {
+        configure_transaction();
+        list(DECIDED, |row| Ok(row.get::<String>(1)?.map(|name| (name, row.get::<i32>(2)))))
+    });
     let mut waiting: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut names = Vec::new();
     for (name, participant) in decided {
@@ -144,23 +169,17 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     }
     let statement = "DELETE FROM orochi_internal.distributed_transaction WHERE name = ANY ($1)";
     let count = names.len() as u64;
-    context.attempt("forgetting distributed transactions", || done(Spi::run_with_args(statement, &[names.into()])));
+    context.attempt("forgetting distributed transactions", || {
+        configure_transaction();
+        done(Spi::run_with_args(statement, &[names.into()]));
+    });
     count
 }
 
 /// Which of these transactions a node has prepared and not ended.
 fn still_prepared(map: &ClusterMap, node: NodeId, names: &[String]) -> Result<Vec<String>, OrochiError> {
-    debug_assert!(node != map.me);
-    let link: Rc<Link> = connection::to(node)?;
-    // Names have no characters that an array would need quotes for.
-    let list = CString::new(format!("{{{}}}", names.join(","))).ok();
-    link.send("SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid = ANY ($1::pg_catalog.text[])", &[list])?;
-    let mut found = Vec::new();
-    while let Some(answer) = link.next()? {
-        for row in 0..answer.rows() {
-            found.extend(answer.value(row, 0).map(|gid| gid.to_string_lossy().into_owned()));
-        }
-    }
+    let found = node_query::run(map, node, STILL_PREPARED, &[&names.join(",")])?;
+    standby_barrier(map, node)?;
     Ok(found)
 }
 

@@ -2,14 +2,17 @@
 //!
 //! It becomes a participant by answering a challenge, and then runs each statement in the session that the coordinator describes.
 //!
+//! - [`handshake`]: cluster, node and epoch. [`registry`]: all participants of the server.
 //! - [`session`]: roles and settings. [`notify`]: NOTIFY. [`guards`]: what only a coordinator may do.
 
 pub mod guards;
+mod handshake;
 pub mod notify;
+pub mod registry;
 mod session;
 
-use super::protocol::{CHALLENGE, Message, Origin, PREFIX};
-use super::{credentials, serializable};
+use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX};
+use super::{credentials, serializable, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -27,6 +30,14 @@ thread_local! {
     static PENDING_CHALLENGE: Cell<Option<String>> = const { Cell::new(None) };
     /// The origin of the current statement; `None` unless this backend is a participant.
     static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
+    /// The coordinator and this node, as of the handshake.
+    static ENDS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
+    static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// The client's `orochi.consistent_reads`. The setting itself is off in a participant.
+pub fn wants_consistent_reads() -> bool {
+    CONSISTENT_READS.get().unwrap_or_else(crate::settings::consistent_reads)
 }
 
 /// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
@@ -88,6 +99,9 @@ pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStm
 
 fn handle(message: Message) -> Result<(), OrochiError> {
     match message {
+        Message::Identify(stated) => {
+            handshake::check(&stated).map(|()| ENDS.set(Some([stated.coordinator, stated.participant])))
+        }
         Message::Hello => {
             let challenge = credentials::random_token();
             authentication::report_parameter(CHALLENGE, &CString::new(challenge.as_str()).unwrap_or_default());
@@ -97,6 +111,10 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         Message::Proof(proof) => authenticate(&proof),
         _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
         Message::Context(origin, level, timestamps, changed) => {
+            ENDS.get().map_or(Ok(()), handshake::recheck)?;
+            if let Some(session) = &changed {
+                CONSISTENT_READS.set(Some(session.consistent_reads));
+            }
             ORIGIN.set(Some(origin));
             notify::set_statement_level(level);
             timestamps.adopt();
@@ -111,6 +129,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             prepared::store(&CString::new(name).unwrap_or_default(), Deparsed { text: &text, check_as })
         }
         Message::Certify => serializable::certify_for_coordinator(),
+        Message::StandbyBarrier => standby::barrier(),
     }
 }
 
@@ -120,6 +139,9 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
         (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
             if ORIGIN.replace(Some(Origin::User)).is_none() {
                 locked_settings::lock();
+                if let Some([coordinator, _]) = ENDS.get() {
+                    registry::enter(coordinator);
+                }
             }
             return Ok(());
         }

@@ -3,10 +3,12 @@
 //! The description of the session is not transactional. It is compared with the actual state before every statement, which undoes the effects of rollbacks and
 //! of SET in user code alike.
 
+use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
 use crate::pg::session_settings;
+use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -60,10 +62,14 @@ impl Desired {
     fn update(&mut self, session: Session) {
         // If a role does not exist here, the previous identity must not stay valid.
         self.identity = None;
+        let find = |name: &Option<String>| match name {
+            Some(text) if *name == session.system_role && !is_superuser(text) => BOOTSTRAP_SUPERUSER,
+            _ => role_oid(name.as_deref()),
+        };
         self.identity = Some(Identity {
-            session_user: role_oid(session.session_user.as_deref()),
-            role: role_oid(session.role.as_deref()),
-            current: CurrentUser { role: role_oid(session.current_user.as_deref()), context: session.security_context },
+            session_user: find(&session.session_user),
+            role: find(&session.role),
+            current: CurrentUser { role: find(&session.current_user), context: session.security_context },
         });
         self.search_path = to_c(session.search_path);
         let mut previous = std::mem::take(&mut self.settings);
@@ -81,6 +87,11 @@ impl Desired {
             }
         }
     }
+}
+
+fn is_superuser(name: &str) -> bool {
+    // SAFETY: catalog lookups within a transaction. A missing role has the invalid OID, which is no superuser.
+    unsafe { pg_sys::superuser_arg(pg_sys::get_role_oid(to_c(name.into()).as_ptr(), true)) }
 }
 
 fn to_c(text: String) -> CString {

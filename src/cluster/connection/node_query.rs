@@ -1,0 +1,36 @@
+//! Runs an internal statement on any node, this one included, in the current transaction.
+
+use crate::cluster::map::{ClusterMap, NodeId};
+use crate::pg::error::OrochiError;
+use crate::pg::server;
+use pgrx::Spi;
+use std::ffi::CString;
+
+/// Returns the first column, which must be text, as the parameters are.
+pub fn run(map: &ClusterMap, node: NodeId, statement: &str, parameters: &[&str]) -> Result<Vec<String>, OrochiError> {
+    if node == map.me {
+        return run_here(statement, parameters);
+    }
+    let parameters: Vec<_> = parameters.iter().map(|value| CString::new(*value).ok()).collect();
+    let reply = super::to(node)?.query(statement, &parameters)?;
+    let mut found = Vec::new();
+    while let Some(answer) = reply.next()? {
+        found.extend((0..answer.rows()).filter_map(|row| Some(answer.value(row, 0)?.to_string_lossy().into_owned())));
+    }
+    Ok(found)
+}
+
+/// A SELECT does not assign a transaction id, so that polling writes no WAL.
+pub fn run_here(statement: &str, parameters: &[&str]) -> Result<Vec<String>, OrochiError> {
+    let parameters: Vec<_> = parameters.iter().map(|value| (*value).into()).collect();
+    let rows: pgrx::spi::Result<_> = server::with_system_names(|| {
+        Spi::connect_mut(|client| {
+            let rows = match statement.starts_with("SELECT") {
+                true => client.select(statement, None, &parameters)?,
+                false => client.update(statement, None, &parameters)?,
+            };
+            rows.filter_map(|row| row.get::<String>(1).transpose()).collect()
+        })
+    });
+    rows.map_err(|error| OrochiError::Internal(format!("could not run an internal statement: {error}")))
+}

@@ -1,0 +1,74 @@
+//! Checks that both ends of a connection are who the other takes them for: same cluster, right node, current epochs.
+
+use crate::cluster::connection::protocol::{Handshake, Incarnation};
+use crate::cluster::connection::{credentials, failover};
+use crate::cluster::map;
+use crate::pg::error::OrochiError;
+use crate::pg::server::{self, process};
+use pgrx::PgSqlErrorCode;
+use std::time::{Duration, Instant};
+
+/// A joining node appears in the maps of others a moment before it has its own.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The coordinator reports the detail, with the address and a hint.
+fn reject(detail: impl Into<String>) -> Result<(), OrochiError> {
+    Err(OrochiError::NotDone {
+        what: "connection between nodes rejected".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
+        detail: detail.into(),
+        hint: None,
+    })
+}
+
+pub fn check(handshake: &Handshake) -> Result<(), OrochiError> {
+    let Handshake { cluster, map_version, coordinator, participant } = handshake;
+    if server::in_recovery() {
+        return reject("The server at this address is in recovery.");
+    }
+    if credentials::cluster_fingerprint().ok().as_ref() != Some(cluster) {
+        return reject("The server at this address is not a member of this cluster.");
+    }
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    while map::of_server()?.is_none() && Instant::now() < deadline {
+        process::wait(POLL_INTERVAL);
+    }
+    let agrees = |map: &map::ClusterMap| {
+        [coordinator, participant].iter().all(|end| Incarnation::of(map, end.node) == Some(**end))
+    };
+    let map = match map::current()? {
+        Some(map) if !agrees(&map) => map::awaited(*map_version)?,
+        map => map,
+    };
+    let Some(map) = map else { return reject("The server at this address is not a node.") };
+    if map.me != participant.node {
+        return reject(format!("The server at this address is node {}.", map.me));
+    }
+    for Incarnation { node, epoch } in [participant, coordinator] {
+        match map.node(*node).map(|node| node.epoch) {
+            Some(known) if known == *epoch => {}
+            Some(known) => {
+                return reject(format!(
+                    "Node {node} has epoch {epoch} on the coordinator, but epoch {known} on the server at this address."
+                ));
+            }
+            None => return reject(format!("The server at this address does not know node {node}.")),
+        }
+    }
+    Ok(())
+}
+
+/// Before each statement: neither end has been replaced since the handshake.
+pub fn recheck(ends: [Incarnation; 2]) -> Result<(), OrochiError> {
+    let Some(Incarnation { node, epoch }) = ends.into_iter().find(|end| failover::is_superseded(end.node, end.epoch))
+    else {
+        return Ok(());
+    };
+    Err(OrochiError::NotDone {
+        what: format!("node {node} has failed over"),
+        sqlstate: PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW,
+        detail: format!("The connection was opened in its epoch {epoch}."),
+        hint: Some("Retry the transaction."),
+    })
+}

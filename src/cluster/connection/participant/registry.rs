@@ -1,0 +1,96 @@
+//! The participants of this server in shared memory: whom each one serves, and what it has prepared.
+
+use crate::cluster::connection::failover;
+use crate::cluster::connection::protocol::Incarnation;
+use crate::pg::server::shmem::Area;
+use crate::pg::server::{self, process};
+use crate::workers;
+use pgrx::pg_sys::{self, TransactionId};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+/// Further participants outlive their coordinator until TCP notices.
+const SLOTS: usize = 8_192;
+
+#[derive(Default)]
+struct Slot {
+    pid: AtomicI32,
+    /// The coordinator; 0 while the slot is incomplete.
+    node: AtomicU32,
+    epoch: AtomicU64,
+    /// The transaction that awaits phase two, or 0, and since when by the workers' clock.
+    prepared: AtomicU32,
+    prepared_at: AtomicI64,
+}
+
+pub struct Participants {
+    /// No later slot has ever been used.
+    used: AtomicUsize,
+    slots: [Slot; SLOTS],
+}
+
+impl Default for Participants {
+    fn default() -> Self {
+        Self { used: AtomicUsize::new(0), slots: std::array::from_fn(|_| Slot::default()) }
+    }
+}
+
+pub static AREA: Area<Participants> = Area::new(c"orochi participants");
+
+thread_local! {
+    static MINE: Cell<Option<&'static Slot>> = const { Cell::new(None) };
+}
+
+fn slots() -> impl Iterator<Item = &'static Slot> {
+    AREA.get().into_iter().flat_map(|all| &all.slots[..all.used.load(SeqCst)])
+}
+
+pub(super) fn enter(coordinator: Incarnation) {
+    let Some(all) = AREA.get() else { return };
+    process::at_exit_once(leave);
+    let claim = |slot: &Slot| slot.pid.compare_exchange(0, server::my_pid(), SeqCst, SeqCst).is_ok();
+    if let Some(index) = all.slots.iter().position(claim) {
+        let slot = &all.slots[index];
+        slot.epoch.store(coordinator.epoch, SeqCst);
+        slot.node.store(coordinator.node, SeqCst);
+        all.used.fetch_max(index + 1, SeqCst);
+        MINE.set(Some(slot));
+    }
+}
+
+fn leave() {
+    if let Some(slot) = MINE.take() {
+        slot.node.store(0, SeqCst);
+        slot.prepared.store(0, SeqCst);
+        slot.pid.store(0, SeqCst);
+    }
+}
+
+/// Raises nothing.
+pub fn set_prepared(xid: Option<TransactionId>) {
+    if let Some(slot) = MINE.get() {
+        slot.prepared_at.store(workers::now(), SeqCst);
+        slot.prepared.store(xid.unwrap_or(pg_sys::InvalidTransactionId).into(), SeqCst);
+    }
+}
+
+/// The transactions that have awaited phase two for longer than `age`. Each is returned once.
+pub fn take_overdue(age: Duration) -> impl Iterator<Item = TransactionId> {
+    let before = workers::now() - age.as_micros() as i64;
+    slots().filter_map(move |slot| {
+        let xid = slot.prepared.load(SeqCst);
+        let is_overdue = xid != 0 && slot.prepared_at.load(SeqCst) < before;
+        (is_overdue && slot.prepared.compare_exchange(xid, 0, SeqCst, SeqCst).is_ok()).then(|| xid.into())
+    })
+}
+
+/// Terminates the participants of coordinators that have failed over. A frozen one would keep their locks forever.
+pub fn terminate_superseded() {
+    for slot in slots() {
+        let pid = slot.pid.load(SeqCst);
+        if failover::is_superseded(slot.node.load(SeqCst), slot.epoch.load(SeqCst)) && slot.pid.load(SeqCst) == pid {
+            process::terminate(pid);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Nobody is told what a crash or a failover could undo.
+//!
+//! On a cluster member no commit stops waiting for its standby, in any database. The steps of two-phase commit wait whatever `synchronous_commit` says.
+
+use super::decision;
+use crate::cluster::connection::participant::{self, registry};
+use crate::cluster::connection::{self, standby};
+use crate::cluster::map;
+use crate::cluster::snapshot::orphans;
+use crate::pg::compat::locks;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::{self, database, process};
+use crate::pg::{commit_guard, error_fields, sequence_wal};
+use pgrx::pg_sys::{self, TransactionId, XactEvent};
+use std::cell::Cell;
+
+/// What the current transaction does for a distributed one that another node coordinates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Prepare,
+    Finish,
+}
+
+thread_local! {
+    static STEP: Cell<Option<Step>> = const { Cell::new(None) };
+    /// The part that this participant has prepared and not finished.
+    static PREPARED: Cell<Option<TransactionId>> = const { Cell::new(None) };
+}
+
+// Unguarded: it reads a variable.
+unsafe extern "C-unwind" {
+    safe fn GetTopTransactionIdIfAny() -> TransactionId;
+}
+
+fn current_xid() -> Option<TransactionId> {
+    Some(GetTopTransactionIdIfAny()).filter(|xid| *xid != pg_sys::InvalidTransactionId)
+}
+
+pub fn step() -> Option<Step> {
+    STEP.get()
+}
+
+pub fn set_step(step: Option<Step>) {
+    STEP.set(step);
+}
+
+/// Protects the wait for the standby that follows. Raises nothing.
+pub fn guard() {
+    if STEP.get().is_some() {
+        commit_guard::force_synchronous();
+    }
+    // A copy of a node counts too.
+    if !matches!(map::of_server(), Ok(None)) {
+        commit_guard::begin();
+    }
+}
+
+/// Before other nodes are told anything about the event. Unguarded: it owns nothing.
+pub fn before_event(event: XactEvent::Type) {
+    if event == XactEvent::XACT_EVENT_PRE_COMMIT {
+        // A transaction with an id flushes all earlier WAL with its own commit record.
+        if current_xid().is_none()
+            && (connection::may_have_written() || commit_guard::is_synchronous() && locks::may_hold_row_exclusive())
+        {
+            flush_sequences();
+        }
+    } else if event != XactEvent::XACT_EVENT_PRE_PREPARE {
+        commit_guard::end();
+    }
+}
+
+/// After other nodes have been told. Raises nothing.
+pub fn after_event(event: XactEvent::Type) {
+    match event {
+        XactEvent::XACT_EVENT_PRE_COMMIT if current_xid().is_some() => guard(),
+        XactEvent::XACT_EVENT_PRE_COMMIT => {}
+        XactEvent::XACT_EVENT_PRE_PREPARE => guard(),
+        _ => match (event, STEP.take().filter(|_| participant::is_active())) {
+            (XactEvent::XACT_EVENT_PREPARE, Some(Step::Prepare)) => track(current_xid()),
+            (XactEvent::XACT_EVENT_COMMIT, Some(Step::Finish)) => track(None),
+            _ => {}
+        },
+    }
+}
+
+fn track(prepared: Option<TransactionId>) {
+    PREPARED.set(prepared);
+    registry::set_prepared(prepared);
+}
+
+/// Makes the part that this backend leaves prepared an orphan.
+pub fn orphan_at_exit() {
+    process::at_exit_once(|| PREPARED.take().into_iter().for_each(orphans::add));
+}
+
+/// Makes the transaction's sequence values durable, because they may be stored on another node, whose commit flushes nothing here.
+#[pgrx::pg_guard]
+extern "C-unwind" fn flush_sequences() {
+    fn flush() -> Result<(), OrochiError> {
+        let Some(lsn) = sequence_wal::required_lsn() else { return Ok(()) };
+        // A value drawn after this node's restore point must not be committed before another node's.
+        decision::await_restore_point();
+        standby::await_flush(lsn, None)
+    }
+    let has_other_nodes = || matches!(map::current(), Ok(Some(map)) if map.nodes.len() > 1);
+    if database::current() != pg_sys::InvalidOid && !server::in_recovery() && has_other_nodes() {
+        error_fields::keep(|| flush().or_raise());
+    }
+}
