@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -135,6 +135,18 @@ cluster-differential: ## compare random reads and writes on a cluster with one s
 
 cluster-applications: ## test Django, Alembic, SET ROLE and row security through every node, with SCRAM
 	@scripts/test server tests/cluster/test_frameworks.py tests/cluster/test_session.py
+
+failover: ## kill, freeze and partition machines under load: fails if a commit is lost or failover is slow
+	@scripts/gauge failover failover $(ARGS)
+
+switchover: ## measure the write pause of switchovers in a rolling restart
+	@scripts/gauge failover switchover $(ARGS)
+
+bench-standby: ## measure the cost of synchronous standbys in pgbench
+	@scripts/gauge failover cost $(ARGS)
+
+cluster-restore: ## back up and restore a cluster with pgBackRest, at full size
+	@OROCHI_SIZE=full scripts/test server tests/cluster/test_backup.py
 
 cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
 	@scripts/gauge cluster_tpcds $(ARGS)

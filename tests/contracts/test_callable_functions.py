@@ -45,6 +45,7 @@ JOB = "jsonb_populate_record(NULL::orochi_internal.job, '{}')"
 #: For each type what somebody could pass who means harm, or does not know better.
 VALUES = {
     "regclass": values("regclass", *RELATIONS),
+    "regnamespace": values("regnamespace", "public", "pg_catalog", "orochi_internal", "0", "4294967295"),
     "interval": values("interval", "1 day", "0", "-1 month", "1 month 1 hour", "178000000 years", "2147483647 days"),
     "timestamp with time zone": values("timestamptz", "now", "infinity", "-infinity", "4714-11-24 00:00+00 BC", "294276-12-31 23:59:59+00"),
     "timestamp without time zone": values("timestamp", "2024-02-29", "infinity", "4714-11-24 BC", "294276-12-31 23:59:59"),
