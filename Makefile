@@ -34,9 +34,9 @@ psql: ## connect to the demo's server
 stop: ## stop the demo's server and remove its data
 	@scripts/server stop
 
-cluster: ## start three private servers that are one cluster (scripts/cluster stop ends them)
+cluster: ## start three private servers that are one cluster (ARGS=--standbys adds failover; scripts/cluster stop ends them)
 	@scripts/install
-	@scripts/cluster start
+	@scripts/cluster start $(ARGS)
 
 install: ## build the extension and install it into PG_CONFIG's server
 	@scripts/install
@@ -78,7 +78,7 @@ contracts: ## what users of PostgreSQL rely on: rights, rows, values, time, wait
 fuzz-queries: ## random queries on heaps and columnar tables, whose results have to be equal
 	@scripts/test server tests/test_query_fuzz.py
 
-upgrade: ## pg_upgrade of columnar tables from 15 to 18
+upgrade: ## pg_upgrade of a server and of a cluster from 15 to 18
 	@scripts/upgrade
 
 upstream: ## PostgreSQL's own regression and isolation suites, of MAJOR (default 18)
