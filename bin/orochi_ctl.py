@@ -33,13 +33,15 @@ DESCRIBE = f"""SELECT json_build_object(
     'cluster', pg_read_file('{CLUSTER}/member.json')::json->'cluster', 'member', (SELECT member FROM orochi.raft_node_status()),
     'peers', pg_read_file('{CLUSTER}/peers.json')::json, 'fsync', current_setting('fsync')::boolean,
     'timeline', CASE WHEN NOT pg_is_in_recovery() THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
+    'oldest_segment', (SELECT min(right(name, 16) COLLATE "C") FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{{24}}$'),
     'slots', (SELECT coalesce(json_object_agg(slot_name, wal_status), '{{}}') FROM pg_replication_slots),
     'tablespaces', (SELECT json_object_agg(oid, pg_tablespace_location(oid)) FROM pg_tablespace))"""
 CONFIGURATION = """SELECT json_build_object(
     'pg_hba.conf', pg_read_file(current_setting('hba_file')), 'pg_ident.conf', pg_read_file(current_setting('ident_file'), 0, 1000000, true),
     'listen_addresses', current_setting('listen_addresses'),
-    'settings', (SELECT json_object_agg(name, setting ORDER BY seqno) FROM pg_file_settings WHERE sourcefile NOT LIKE '%/postgresql.auto.conf'
-        AND name NOT IN ('data_directory', 'hba_file', 'ident_file', 'external_pid_file', 'cluster_name')))"""
+    'settings', (SELECT json_object_agg(name, setting ORDER BY seqno) FROM pg_file_settings WHERE sourcefile NOT LIKE '%/postgresql.auto.conf'))"""
+#: A standby must not inherit these.
+PRIMARY_PATHS = dict.fromkeys(["data_directory", "hba_file", "ident_file", "external_pid_file"])
 
 Json = dict[str, Any]
 
@@ -107,9 +109,10 @@ def copy(source: Path, target: Path) -> None:
 
 
 def configure(file: Path, settings: Json) -> None:
+    """The value None removes a setting."""
     lines = file.read_text(errors="surrogateescape").splitlines() if file.exists() else []
     kept = [line for line in lines if line.split("=")[0].strip() not in settings]
-    write(file, "\n".join([*kept, *(f"{name} = {quote(value)}" for name, value in settings.items()), ""]))
+    write(file, "\n".join([*kept, *(f"{name} = {quote(value)}" for name, value in settings.items() if value is not None), ""]))
 
 
 def primary_of(peers: Json, node: int) -> Json:
@@ -163,7 +166,7 @@ class Instance:
 def create_standby(instance: Instance, options: argparse.Namespace) -> None:
     data = instance.data
     if any(data.iterdir()):
-        raise Failure(f"{data} is not empty")
+        raise Failure(f"{data} is not empty; if an interrupted run has left it, remove it")
     if re.search(r"\bpassword\s*=|://[^/@]*:[^/@]*@", options.primary):
         raise Failure("put the password into the password file (~/.pgpass): the standby needs it there too")
     data.chmod(0o700)
@@ -175,8 +178,7 @@ def create_standby(instance: Instance, options: argparse.Namespace) -> None:
         # Through the address and role that the standby will use, so that a mistake shows now.
         instance.clone(conninfo(primary, identity), identity, extra + ["--no-sync"] * (not source["fsync"]))
         # Debian keeps the configuration outside the data directory.
-        if not (data / "postgresql.conf").exists():
-            configure(data / "postgresql.conf", configuration["settings"])
+        configure(data / "postgresql.conf", ({} if (data / "postgresql.conf").exists() else configuration["settings"]) | PRIMARY_PATHS)
         for name in ("pg_hba.conf", "pg_ident.conf"):
             if not (data / name).exists():
                 write(data / name, configuration[name] or "")
@@ -210,8 +212,21 @@ class Rejoin:
             raise Failure("--state-dir must be outside the data directory")
         self.saved, self.plan_file = self.state / "files", self.state / "plan.json"
         self.config = [f"--config-file={options.config_file.resolve()}"] if options.config_file else []
+        self.cluster = self.data / CLUSTER
+        if self.plan_file.exists() and self.has_new_identity():
+            self.plan_file.unlink()
         self.plan: Json = json.loads(self.plan_file.read_text()) if self.plan_file.exists() else {}
-        self.cluster = (self.saved if self.plan else self.data) / CLUSTER
+        if self.plan:
+            self.cluster = self.saved / CLUSTER
+
+    def has_new_identity(self) -> bool:
+        """The data directory has been created again or resumed since a run was interrupted."""
+        with contextlib.suppress(json.JSONDecodeError):
+            if self.is_member():
+                current, saved = self.read("member.json"), json.loads((self.saved / CLUSTER / "member.json").read_text())
+                # pg_rewind copies the primary's file, whose log may have the same inode by chance.
+                return current != saved and current["member"] != json.loads(self.plan_file.read_text())["source"]
+        return (self.cluster / "invitation.json").exists()
 
     def read(self, name: str) -> Json:
         return json.loads((self.cluster / name).read_text())
@@ -257,19 +272,28 @@ class Rejoin:
         must_clone |= bool(self.plan)
         source = self.find_source() if self.plan or self.is_member() else None
         if source is None:
+            if self.plan:
+                raise Failure(f"the primary is needed to finish an interrupted copy; if you have restored {self.data} instead, remove {self.state}")
             if must_clone:
                 raise Failure("cannot clone: this server is in sync or not a standby, or its primary is unreachable")
             # If it has been superseded, it stays closed, and the others may need its vote.
             return None
         identity, primary = self.read("member.json"), primary_of(source["peers"], source["peers"]["node"])
-        server = conninfo(primary, identity)
+        # With this name, a fenced primary refuses the connection.
+        server = conninfo(primary, identity, "orochi_ctl")
         has_lost_wal = source["slots"].get(slot_name(identity)) == "lost"
         if not must_clone and not has_lost_wal and (self.data / "standby.signal").exists():
-            if any((self.data / "pg_wal").glob(source["timeline"] + "?" * 16)):
+            if self.can_catch_up(source):
                 return self.instance.follow(primary, identity)
-            # It has missed a failover, and may be ahead of the new primary.
             must_clone = True
-        self.save_own_files()
+        # pg_rewind cannot tell two timelines with the same number apart.
+        must_clone |= (self.data / "pg_wal" / f"{source['timeline']}.history").exists()
+        if not (must_clone or self.config or (self.data / "postgresql.conf").exists()):
+            raise Failure(f"{self.data} has no postgresql.conf: pass --config-file")
+        # Before anything is changed. pg_rewind of version 15 reads the timeline from the last checkpoint.
+        self.instance.run("psql", "-Xw", "-d", f"{server} replication=true", "-c", "IDENTIFY_SYSTEM")
+        self.instance.query(server, "CHECKPOINT")
+        self.save_own_files(source)
         no_sync = ["--no-sync"] * (not source["fsync"])
         if must_clone or has_lost_wal or not self.rewind(server, no_sync):
             self.clone(server, source, no_sync)
@@ -277,7 +301,20 @@ class Rejoin:
         write(self.plan_file, json.dumps(self.plan))
         return self.restore_own_files()
 
-    def save_own_files(self) -> None:
+    def can_catch_up(self, source: Json) -> bool:
+        """Whether a standby's WAL reaches the primary's, on the same timeline. One that has missed a failover may be ahead of the new primary."""
+        def start(name: str, size: int) -> int:
+            return (int(name[-16:-8], 16) << 32) + int(name[-8:], 16) * size
+
+        for path in (self.data / "pg_wal").glob(source["timeline"] + "[0-9A-F]" * 16):
+            with path.open("rb") as segment:
+                # The address in the page header, which in a recycled segment does not match the name.
+                size, address = path.stat().st_size, int.from_bytes(segment.read(16)[8:], sys.byteorder)
+            if address == start(path.name, size) >= start(source["oldest_segment"], size):
+                return True
+        return False
+
+    def save_own_files(self, source: Json) -> None:
         if not self.plan:
             remove(self.state)
             self.saved.mkdir(parents=True)
@@ -287,15 +324,18 @@ class Rejoin:
             sync(self.saved)
             links = [self.data / "pg_wal", *(self.data / "pg_tblspc").iterdir()]
             major = (self.data / "PG_VERSION").read_text().strip()
-            self.plan = {"major": major, "links": {path.name: str(path.resolve()) for path in links if path.is_symlink()}}
+            self.plan = {"source": source["member"], "major": major, "links": {path.name: str(path.resolve()) for path in links if path.is_symlink()}}
             write(self.plan_file, json.dumps(self.plan))
             sync(self.state.parent)
             self.cluster = self.saved / CLUSTER
 
     def rewind(self, server: str, options: list[str]) -> bool:
-        # pg_rewind of version 15 reads the timeline from the last checkpoint.
+        # pg_rewind fails on read-only files, such as keys. The saved ones keep their mode.
+        for path in (self.data / saved.relative_to(self.saved) for saved in self.saved.rglob("*") if not saved.is_symlink()):
+            if not os.access(path, os.W_OK):
+                with contextlib.suppress(PermissionError):
+                    path.chmod(path.stat().st_mode | 0o200)
         try:
-            self.instance.query(server, "CHECKPOINT")
             # pg_rewind's own crash recovery would recycle WAL that it needs.
             self.instance.run("postgres", "--single", "-D", self.data, *self.config, "--wal_keep_size=1000TB", "template1")
             self.instance.run("pg_rewind", "-D", self.data, "--source-server", server, *self.config, *options)
@@ -334,10 +374,11 @@ class Rejoin:
 
 
 def prestart(instance: Instance, options: argparse.Namespace) -> None:
-    # After a reboot, the process id in the lock file may be any process's. A postmaster works in its data directory.
-    with contextlib.suppress(OSError, IndexError):
-        if Path("/proc", (instance.data / "postmaster.pid").read_text().split()[0].lstrip("-"), "cwd").samefile(instance.data):
-            raise Failure(f"the server in {instance.data} is running")
+    # The lock file is no proof: its process id is reused after a reboot, and backends outlive a killed postmaster.
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if (process / "comm").read_text().strip() in ("postgres", "postmaster") and (process / "cwd").samefile(instance.data):
+                raise Failure(f"the server in {instance.data} is running (process {process.name})")
     Rejoin(instance, options).run(options.clone)
 
 
