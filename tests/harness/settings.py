@@ -25,6 +25,9 @@ RUN_USER = os.environ.get("OROCHI_RUN_USER", "postgres")
 #: Directory for data directories; the system's temporary directory when unset.
 RUN_DIR = os.environ.get("OROCHI_RUN_DIR") or None
 
+#: The Python packages that scripts/setup has installed for tests.
+PACKAGES = os.environ.get("OROCHI_PYTHON_DIR") or os.path.abspath(os.path.join(__file__, "../../../.build/python"))
+
 
 # Once: pytest makes fixtures anew for parameters that are other objects, though they are equal.
 @functools.cache

@@ -10,6 +10,7 @@ use super::resume;
 use super::runtime::lock;
 use super::types::Address;
 use crate::cluster::fence::{self, Mode, peers::Peers};
+use crate::cluster::transaction;
 use crate::pg::libpq;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{process, threads};
@@ -96,6 +97,7 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
         if let Some(instructions) = &instructions {
             attempt(&mut || executor.execute(instructions));
             attempt(&mut || executor.maintain_slots(instructions));
+            attempt(&mut transaction::supervise);
         }
         let observation = executor.observe();
         lock(&exchange).observation = observation;
