@@ -4,6 +4,7 @@ The servers of machine N have PGHOSTADDR=127.0.N.1, where relays to the other ma
 """
 
 import itertools
+import re
 import shutil
 import signal
 import subprocess
@@ -111,6 +112,8 @@ class Machines:
     def __exit__(self, failure, *_):
         started = [server for server in self.servers if server.postmaster]
         problems = [problem for server in started for problem in server.disasters()]
+        # A Raft worker that dies is restarted, which would show only as a slow failover.
+        problems += [found for server in started for found in re.findall(r'"orochi cluster" \(PID \d+\) exited with exit code 1', server.log_text())]
         for server in started if failure or problems else ():
             print(f"--- {server.name} at port {server.port}\n{server.log_tail()}")
         for server in self.servers:

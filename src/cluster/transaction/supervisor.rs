@@ -8,7 +8,7 @@ use crate::cluster::map;
 use crate::cluster::snapshot::orphans;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
-use crate::pg::server::{self, process};
+use crate::pg::server::{self, database, process};
 use crate::workers;
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CString;
@@ -43,8 +43,7 @@ pub fn supervise() {
     }
     let name = CString::new(map.database.as_str()).unwrap_or_default();
     let (database, pending) = worker::in_transaction(|| {
-        // SAFETY: a lookup in a shared catalog by a terminated name, within a transaction.
-        let database = unsafe { pg_sys::get_database_oid(name.as_ptr(), true) };
+        let database = database::find(&name).unwrap_or_default();
         (database, orphans::pending(database))
     });
     let (now, events) = (workers::now(), orphans::generation() + map.nodes.iter().map(|node| node.epoch).sum::<u64>());

@@ -16,6 +16,15 @@ pub struct Database {
 
 /// Every database of the server. Only in a transaction; a connection to no database suffices.
 pub fn list() -> Vec<Database> {
+    scan(None)
+}
+
+/// Unlike `get_database_oid`, this uses no index, so a connection to no database suffices.
+pub fn find(name: &CStr) -> Option<pg_sys::Oid> {
+    scan(Some(name)).first().map(|database| database.oid)
+}
+
+fn scan(name: Option<&CStr>) -> Vec<Database> {
     let mut databases = Vec::new();
     // SAFETY: an ordinary catalog scan; the relation and the scan are closed before returning, an ERROR leaves
     // both to transaction abort. Tuples of pg_database start with the fixed part that FormData describes.
@@ -36,7 +45,9 @@ pub fn list() -> Vec<Database> {
             /// `Template0DbOid`
             const TEMPLATE0: u32 = 4;
             let may_have_data = form.datconnlimit != INVALID && form.oid.to_u32() != TEMPLATE0;
-            databases.push(Database { oid: form.oid, connectable, may_have_data });
+            if name.is_none_or(|name| name == CStr::from_ptr(form.datname.data.as_ptr())) {
+                databases.push(Database { oid: form.oid, connectable, may_have_data });
+            }
         }
         pg_sys::table_endscan(scan);
         pg_sys::table_close(relation, pg_sys::AccessShareLock as pg_sys::LOCKMODE);

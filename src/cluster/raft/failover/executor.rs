@@ -54,12 +54,15 @@ impl Executor {
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
     pub fn execute(&mut self, instructions: &Instructions) {
+        if server::in_recovery() {
+            // The time for which clients wait at the fence counts from the promotion.
+            fence::set(Mode::Unconfirmed, Some(fence::now()));
+        }
         match instructions.orders {
             Orders::Wait => self.close(Mode::Unconfirmed),
             Orders::Detach => self.close(Mode::Detached),
             Orders::Serve { access, wait_for } => self.serve(access, wait_for),
             Orders::Follow => {
-                self.close(Mode::Unconfirmed);
                 self.name_standby(None);
                 replication::configure(PRIMARY_SLOT, &slot_name(self.identity.member));
                 replication::configure(PRIMARY_CONNINFO, &self.conninfo(instructions));
