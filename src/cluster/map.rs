@@ -3,6 +3,7 @@
 //! Every node has it in a file, which is replaced as a whole whenever the cluster agrees on a new one.
 
 mod file;
+pub mod moves;
 
 pub use file::*;
 
@@ -31,7 +32,7 @@ pub struct Node {
 pub struct ClusterMap {
     /// Grows with each change.
     pub version: u64,
-    /// So many of the last changes have only added a group.
+    /// So many of the last changes leave statements for earlier versions valid, except as `moves` says.
     #[serde(default)]
     pub additions: u64,
     /// The node that reads this.
@@ -41,6 +42,8 @@ pub struct ClusterMap {
     pub nodes: Vec<Node>,
     /// For each colocation group the node of every shard, by the remainder of its partition.
     pub groups: BTreeMap<String, Vec<NodeId>>,
+    #[serde(default)]
+    pub moves: moves::Moves,
 }
 
 impl ClusterMap {
@@ -53,7 +56,7 @@ impl ClusterMap {
     pub fn alone(groups: impl IntoIterator<Item = (String, u32)>) -> Self {
         let node = Node { id: 1, host: "localhost".into(), port: server::port(), epoch: 0 };
         let groups = groups.into_iter().map(|(group, shards)| (group, vec![1; shards as usize]));
-        Self { version: 0, additions: 0, me: 1, database: String::new(), nodes: vec![node], groups: groups.collect() }
+        Self { me: 1, nodes: vec![node], groups: groups.collect(), ..Self::default() }
     }
 
     /// The asking node and this one have to agree on who holds what.
@@ -61,15 +64,24 @@ impl ClusterMap {
         if self.stands_for(asked) || asked > self.version && awaited(asked)?.is_some_and(|map| map.stands_for(asked)) {
             return Ok(());
         }
-        Err(OrochiError::NotDone {
-            what: "could not use a part of a distributed table while shards move".into(),
+        Err(self.stale(asked))
+    }
+
+    /// A write to a reference table must also know of all nodes.
+    pub fn check_nodes(&self, asked: u64) -> Result<(), OrochiError> {
+        if asked < self.moves.joined_at { Err(self.stale(asked)) } else { self.check_version(asked) }
+    }
+
+    fn stale(&self, asked: u64) -> OrochiError {
+        OrochiError::NotDone {
+            what: "could not use a table while the cluster map changes".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: format!(
                 "The statement was made for version {asked} of the cluster's map; this node has version {}.",
                 self.version
             ),
             hint: Some("Try the statement again."),
-        })
+        }
     }
 
     /// Whether all that the map of a version has said still holds.

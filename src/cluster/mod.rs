@@ -9,6 +9,8 @@
 //! - [`parameters`], [`codec`]: values between nodes.
 //! - [`read`]: what a distributed table is to a query.
 //! - [`tables`]: making tables distributed, and what is known of them.
+//! - [`placement`]: checks that a statement sees all of the shards that it should.
+//! - [`moves`]: online shard moves and the rebalancer.
 //! - [`write`]: statements that write.
 //! - [`connection`]: connections to other nodes, in the session's transaction. [`transaction`]: how that is committed on all of them.
 //! - [`snapshot`]: how queries see all of such a transaction, or nothing of it.
@@ -22,8 +24,10 @@ pub mod definition;
 mod deparse;
 pub mod fence;
 pub mod map;
+pub mod moves;
 mod parameters;
 pub mod part;
+pub mod placement;
 pub mod raft;
 pub mod read;
 mod shard_pruning;
@@ -46,5 +50,6 @@ pub fn init() {
     read::register();
     write::register();
     tables::register();
+    moves::register();
     raft::register();
 }

@@ -25,6 +25,10 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::snapshot::before_start(query)
         });
+        if cluster::placement::may_concern(query, flags) {
+            reserve::require();
+            cluster::placement::check_query(query);
+        }
         if analyzed::is_wanted() {
             analyzed::begin(query);
         }

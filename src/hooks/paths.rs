@@ -187,6 +187,9 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.get_relation_info) {
             previous(root, relation, is_parent, rel);
         }
+        if !cluster::map::is_absent() {
+            cluster::placement::cutover::before_expanding(relation);
+        }
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
             planner::join_sizes::composite_keys::describe(root, relation, rel);
         }

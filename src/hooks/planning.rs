@@ -19,6 +19,10 @@ pub unsafe extern "C-unwind" fn plan(
 ) -> *mut PlannedStmt {
     // SAFETY: core's arguments.
     unsafe {
+        if !cluster::map::is_absent() {
+            reserve::hold();
+            cluster::placement::cutover::before_planning(query);
+        }
         if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !(*query).rowMarks.is_null() && !write::is_alone() {
             reserve::hold();
             reserve::require();

@@ -6,6 +6,7 @@
 use super::definition::{Definition, TimeColumn};
 use super::span::{Place, Span};
 use super::{chunk_requests, created};
+use crate::cluster::moves::capture;
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
 use crate::pg::error::OrochiError;
@@ -107,5 +108,6 @@ fn add(table: Rel, definition: &Definition, parent: Rel, span: Span) {
     part::attach(parent, chunk, &format!("FROM ({first}) TO ({next})")).unwrap_or_else(|error| {
         OrochiError::Internal(format!("{}: {error}", not_made(table))).raise();
     });
+    capture::add_chunk(chunk);
     counters::add(Counter::ChunksMade, 1);
 }

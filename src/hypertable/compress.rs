@@ -1,6 +1,7 @@
 //! Compressing chunks: those on the heap become columnar, and columnar ones get full and sorted stripes.
 
 use super::definition::Definition;
+use crate::cluster::moves::capture;
 use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -44,6 +45,7 @@ impl Chunk {
             open.unlock(pg_sys::AccessShareLock);
             !is_foreign
         });
+        capture::forbid_while_moving(chunk).or_raise();
         Self { hypertable, tables }
     }
 }

@@ -5,6 +5,7 @@
 
 use super::definition::Definition;
 use super::guard::gate::Gate;
+use crate::cluster::placement;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::partition::Routing;
 use crate::pg::row_queue::RowQueue;
@@ -18,6 +19,9 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     }
     let open = statement.open()?;
     let table = open.rel();
+    if table.is_partitioned() {
+        placement::check_copy(table.oid(), None).unwrap_or_else(|error| error.raise());
+    }
     let column = Definition::of(table)?.column;
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);

@@ -5,6 +5,8 @@
 //! refers to nothing. So the statement is made to see a partitioned table without foreign keys, and the partition gets its constraints and
 //! triggers afterwards, as children of the partitioned table's, by the functions that the statement uses.
 
+pub mod loaded;
+
 use super::{OpenRel, compat, ddl};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};

@@ -98,6 +98,9 @@ fn look(group: &Group) {
         return;
     }
     let table = OpenRel::if_exists(group.chunk);
+    if table.is_none() && has_changed_hands(group) {
+        return;
+    }
     let live = table.as_ref().map_or_else(Vec::new, |table| in_use(table, group.id as u64));
     if !live.is_empty() && group.live.as_ref() == Some(&live) {
         return;
@@ -131,6 +134,12 @@ fn look(group: &Group) {
     if is_over {
         done(Spi::run_with_args(forget, &[group.id.into(), prefix.into()]));
     }
+}
+
+/// Whether a shard move has taken the group away, or brought it back, since it was listed.
+fn has_changed_hands(group: &Group) -> bool {
+    let query = "SELECT NOT EXISTS (SELECT FROM orochi_internal.object_group WHERE group_id = $1 AND chunk = $2 AND (database <> 0 OR NOT $3) FOR UPDATE SKIP LOCKED)";
+    done(Spi::get_one_with_args(query, &[group.id.into(), group.chunk.into(), group.is_own.into()])) == Some(true)
 }
 
 /// The stripes of a group that somebody may read, or read again after a crash.

@@ -3,6 +3,7 @@
 use super::publisher::Publication;
 use super::status::Placement;
 use super::{Tier, as_keeper, done, tables_of};
+use crate::cluster::moves::capture;
 use crate::columnar::am;
 use crate::columnar::mover::haul::{self, Hauled};
 use crate::objects;
@@ -56,6 +57,7 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
 }
 
 fn move_table(table: Oid, tier: Tier) {
+    capture::forbid_while_moving(table).or_raise();
     let before = Placement::of(table);
     let is_far = matches!(tier, Tier::Cold | Tier::Frozen);
     if is_far {

@@ -1,8 +1,10 @@
 //! What the cluster agrees on, and the commands that change it. Free of PostgreSQL and of any input or output: the same commands give the same
 //! state on every node. A command that is repeated, because its answer was lost, changes nothing.
 
+pub mod moves;
 pub mod replicas;
 
+use crate::cluster::map::moves::Moves;
 use crate::cluster::map::{ClusterMap, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -41,6 +43,8 @@ pub struct State {
     /// Standbys and witnesses.
     #[serde(default)]
     pub replicas: replicas::Replicas,
+    #[serde(default)]
+    pub moves: Moves,
     last_node: NodeId,
     last_member: MemberId,
     /// How many commands with a ticket have been carried out, and what has come of the last ones.
@@ -79,6 +83,13 @@ pub enum Command {
         group: String,
         shards: u32,
     },
+    /// The same with all shards on one node, unless that is drained.
+    CreateShardsOn {
+        group: String,
+        shards: u32,
+        node: NodeId,
+    },
+    Moves(moves::Change),
     DropShards {
         group: String,
     },
@@ -148,7 +159,9 @@ impl State {
             Command::AddNode { host, port } => self.add_node(host, *port),
             Command::Activate { member } => self.activate(*member),
             Command::RemoveNode { node } => self.remove_node(*node),
-            Command::CreateShards { group, shards } => self.create_shards(group, *shards),
+            Command::CreateShards { group, shards } => self.create_shards(group, *shards, None),
+            Command::CreateShardsOn { group, shards, node } => self.create_shards(group, *shards, Some(*node)),
+            Command::Moves(change) => self.change_moves(change),
             Command::DropShards { group } => {
                 if self.groups.remove(group).is_some() {
                     self.note_change();
@@ -187,7 +200,7 @@ impl State {
     fn push_node(&mut self, host: &str, port: u16, active: bool) -> Outcome {
         self.last_node += 1;
         self.last_member += 1;
-        self.note_change();
+        self.note_addition();
         let node = Node { id: self.last_node, host: host.to_owned(), port, epoch: 0 };
         self.nodes.push(NodeState { node, member: self.last_member, active });
         Outcome::Joining { node: self.last_node, member: self.last_member }
@@ -208,7 +221,8 @@ impl State {
     fn activate(&mut self, member: MemberId) -> Outcome {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.member == member && !node.active) {
             node.active = true;
-            self.note_change();
+            self.note_addition();
+            self.moves.joined_at = self.version;
         }
         Outcome::Done
     }
@@ -226,13 +240,17 @@ impl State {
         if self.nodes[place].active && self.active().count() == 1 {
             return Outcome::Refused(Refusal::LastNode);
         }
+        if let Err(refusal) = self.check_can_leave(node) {
+            return Outcome::Refused(refusal);
+        }
+        self.moves.drained.remove(&node);
         self.nodes.remove(place);
         self.forget_replicas(node);
-        self.note_change();
+        self.note_addition();
         Outcome::Done
     }
 
-    fn create_shards(&mut self, group: &str, shards: u32) -> Outcome {
+    fn create_shards(&mut self, group: &str, shards: u32, preferred: Option<NodeId>) -> Outcome {
         if let Some(known) = self.groups.get(group) {
             let count = u32::try_from(known.len()).unwrap_or(u32::MAX);
             let refusal = || Refusal::OtherShardCount { group: group.to_owned(), shards: count };
@@ -244,7 +262,10 @@ impl State {
         }
         // What a node has of this group, then of all.
         let mut loads: Vec<(u32, u32, NodeId)> =
-            self.active().map(|node| (0, self.shards_of(node.node.id), node.node.id)).collect();
+            self.shard_takers().map(|node| (0, self.shards_of(node), node)).collect();
+        if let Some(only) = loads.iter().find(|(.., node)| Some(*node) == preferred) {
+            loads = vec![*only];
+        }
         let mut placements = Vec::new();
         for _ in 0..shards {
             let Some(least) = loads.iter_mut().min() else { return Outcome::Refused(Refusal::NotFounded) };
@@ -252,9 +273,14 @@ impl State {
             placements.push(least.2);
         }
         self.groups.insert(group.to_owned(), placements);
+        self.note_addition();
+        Outcome::Done
+    }
+
+    /// Statements that were made for earlier maps stay valid.
+    fn note_addition(&mut self) {
         self.version += 1;
         self.additions += 1;
-        Outcome::Done
     }
 
     /// Statements that were made for earlier maps are wrong now.
@@ -283,6 +309,7 @@ impl State {
             database: self.database.clone(),
             nodes: self.active().map(|node| node.node.clone()).collect(),
             groups: self.groups.clone(),
+            moves: self.moves.clone(),
         })
     }
 

@@ -66,9 +66,8 @@ mod waiting;
 
 use crate::cluster::raft;
 use crate::partitioning::obstacles::Aim;
-use ddl_propagation::AllNodes;
 
-pub use ddl_propagation::here;
+pub use ddl_propagation::{AllNodes, here};
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {

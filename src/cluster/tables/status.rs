@@ -19,7 +19,9 @@ const ALONE: NodeId = 1;
 type Size = (i64, i64);
 
 /// Finds the shards of a table that are on a node.
-const SHARDS: &str = "SELECT shard, rows, bytes FROM orochi_internal.local_shards(pg_catalog.to_regclass($1))";
+const SHARDS: &str = "SELECT s.shard, pg_catalog.sum(s.rows)::bigint, pg_catalog.sum(s.bytes)::bigint
+    FROM pg_catalog.pg_partition_tree(pg_catalog.to_regclass($1)) t JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = t.relid AND p.partstrat = 'h',
+        orochi_internal.local_shards(p.partrelid) s GROUP BY s.shard";
 
 /// The nodes of a group's shards, as the map has them.
 fn places(group: &str, shards: u32) -> Vec<NodeId> {

@@ -8,6 +8,7 @@ mod compactor;
 mod drain;
 mod fill;
 mod fold;
+pub mod handover;
 pub mod haul;
 mod job;
 mod merge;

@@ -204,3 +204,11 @@ pub fn rewrite(table: pg_sys::Oid) {
 
 /// EXPLAIN does not count searches of an index.
 pub fn count_search(_scan: &mut pg_sys::IndexScanDescData) {}
+
+/// Acquires a lock for the transaction, and returns this backend's entry for it.
+pub fn acquire_local_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> *mut pg_sys::LOCALLOCK {
+    let mut entry = std::ptr::null_mut();
+    // SAFETY: PostgreSQL checks the tag and the mode, and writes to a local.
+    unsafe { pg_sys::LockAcquireExtended(tag, mode, false, false, true, &mut entry) };
+    entry
+}

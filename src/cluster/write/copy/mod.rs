@@ -31,7 +31,9 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
         map.check_version(version.parse().unwrap_or(0))?;
     }
     let (statement, is_part) = part.as_ref().map_or((statement, false), |(statement, _)| (statement, true));
-    let Some(open) = statement.open() else { return Ok(None) };
+    let Some(oid) = statement.open().map(|open| open.rel().oid()) else { return Ok(None) };
+    crate::cluster::placement::check_copy(oid, part.as_ref().and_then(|(_, version)| version.parse().ok()))?;
+    let open = target::open(oid);
     let table = open.rel();
     let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
     let columns = statement.columns(table);

@@ -1,0 +1,201 @@
+//! Logs the changes to a moving shard.
+//!
+//! A trigger writes each deleted and each inserted row to `orochi_internal.shard_change`; an update is both. The sum of the entries between
+//! two snapshots is the difference between their contents, so order does not matter and tables need no key.
+
+use super::{catalog, settings};
+use crate::cluster::definition::Distribution;
+use crate::cluster::map;
+use crate::cluster::placement::cutover::internal_table;
+use crate::partitioning::convert::done;
+use crate::pg::attach::loaded;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::locks::Lock;
+use crate::pg::snapshot::Snap;
+use crate::pg::{OpenRel, Rel, compat, ddl, partition, row_trigger, server};
+use pgrx::pg_sys::{self, Datum, Oid};
+use pgrx::prelude::*;
+use std::ffi::CStr;
+
+const FETCH_ROWS: i64 = 500;
+
+/// A row as text, and how many copies of it were added or, if negative, removed.
+pub type Change = (String, i64);
+
+/// The snapshots `$2` and `$3` delimit the transactions. Removals come first, for the sake of unique indexes.
+const NET_CHANGES: &str = r#"SELECT orochi_internal.row_image_text(image) COLLATE "C", sum(copies) FROM (
+        SELECT * FROM orochi_internal.shard_change WHERE relation = $1 AND xid >= pg_snapshot_xmax($2::pg_snapshot) UNION ALL
+        SELECT * FROM orochi_internal.shard_change WHERE relation = $1 AND xid = ANY (ARRAY(SELECT pg_snapshot_xip($2::pg_snapshot)))) c
+    WHERE pg_visible_in_snapshot(xid, $3::pg_snapshot) GROUP BY 1 HAVING sum(copies) <> 0 ORDER BY 2"#;
+
+/// Invalid before ALTER EXTENSION UPDATE.
+fn function() -> Oid {
+    // SAFETY: a catalog lookup that only reads the terminated names.
+    server::as_superuser(|| unsafe {
+        let name = [c"orochi_internal", c"log_shard_change"].map(|part| pg_sys::makeString(part.as_ptr().cast_mut()));
+        pg_sys::LookupFuncName(compat::list(name), 0, std::ptr::null(), true)
+    })
+}
+
+pub(super) fn is_installed(relation: Rel) -> bool {
+    row_trigger::exists(relation, function())
+}
+
+pub(super) fn install(relation: Oid) {
+    if !is_installed(OpenRel::table(relation, pg_sys::AccessShareLock).rel()) {
+        row_trigger::create(relation, function());
+    }
+}
+
+/// Whether a relation is a shard that is being moved away, or one of its chunks.
+fn is_moving(relation: Oid) -> bool {
+    let Ok(Some(map)) = map::current() else { return false };
+    let Some(running) = map.moves.running().filter(|running| running.source == map.me) else { return false };
+    let Some(table) = crate::cluster::definition::table_of_shard(relation) else { return false };
+    let Some(Distribution::Hash { shards, group }) = Distribution::of(table) else { return false };
+    let shard = partition::by_remainder(OpenRel::table(table, pg_sys::AccessShareLock).rel(), running.shard, shards);
+    group == running.group && shard.is_some_and(|shard| shard == relation || shard == partition::parent(relation))
+}
+
+/// To be called for each new chunk.
+pub fn add_chunk(chunk: Oid) {
+    if is_moving(chunk) {
+        install(chunk);
+    }
+}
+
+/// Refuses to rewrite a chunk that is being moved: queries would queue behind the lock request. Policies retry after this SQLSTATE.
+pub fn forbid_while_moving(chunk: Oid) -> Result<(), OrochiError> {
+    if !is_moving(chunk) {
+        return Ok(());
+    }
+    Err(OrochiError::NotDone {
+        what: format!("could not change the storage of {}", catalog::name(chunk)),
+        sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+        detail: "Its shard is being moved to another node.".into(),
+        hint: Some("Retry when orochi.shard_moves() shows that the move has ended."),
+    })
+}
+
+fn triggers() -> Vec<(u32, u32)> {
+    let sql = "SELECT t.oid::bigint, t.tgrelid::bigint FROM pg_depend d JOIN pg_trigger t ON t.oid = d.objid
+        WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = $1 AND d.classid = 'pg_trigger'::regclass";
+    catalog::query(sql, &[function().into()])
+}
+
+fn has_log_entries() -> bool {
+    internal_table(c"shard_change", pg_sys::AccessShareLock).is_some_and(|log| log.rel().physical_blocks() > 0)
+}
+
+pub(super) fn has_leftovers() -> bool {
+    has_log_entries() || !triggers().is_empty()
+}
+
+/// Drops the triggers and empties the log, in transactions of its own.
+pub(super) fn clean_up() {
+    for (trigger, relation) in server::transaction(triggers) {
+        server::transaction(|| {
+            prepare_to_lock(relation.into());
+            loaded::drop_object(pg_sys::TriggerRelationId, trigger.into());
+        });
+    }
+    server::transaction(|| {
+        settings::limit_lock_waits(settings::lock_timeout());
+        if has_log_entries() {
+            ddl::execute("TRUNCATE orochi_internal.shard_change");
+        }
+    });
+}
+
+/// Waits out autovacuum and long transactions without blocking queries, and limits the following waits, which do block them.
+pub(super) fn prepare_to_lock(relation: Oid) {
+    settings::limit_lock_waits(super::cutover::quiet_wait());
+    Lock::relation(relation).acquire(pg_sys::ShareUpdateExclusiveLock);
+    Lock::relation(relation).wait_for_holders();
+    settings::limit_lock_waits(settings::lock_timeout());
+}
+
+/// A snapshot as a `pg_snapshot` literal.
+pub(super) fn position(snapshot: Snap) -> String {
+    // SAFETY: pg_current_snapshot() describes the active snapshot, and its type's output function returns a terminated string.
+    unsafe {
+        pg_sys::PushActiveSnapshot(snapshot.raw());
+        let value = pg_sys::OidFunctionCall0Coll(pg_sys::F_PG_CURRENT_SNAPSHOT.into(), pg_sys::InvalidOid);
+        pg_sys::PopActiveSnapshot();
+        CStr::from_ptr(pg_sys::OidOutputFunctionCall(pg_sys::F_PG_SNAPSHOT_OUT.into(), value))
+            .to_string_lossy()
+            .into_owned()
+    }
+}
+
+/// Passes `each` the net changes of a relation between two positions. The sort spills to disk beyond `work_mem`.
+pub(super) fn read(
+    relation: Oid,
+    from: &str,
+    to: &str,
+    mut each: impl FnMut(Change) -> Result<(), OrochiError>,
+) -> Result<(), OrochiError> {
+    let arguments = [relation.into(), from.into(), to.into()];
+    // The log has no useful statistics.
+    let open = || Spi::connect(|client| Ok(client.try_open_cursor(NET_CHANGES, &arguments)?.detach_into_name()));
+    let name = done(server::with_setting(c"enable_seqscan", Some(c"off"), open));
+    loop {
+        let changes = done(Spi::connect(|client| {
+            let mut cursor = client.find_cursor(&name)?;
+            let rows =
+                cursor.fetch(FETCH_ROWS)?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or(0))));
+            let changes = rows.collect::<Result<Vec<Change>, spi::Error>>()?;
+            if !changes.is_empty() {
+                cursor.detach_into_name();
+            }
+            Ok(changes)
+        }));
+        if changes.is_empty() {
+            return Ok(());
+        }
+        changes.into_iter().try_for_each(&mut each)?;
+    }
+}
+
+/// Rows are logged in binary, because their text would depend on the writer's settings.
+#[pg_extern(sql = false)]
+fn log_shard_change(call: pg_sys::FunctionCallInfo) {
+    let misuse = || OrochiError::WrongObject { what: "log_shard_change() is reserved for shard moves".into() };
+    let log = internal_table(c"shard_change", pg_sys::RowExclusiveLock).ok_or_else(misuse).or_raise();
+    // SAFETY: the context is checked to be that of an internal trigger, which `install` makes an AFTER ROW trigger. The values have the
+    // types of the log's columns, and a composite datum is a varlena without external references.
+    unsafe {
+        let trigger = (*call).context.cast::<pg_sys::TriggerData>();
+        if !pgrx::called_as_trigger(call) || !(*(*trigger).tg_trigger).tgisinternal || (*log.rel().desc()).natts != 4 {
+            misuse().raise();
+        }
+        let (trigger, xid) = (&*trigger, pg_sys::GetTopFullTransactionId().value);
+        let entries: &[(_, i32)] = match trigger.tg_event & pg_sys::TRIGGER_EVENT_OPMASK {
+            pg_sys::TRIGGER_EVENT_INSERT => &[(trigger.tg_trigslot, 1)],
+            pg_sys::TRIGGER_EVENT_DELETE => &[(trigger.tg_trigslot, -1)],
+            _ => &[(trigger.tg_trigslot, -1), (trigger.tg_newslot, 1)],
+        };
+        for (slot, copies) in entries {
+            pg_sys::slot_getallattrs(*slot);
+            let (relation, columns) = ((*trigger.tg_relation).rd_id, (*trigger.tg_relation).rd_att);
+            let row = pg_sys::heap_form_tuple(columns, (**slot).tts_values, (**slot).tts_isnull);
+            let mut values: [Datum; 4] =
+                [relation.into(), xid.into(), (*copies).into(), pg_sys::heap_copy_tuple_as_datum(row, columns)];
+            let entry = pg_sys::heap_form_tuple(log.rel().desc(), values.as_mut_ptr(), [false; 4].as_mut_ptr());
+            pg_sys::CatalogTupleInsert(log.rel().raw(), entry);
+        }
+    }
+}
+
+#[pg_extern(sql = false)]
+fn row_image_text(call: pg_sys::FunctionCallInfo) -> String {
+    if super::progress::mover() != Some(server::my_pid()) {
+        OrochiError::WrongObject { what: "row_image_text() is reserved for shard moves".into() }.raise();
+    }
+    // SAFETY: the mover runs no user code, and passes only images that were logged while it has had their table locked.
+    unsafe {
+        CStr::from_ptr(pg_sys::OidOutputFunctionCall(pg_sys::F_RECORD_OUT.into(), pgrx::pg_getarg_datum_raw(call, 0)))
+    }
+    .to_string_lossy()
+    .into_owned()
+}

@@ -1,0 +1,151 @@
+//! The distributed transaction that moves a shard. The source coordinates it, so the source's commit is the decision.
+//!
+//! [`crate::cluster::placement::cutover`] is the side of the statements that meet it.
+
+use super::progress::{self, Phase};
+use super::request::Request;
+use super::transfer::Transfer;
+use super::{catalog, now, restart, settings};
+use crate::cluster::map::moves::Move;
+use crate::cluster::map::{self, NodeId};
+use crate::cluster::placement::cutover as gate;
+use crate::cluster::tables::AllNodes;
+use crate::partitioning::convert::done;
+use crate::pg::compat::workers::OWN_SETTINGS;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::locks::Lock;
+use crate::pg::memory::ScratchContext;
+use crate::pg::server::{self, process, worker};
+use crate::pg::{OpenRel, subtransaction};
+use pgrx::{PgSqlErrorCode, Spi, pg_sys};
+use std::time::{Duration, Instant};
+
+/// After a round of replay that was this short, the one in the cutover will be, too.
+const CAUGHT_UP: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The limit for lock waits that block nobody. Autovacuum yields after `deadlock_timeout`.
+pub fn quiet_wait() -> Duration {
+    // SAFETY: only the main thread changes settings.
+    settings::lock_timeout()
+        + Duration::from_millis(1000 + u64::from(unsafe { pg_sys::DeadlockTimeout }.unsigned_abs()))
+}
+
+/// Does everything but commit. Returns when statements began to wait.
+pub fn run(running: &Move) -> Result<Instant, OrochiError> {
+    settings::limit_lock_waits(Duration::ZERO);
+    let map = AllNodes::begin()?.ok_or_else(|| restart("This server has left the cluster."))?.map;
+    let nodes: Vec<_> = map.nodes.iter().map(|node| node.id).collect();
+    Request::Begin { version: map.version }.broadcast(&nodes)?;
+    let begun =
+        catalog::shards(running)?.into_iter().map(|(table, shard)| Transfer::begin(table, shard, running.target));
+    let mut transfers = begun.collect::<Result<Vec<_>, _>>()?;
+    let mut backoff = settings::lock_timeout().min(MAX_BACKOFF);
+    loop {
+        let _scratch = ScratchContext::enter();
+        progress::enter(Phase::CatchingUp);
+        worker::reload_settings();
+        // A long transaction would make the cutover block others in vain.
+        let is_quiet =
+            within(quiet_wait(), || Request::AwaitTransactions { group: running.group.clone() }.broadcast(&nodes));
+        catch_up(&mut transfers)?;
+        if map::current()?.is_none_or(|map| map.moves.running() != Some(running)) || running.is_overdue(now()) {
+            return Err(restart("The move was still waiting for transactions that use its tables."));
+        }
+        if is_quiet {
+            progress::enter(Phase::Switching);
+            let paused_at = Instant::now();
+            if within(settings::lock_timeout(), || switch(running, &nodes, transfers.clone())) {
+                progress::enter(Phase::Committing);
+                return Ok(paused_at);
+            }
+            progress::enter(Phase::CatchingUp);
+            super::mover::sleep(backoff);
+            backoff = MAX_BACKOFF.min(2 * backoff);
+        }
+    }
+}
+
+/// Runs `step` in a subtransaction. False if that was rolled back after a lock timeout.
+fn within(limit: Duration, step: impl FnOnce() -> Result<(), OrochiError>) -> bool {
+    let outcome = subtransaction::attempt(|| {
+        settings::limit_lock_waits(limit);
+        step().or_raise();
+        settings::limit_lock_waits(Duration::ZERO);
+    });
+    match outcome {
+        Err(failure) if !subtransaction::is_locked(&failure) => failure.raise_as("the cutover failed".into()),
+        outcome => outcome.is_ok(),
+    }
+}
+
+/// Replays until a round is short, or no shorter than the one before.
+fn catch_up(transfers: &mut [Transfer]) -> Result<(), OrochiError> {
+    let mut previous = Duration::MAX;
+    loop {
+        let start = Instant::now();
+        transfers.iter_mut().try_for_each(Transfer::catch_up)?;
+        let elapsed = start.elapsed();
+        if elapsed < CAUGHT_UP || elapsed >= std::mem::replace(&mut previous, elapsed) {
+            return Ok(());
+        }
+    }
+}
+
+fn switch(running: &Move, nodes: &[NodeId], transfers: Vec<Transfer>) -> Result<(), OrochiError> {
+    let group = || running.group.clone();
+    Request::CloseGate { group: group() }.broadcast(nodes)?;
+    Request::Drain { group: group(), within: settings::lock_timeout() }.broadcast(nodes)?;
+    // Only a transaction that has bypassed the gate can be in the way now, and it may be waiting for this one.
+    settings::limit_lock_waits(settings::lock_timeout() / 4);
+    Request::Lock { group: group(), token: running.token() }.broadcast(nodes)?;
+    transfers.into_iter().try_for_each(|transfer| transfer.switch(running.shard))
+}
+
+/// Prepares this node for a long transaction. Its statements must know of the move before the cutover.
+pub fn begin(version: u64) -> Result<(), OrochiError> {
+    for (name, value) in OWN_SETTINGS.iter().filter(|(name, _)| name.to_bytes().ends_with(b"_timeout")) {
+        server::set_for_transaction(name, value);
+    }
+    map::awaited(version)?
+        .filter(|map| map.version >= version)
+        .map(drop)
+        .ok_or_else(|| restart("A node has an old cluster map."))
+}
+
+pub fn await_transactions(group: &str) {
+    catalog::tables(group).into_iter().for_each(|table| Lock::relation(table).wait_for_holders());
+}
+
+pub fn close_gate(group: &str) {
+    gate::close_gate(&catalog::tables(group));
+}
+
+/// Waits until nobody uses the group. A lock request would block the statements that other nodes still send.
+pub fn drain(group: &str, within: Duration) -> Result<(), OrochiError> {
+    let (deadline, tables) = (Instant::now() + within, catalog::tables(group));
+    while tables.iter().any(|table| Lock::relation(*table).is_held_by_others()) {
+        if Instant::now() > deadline {
+            return Err(OrochiError::NotDone {
+                what: format!("could not lock co-location group \"{group}\" for a shard move"),
+                sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+                detail: "Transactions were still using it. The move will retry.".into(),
+                hint: Some("If this repeats, raise orochi.shard_move_lock_timeout."),
+            });
+        }
+        process::wait(DRAIN_POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Locks the group on this node, and records the cutover.
+pub fn lock(group: &str, token: i64) {
+    for table in catalog::tables(group) {
+        OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().invalidate();
+    }
+    drop(gate::internal_table(c"shard_cutover", pg_sys::ExclusiveLock));
+    let sql =
+        "WITH old AS (DELETE FROM orochi_internal.shard_cutover) INSERT INTO orochi_internal.shard_cutover VALUES ($1)";
+    done(Spi::run_with_args(sql, &[token.into()]));
+}

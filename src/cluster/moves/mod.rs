@@ -1,0 +1,60 @@
+//! Online shard moves and the rebalancer (docs/rebalancing.md).
+//!
+//! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`], which is free of PostgreSQL.
+//! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
+//! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch.
+//! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
+
+pub mod capture;
+mod catalog;
+mod cold;
+mod cutover;
+mod mover;
+mod planner;
+mod progress;
+mod rebalance;
+mod replay;
+mod request;
+mod settings;
+mod sql;
+mod staging;
+mod supervisor;
+mod transfer;
+
+use super::raft::state::moves::Change;
+use super::raft::state::{Command, Outcome};
+use super::raft::{client, membership};
+use crate::pg::error::OrochiError;
+use pgrx::{PgSqlErrorCode, pg_sys};
+use std::time::Duration;
+
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    settings::define();
+    crate::pg::server::shmem::register(&progress::AREA);
+    supervisor::register();
+}
+
+fn propose(change: Change) -> Result<(), OrochiError> {
+    match client::propose(Command::Moves(change), PROPOSAL_TIMEOUT)? {
+        Outcome::Done => Ok(()),
+        outcome => Err(membership::refused(outcome)),
+    }
+}
+
+fn now() -> i64 {
+    // SAFETY: reads the clock.
+    unsafe { pg_sys::GetCurrentTimestamp() }
+}
+
+/// An error after which the move starts over.
+fn restart(detail: &str) -> OrochiError {
+    OrochiError::NotDone {
+        what: "shard move interrupted".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: detail.into(),
+        hint: None,
+    }
+}

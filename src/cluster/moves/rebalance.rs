@@ -1,0 +1,128 @@
+//! Measures the shards on all nodes, and turns the planner's choices into queued moves.
+
+use super::planner::{self, Shard};
+use super::request::Request;
+use super::{catalog, mover, now, propose, settings};
+use crate::cluster::map::moves::Move;
+use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::raft::state::moves::Change;
+use crate::pg::error::OrochiError;
+use crate::pg::{random, server};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Busy sessions report their statistics once a second.
+const LOAD_SAMPLE: Duration = Duration::from_secs(3);
+
+/// Keeps no lock on any shard, because the session may go on to wait for a move.
+const MEASURE: &str = "SELECT d.colocation_group, rtrim(split_part(pg_get_expr(s.relpartbound, 0), 'remainder ', 2), ')')::int,
+        coalesce(sum(pg_total_relation_size(leaf)), 0),
+        sum(pg_stat_get_tuples_returned(leaf) + pg_stat_get_tuples_inserted(leaf) + pg_stat_get_tuples_updated(leaf) + pg_stat_get_tuples_deleted(leaf)
+            + (SELECT coalesce(sum(pg_stat_get_tuples_returned(indexrelid)), 0) FROM pg_index WHERE indrelid = leaf))
+    FROM orochi.distributed_tables d JOIN pg_partitioned_table p ON p.partrelid = d.table_name AND p.partstrat = 'h'
+        JOIN pg_inherits i ON i.inhparent = p.partrelid JOIN pg_class s ON s.oid = i.inhrelid
+        LEFT JOIN pg_inherits chunk ON chunk.inhparent = s.oid, coalesce(chunk.inhrelid, s.oid) leaf
+    GROUP BY 1, 2";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Strategy {
+    Size,
+    ShardCount,
+    Load,
+}
+
+#[derive(Clone, Copy)]
+pub enum Goal {
+    /// With the tolerated difference between nodes, as a share of their average.
+    Balance(Strategy, f64),
+    Drain(NodeId),
+}
+
+impl Goal {
+    pub fn balance(strategy: &str, threshold: f64) -> Result<Self, OrochiError> {
+        let invalid = |what, hint: &str| Err(OrochiError::InvalidOption { what, hint: hint.into() });
+        match strategy {
+            _ if !(0.0..=1.0).contains(&threshold) => {
+                invalid(format!("invalid rebalance threshold: {threshold}"), "Use a value from 0 to 1.")
+            }
+            "by_size" => Ok(Self::Balance(Strategy::Size, threshold)),
+            "by_shard_count" => Ok(Self::Balance(Strategy::ShardCount, threshold)),
+            "by_load" => Ok(Self::Balance(Strategy::Load, threshold)),
+            _ => invalid(
+                format!("invalid rebalance strategy: \"{strategy}\""),
+                "Use by_size, by_shard_count or by_load.",
+            ),
+        }
+    }
+}
+
+/// Group, shard, bytes, and rows read or written so far.
+type Measurement = (String, u32, u64, u64);
+
+pub fn measure_locally() -> Vec<Measurement> {
+    server::with_setting(c"stats_fetch_consistency", Some(c"none"), || {
+        server::with_setting(c"lock_timeout", Some(c"5s"), || catalog::query(MEASURE, &[]))
+    })
+}
+
+/// The bytes and the row counter of each shard. Groups without tables are missing.
+pub type Measurements = BTreeMap<(String, u32), (u64, u64)>;
+
+pub fn measure(map: &ClusterMap) -> Result<Measurements, OrochiError> {
+    let mut all = BTreeMap::new();
+    for node in &map.nodes {
+        let found: Vec<Measurement> = Request::Measure.ask(node.id)?;
+        all.extend(found.into_iter().map(|(group, shard, bytes, rows)| ((group, shard), (bytes, rows))));
+    }
+    Ok(all)
+}
+
+pub fn plan(map: &ClusterMap, goal: Goal) -> Result<Vec<Move>, OrochiError> {
+    let strategy = if let Goal::Balance(strategy, _) = goal { strategy } else { Strategy::Size };
+    let (measured, mut later) = (measure(map)?, BTreeMap::new());
+    if strategy == Strategy::Load {
+        mover::sleep(LOAD_SAMPLE);
+        later = measure(map)?;
+    }
+    let (mut moves, mut shards) = (Vec::new(), Vec::new());
+    for (index, (group, placements)) in map.groups.iter().enumerate() {
+        for (shard, node) in (0..).zip(placements) {
+            let key = (group.clone(), shard);
+            let (bytes, cost) = measured.get(&key).map_or((0, 0), |(bytes, rows)| match strategy {
+                Strategy::Size => (*bytes, bytes + 1),
+                Strategy::ShardCount => (*bytes, 1),
+                Strategy::Load => (*bytes, later.get(&key).map_or(0, |(_, later)| later.saturating_sub(*rows))),
+            });
+            shards.push(Shard { group: index, node: *node, cost });
+            moves.push(Move { group: key.0, shard, source: *node, bytes, ..Move::default() });
+        }
+    }
+    let mut nodes: Vec<_> =
+        map.nodes.iter().map(|node| node.id).filter(|node| !map.moves.drained.contains(node)).collect();
+    match goal {
+        Goal::Balance(_, threshold) => planner::rebalance(&mut shards, &nodes, threshold),
+        Goal::Drain(drained) => {
+            nodes.retain(|node| *node != drained);
+            planner::drain(&mut shards, &nodes);
+        }
+    }
+    let planned = moves.into_iter().zip(shards).map(|(planned, shard)| Move { target: shard.node, ..planned });
+    Ok(planned.filter(|planned| planned.source != planned.target).collect())
+}
+
+/// Returns the number of the batch.
+pub fn enqueue(mut moves: Vec<Move>) -> Result<u64, OrochiError> {
+    let (batch, timeout) = (random::number(), settings::timeout_microseconds());
+    moves.iter_mut().for_each(|new| (new.batch, new.timeout) = (batch, timeout));
+    let sources: BTreeSet<_> = moves.iter().map(|new| new.source).collect();
+    if !moves.is_empty() {
+        propose(Change::Enqueue { moves, at: now() })?;
+    }
+    let version = map::current()?.map_or(0, |map| map.version);
+    for source in sources {
+        if let Err(error) = (Request::StartMover { version }).run(source) {
+            pgrx::warning!("shard moves from node {source} are delayed: {error}");
+        }
+    }
+    Ok(batch)
+}

@@ -1,0 +1,244 @@
+//! The SQL functions for shard moves. `schema.sql` declares them.
+
+use super::rebalance::{self, Goal};
+use super::request::Request;
+use super::{now, propose};
+use crate::cluster::connection;
+use crate::cluster::definition::Distribution;
+use crate::cluster::map::moves::{Ending, Move, MoveResult};
+use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::raft::state::moves::Change;
+use crate::pg::OpenRel;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::frame::NotNull;
+use crate::pg::regclass::RegClass;
+use crate::pg::server::{self, process};
+use pgrx::prelude::*;
+use std::ffi::CStr;
+use std::rc::Rc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pgrx::extension_sql_file!("schema.sql", name = "shard_moves", requires = ["jobs"]);
+
+fn current_map() -> Rc<ClusterMap> {
+    map::current().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
+}
+
+fn require_superuser() {
+    if !server::is_superuser() {
+        OrochiError::Forbidden { what: "must be superuser to move shards".into() }.raise();
+    }
+}
+
+/// A rollback would not undo a move, and the transaction's locks could keep it from finishing.
+fn begin(function: &'static CStr) -> Rc<ClusterMap> {
+    require_superuser();
+    server::forbid_if_read_only(function);
+    server::forbid_in_transaction_block(function);
+    current_map()
+}
+
+fn existing_node(map: &ClusterMap, node: i32) -> NodeId {
+    let missing = || OrochiError::NoSuchObject {
+        what: format!("node {node} does not exist"),
+        hint: "orochi.nodes lists all nodes.",
+    };
+    map.node(node.cast_unsigned()).ok_or_else(missing).or_raise().id
+}
+
+fn require_no_moves(map: &ClusterMap) {
+    if !map.moves.queue.is_empty() {
+        OrochiError::NotDone {
+            what: "cannot plan shard moves while others are in progress".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
+            detail: format!("Unfinished moves: {}.", map.moves.queue.len()),
+            hint: Some("Watch orochi.shard_moves(), or call orochi.cancel_shard_moves()."),
+        }
+        .raise();
+    }
+}
+
+/// Returns the number of moves.
+fn execute(moves: Vec<Move>, wait: bool) -> i32 {
+    let (count, batch) = (moves.len() as i32, rebalance::enqueue(moves).or_raise());
+    if wait && count > 0 {
+        connection::close_idle(0);
+        await_batch(batch).or_raise();
+    }
+    count
+}
+
+fn await_batch(batch: u64) -> Result<(), OrochiError> {
+    while current_map().moves.queue.iter().any(|queued| queued.batch == batch) {
+        process::wait(POLL_INTERVAL);
+    }
+    let (map, cancelled) = (current_map(), PgSqlErrorCode::ERRCODE_QUERY_CANCELED);
+    let mut is_known = false;
+    for (ended, ending) in map.moves.history.iter().rev().filter(|(ended, _)| ended.batch == batch) {
+        let (sqlstate, detail) = match &ending.result {
+            MoveResult::Done { .. } => {
+                is_known = true;
+                continue;
+            }
+            MoveResult::Cancelled => (cancelled, "The move was cancelled.".into()),
+            MoveResult::Failed { sqlstate, message } => ((*sqlstate).into(), message.clone()),
+        };
+        let what =
+            format!("could not move shard {} of group \"{}\" to node {}", ended.shard, ended.group, ended.target);
+        return Err(OrochiError::NotDone {
+            what,
+            sqlstate,
+            detail,
+            hint: Some("The shard stays where it was. See orochi.shard_moves()."),
+        });
+    }
+    // Only cancelling a long queue displaces the history this quickly.
+    is_known.then_some(()).ok_or_else(|| OrochiError::NotDone {
+        what: "shard moves were cancelled".into(),
+        sqlstate: cancelled,
+        detail: "They are no longer in the history.".into(),
+        hint: Some("orochi.shards shows the current placements."),
+    })
+}
+
+#[pg_extern(sql = false)]
+fn move_shard(table_name: RegClass, shard: NotNull<i32>, target_node: NotNull<i32>, wait: NotNull<bool>) {
+    let map = begin(c"orochi.move_shard()");
+    let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
+    let (name, distribution) = (open.rel().sql_name(), Distribution::of(table_name.0));
+    open.unlock(pg_sys::AccessShareLock);
+    let Some(Distribution::Hash { shards, group }) = distribution else {
+        OrochiError::WrongObject { what: format!("table {name} has no shards") }.raise()
+    };
+    let Some(shard) = u32::try_from(shard.0).ok().filter(|shard| *shard < shards) else {
+        let hint = format!("Its shards are numbered from 0 to {}.", shards - 1);
+        OrochiError::InvalidOption { what: format!("table {name} has no shard {}", shard.0), hint }.raise()
+    };
+    let target = existing_node(&map, target_node.0);
+    let map = crate::cluster::placement::cutover::settled_map(&group).or_raise().unwrap_or(map);
+    let source = map.groups.get(&group).and_then(|nodes| nodes.get(shard as usize)).copied().unwrap_or(map.me);
+    if source == target && !map.moves.queue.iter().any(|queued| queued.group == group && queued.shard == shard) {
+        return notice!("shard {shard} of table {name} is already on node {target}");
+    }
+    let bytes = rebalance::measure(&map).or_raise().get(&(group.clone(), shard)).map_or(0, |(bytes, _)| *bytes);
+    execute(vec![Move { group, shard, source, target, bytes, ..Move::default() }], wait.0);
+}
+
+#[pg_extern(sql = false)]
+#[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
+fn get_rebalance_plan(
+    strategy: NotNull<&str>,
+    threshold: NotNull<f64>,
+) -> TableIterator<
+    'static,
+    (
+        name!(colocation_group, String),
+        name!(shard, i32),
+        name!(source_node, i32),
+        name!(target_node, i32),
+        name!(bytes, i64),
+    ),
+> {
+    require_superuser();
+    let moves = rebalance::plan(&current_map(), Goal::balance(strategy.0, threshold.0).or_raise()).or_raise();
+    TableIterator::new(moves.into_iter().map(|planned| {
+        (planned.group, planned.shard as i32, planned.source as i32, planned.target as i32, planned.bytes as i64)
+    }))
+}
+
+#[pg_extern(sql = false)]
+fn rebalance_shards(strategy: NotNull<&str>, threshold: NotNull<f64>, wait: NotNull<bool>) -> i32 {
+    let map = begin(c"orochi.rebalance_shards()");
+    require_no_moves(&map);
+    execute(rebalance::plan(&map, Goal::balance(strategy.0, threshold.0).or_raise()).or_raise(), wait.0)
+}
+
+#[pg_extern(sql = false)]
+fn drain_node(node: NotNull<i32>, wait: NotNull<bool>) -> i32 {
+    let map = begin(c"orochi.drain_node()");
+    let node = existing_node(&map, node.0);
+    if map.nodes.len() == 1 {
+        OrochiError::Unsupported {
+            what: "cannot drain the only node".into(),
+            hint: Some("Call orochi.add_node() first."),
+        }
+        .raise();
+    }
+    require_no_moves(&map);
+    propose(Change::SetDrained { node, is_drained: true }).or_raise();
+    execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)
+}
+
+#[pg_extern(sql = false)]
+fn undrain_node(node: NotNull<i32>) {
+    let map = begin(c"orochi.undrain_node()");
+    let node = existing_node(&map, node.0);
+    if map.nodes.len() > 1 {
+        propose(Change::SetDrained { node, is_drained: false }).or_raise();
+    }
+}
+
+#[pg_extern(sql = false)]
+fn cancel_shard_moves() -> i32 {
+    let map = begin(c"orochi.cancel_shard_moves()");
+    if map.nodes.len() > 1 {
+        propose(Change::Cancel { at: now() }).or_raise();
+    }
+    map.moves.queue.len() as i32
+}
+
+#[pg_extern(sql = false)]
+#[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
+fn shard_moves() -> TableIterator<
+    'static,
+    (
+        name!(move_id, i64),
+        name!(colocation_group, String),
+        name!(shard, i32),
+        name!(source_node, i32),
+        name!(target_node, i32),
+        name!(state, String),
+        name!(bytes, i64),
+        name!(rows_copied, Option<i64>),
+        name!(pause_ms, Option<i64>),
+        name!(started_at, Option<TimestampWithTimeZone>),
+        name!(finished_at, Option<TimestampWithTimeZone>),
+        name!(error, Option<String>),
+    ),
+> {
+    let map = current_map();
+    let time = |at: Option<i64>| at?.try_into().ok();
+    let row = |(listed, ending): (&Move, Option<&Ending>)| {
+        let (state, rows, pause, error) = match ending.map(|ending| &ending.result) {
+            Some(MoveResult::Done { rows, pause_ms }) => ("done".into(), *rows, *pause_ms, None),
+            Some(MoveResult::Cancelled) => ("cancelled".into(), None, None, None),
+            Some(MoveResult::Failed { message, .. }) => ("failed".into(), None, None, Some(message.clone())),
+            None if listed.is_cancelled => ("cancelling".into(), None, None, None),
+            None if listed.started_at.is_none() => ("queued".into(), None, None, None),
+            None => match (Request::Progress { move_id: listed.id }).ask::<Option<(String, u64)>>(listed.source) {
+                Ok(Some((phase, rows))) => (phase, Some(rows), None, None),
+                unknown => ("starting".into(), None, None, unknown.err().map(|error| error.to_string())),
+            },
+        };
+        (
+            listed.id as i64,
+            listed.group.clone(),
+            listed.shard as i32,
+            listed.source as i32,
+            listed.target as i32,
+            state,
+            listed.bytes as i64,
+            rows.map(u64::cast_signed),
+            pause.map(u64::cast_signed),
+            time(listed.started_at),
+            time(ending.map(|ending| ending.at)),
+            error,
+        )
+    };
+    let ended = map.moves.history.iter().map(|(ended, ending)| (ended, Some(ending)));
+    let mut rows: Vec<_> = ended.chain(map.moves.queue.iter().map(|queued| (queued, None))).map(row).collect();
+    rows.sort_by_key(|row| row.0);
+    TableIterator::new(rows)
+}

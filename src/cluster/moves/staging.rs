@@ -1,0 +1,85 @@
+//! The new shard on the target. It is created, filled and attached in one transaction, so a failed move leaves nothing there.
+
+use super::catalog::{self, Definition};
+use crate::columnar::am;
+use crate::partitioning::convert::{done, partition_table};
+use crate::partitioning::{identity, part};
+use crate::pg::attach::loaded;
+use crate::pg::error::OrochiError;
+use crate::pg::repartition::Strategy;
+use crate::pg::server::identity::role_name;
+use crate::pg::{OpenRel, ddl, label, partition, rights, server};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::spi::quote_identifier;
+use std::ffi::CString;
+
+/// The lock is weak enough to be held for the whole move.
+fn open(relation: Oid) -> OpenRel {
+    OpenRel::table(relation, pg_sys::AccessShareLock)
+}
+
+fn find(table: &str) -> Oid {
+    catalog::oids("SELECT $1::regclass::oid::bigint", &[table.into()]).pop().unwrap_or_default()
+}
+
+/// Creates a shard of `table`, or a chunk in `shard`.
+pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Result<(u32, String), OrochiError> {
+    let table = open(find(table));
+    let table = table.rel();
+    if !catalog::columns(table)
+        .iter()
+        .map(|column| table.column_name(column.attnum))
+        .eq(definition.columns.iter().cloned())
+    {
+        let what = format!(
+            "cannot move a partition of {} whose columns are in another order than the table's",
+            table.sql_name()
+        );
+        return Err(OrochiError::Unsupported { what, hint: None });
+    }
+    let stem = open(shard.unwrap_or(table.oid())).rel().c_name();
+    let new = part::create(table, &stem, &definition.name_suffix, definition.method.as_deref().or(Some("heap")));
+    let (name, number) = (catalog::name(new), |column: &str| open(new).rel().column_number(column));
+    for (column, provider, text) in &definition.labels {
+        label::set(
+            new,
+            column.as_deref().map_or(0, number).into(),
+            &CString::new(provider.as_str()).unwrap_or_default(),
+            Some(text),
+        );
+    }
+    // The owner loads the rows, because constraints and indexes run user code. `attach` restores the privileges.
+    ddl::execute(&format!("ALTER TABLE {name} DISABLE ROW LEVEL SECURITY"));
+    ddl::execute(&format!("GRANT ALL ON {name} TO {}", quote_identifier(role_name(table.owner()).unwrap_or_default())));
+    if let Some(parameters) = &definition.storage_parameters {
+        ddl::execute(&format!("ALTER TABLE {name} SET ({parameters})"));
+    }
+    if let Some(column) = &definition.time_column {
+        done(partition_table(new, Strategy::Range, number(column), c"orochi.move_shard()"));
+    }
+    if let Some(shard) = shard {
+        done(part::attach(open(shard).rel(), new, &definition.bound));
+    }
+    Ok((new.to_u32(), name))
+}
+
+pub fn build_indexes(table: &str, shard: Oid) {
+    let table = find(table);
+    server::with_setting(c"search_path", None, || loaded::build_indexes(table, shard));
+    // Stripes have their own statistics.
+    for leaf in partition::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel().raw())) {
+        ddl::execute(&format!("ANALYZE {}", catalog::name(leaf)));
+    }
+}
+
+pub fn attach(table: &str, shard: Oid, number: u32) {
+    let table = find(table);
+    let count = catalog::shard_count(table);
+    let attach = || part::attach(open(table).rel(), shard, &format!("WITH (MODULUS {count}, REMAINDER {number})"));
+    done(loaded::without_validation(table, shard, (count, number), attach));
+    rights::copy(table, shard);
+    for chunk in partition::below(shard) {
+        rights::copy(table, chunk);
+        done(identity::inherit(shard, chunk));
+    }
+}

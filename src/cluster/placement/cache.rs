@@ -1,0 +1,116 @@
+//! Each backend's cache of the shards attached to tables. Relation cache invalidations clear it.
+
+use crate::cluster::definition::{self, Distribution, PROVIDER};
+use crate::pg::horizon::precedes;
+use crate::pg::snapshot::Snap;
+use crate::pg::{OpenRel, heap, partition, row_scan, server};
+use pgrx::pg_sys::{self, Oid, TransactionId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Once;
+
+/// A distributed or reference table.
+pub struct Table {
+    pub oid: Oid,
+    pub distribution: Distribution,
+    /// By shard number. Empty for a table without shards of its own.
+    pub attached: Vec<bool>,
+    /// The token of a move whose cutover is known not to have committed. The cutover invalidates this entry.
+    pub precedes_cutover: Cell<Option<i64>>,
+    labeled_by: Option<TransactionId>,
+    /// The full ids of the transactions that labeled it or attached shards. They are also the ones that brought its rows.
+    filled_by: BTreeSet<u64>,
+}
+
+thread_local! {
+    static TABLES: RefCell<BTreeMap<u32, Option<Rc<Table>>>> = const { RefCell::new(BTreeMap::new()) };
+    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Not guarded: it raises nothing.
+unsafe extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
+    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+    TABLES.with_borrow_mut(|tables| match relation {
+        pg_sys::InvalidOid => tables.clear(),
+        _ => drop(tables.remove(&relation.to_u32())),
+    });
+}
+
+/// `None` for other relations.
+pub fn get(relation: Oid) -> Option<Rc<Table>> {
+    if relation.to_u32() < pg_sys::FirstNormalObjectId {
+        return None;
+    }
+    if let Some(known) = TABLES.with_borrow(|tables| tables.get(&relation.to_u32()).cloned()) {
+        return known;
+    }
+    static REGISTERED: Once = Once::new();
+    // SAFETY: the callback lives as long as the process.
+    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(invalidate), 0.into()) });
+    let before = INVALIDATIONS.get();
+    let table = Table::load(relation).map(Rc::new);
+    if INVALIDATIONS.get() == before {
+        TABLES.with_borrow_mut(|tables| tables.insert(relation.to_u32(), table.clone()));
+    }
+    table
+}
+
+impl Table {
+    fn load(oid: Oid) -> Option<Self> {
+        let distribution = Distribution::of(oid)?;
+        let (attached, attached_by) = match distribution {
+            Distribution::Hash { shards, .. } if definition::has_own_shards(oid) => {
+                (attached(oid, shards as usize), row_scan::attached_by(oid))
+            }
+            _ => Default::default(),
+        };
+        let (labeled_by, next) = (row_scan::labeled_by(oid, PROVIDER), server::next_transaction_id());
+        let unfrozen = attached_by.into_iter().chain(labeled_by).filter(|xid| *xid >= pg_sys::FirstNormalTransactionId);
+        let filled_by =
+            unfrozen.map(|xid| next.saturating_sub((next as u32).wrapping_sub(xid.into()).into())).collect();
+        Some(Self { oid, distribution, attached, precedes_cutover: Cell::new(None), labeled_by, filled_by })
+    }
+
+    pub fn group(&self) -> Option<&str> {
+        match &self.distribution {
+            Distribution::Hash { group, .. } => Some(group),
+            Distribution::Reference => None,
+        }
+    }
+
+    pub fn is_being_created(&self) -> bool {
+        self.labeled_by.is_some_and(heap::is_current)
+    }
+
+    pub fn is_visible_to(&self, snapshot: Snap) -> bool {
+        let is_seen = |xid: &u64| precedes((*xid as u32).into(), snapshot.oldest()) || !snapshot.misses(*xid);
+        snapshot.kind() != crate::pg::snapshot::Kind::Mvcc
+            || self.filled_by.iter().all(is_seen)
+            || self.is_new_empty_partition()
+    }
+
+    /// Adding a range or list partition must not fail the running transactions that read its parent.
+    fn is_new_empty_partition(&self) -> bool {
+        let is_empty = |shard| OpenRel::table(shard, pg_sys::AccessShareLock).rel().physical_blocks() == 0;
+        self.filled_by.iter().all(|xid| Some((*xid as u32).into()) == self.labeled_by)
+            && partition::topmost(self.oid).is_some()
+            && partition::leaves(self.oid).into_iter().all(is_empty)
+    }
+}
+
+/// On a single server, the owner may have split a shard into partitions with a larger modulus.
+fn attached(table: Oid, shards: usize) -> Vec<bool> {
+    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    // SAFETY: the table is open and hash-partitioned, so it has an index for each remainder, which is negative without a partition.
+    let partitions = unsafe {
+        let bounds = (*pg_sys::RelationGetPartitionDesc(open.rel().raw(), true)).boundinfo.as_ref();
+        bounds.map_or(&[-1][..], |bounds| std::slice::from_raw_parts(bounds.indexes, bounds.nindexes as usize))
+    };
+    let is_covered = |shard| {
+        (shard..shards.max(partitions.len()))
+            .step_by(shards)
+            .all(|remainder| partitions[remainder % partitions.len()] >= 0)
+    };
+    (0..shards).map(is_covered).collect()
+}

@@ -1,0 +1,189 @@
+//! How statements get past the cutover of a shard move without an error.
+//!
+//! The cutover locks the group's tables exclusively on all nodes, so no statement spans it. Under load it would never get these locks: a
+//! transaction that holds one on its coordinator would queue behind the cutover on another node. So it first closes a *gate* on each node.
+//! Transactions that have used the group pass and finish. New ones wait in the planner, without their locks on the group's tables.
+//! Only progress depends on the gate; correctness comes from the table locks.
+//!
+//! Raft records the result after the cutover has committed. In between, statements wait for the new map.
+
+use super::cache::{self, Table};
+use crate::cluster::connection::participant;
+use crate::cluster::map::moves::Move;
+use crate::cluster::map::{self, ClusterMap};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::locks::{self, Lock};
+use crate::pg::node::{Ref, items};
+use crate::pg::server::{database, process};
+use crate::pg::snapshot::Snap;
+use crate::pg::{OpenRel, row_scan, values};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
+use std::ffi::{CStr, c_void};
+use std::rc::Rc;
+use std::sync::Once;
+use std::time::{Duration, Instant};
+
+const GATE_LOCK_CLASS: u16 = 83;
+/// Longer than a Raft election.
+const MAP_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+thread_local! {
+    /// The transaction has used the moving group.
+    static HAS_PASSED: Cell<bool> = const { Cell::new(false) };
+    /// It has planned behind a closed gate, which the next transaction must not bypass with the cached plan.
+    static MUST_REPLAN: Cell<bool> = const { Cell::new(false) };
+}
+
+fn gate() -> Lock {
+    Lock::advisory(GATE_LOCK_CLASS)
+}
+
+/// Closes this node's gate until the end of the transaction, and sends cached plans on these tables back to the planner.
+pub fn close_gate(tables: &[Oid]) {
+    gate().acquire(pg_sys::ExclusiveLock);
+    for table in tables {
+        let rc = pg_sys::SharedInvalRelcacheMsg {
+            id: pg_sys::SHAREDINVALRELCACHE_ID as i8,
+            dbId: database::current(),
+            relId: *table,
+        };
+        // SAFETY: one complete message. Backends accept spurious invalidations at any time.
+        unsafe { pg_sys::SendSharedInvalidMessages(&pg_sys::SharedInvalidationMessage { rc }, 1) };
+    }
+}
+
+fn moving_group() -> Option<String> {
+    Some(map::current().ok()??.moves.running()?.group.clone())
+}
+
+/// # Safety
+/// `query` must be what the planner is called with.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn before_planning(query: *mut pg_sys::Query) {
+    if moving_group().is_some() {
+        // SAFETY: the query lives until it is planned.
+        let levels = unsafe { Ref::of(query) }.levels();
+        let entries = levels.into_iter().flat_map(|level| items!(level.rtable, RangeTblEntry));
+        let tables = entries.filter(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION).map(|entry| entry.relid);
+        pass_gate(tables.collect()).or_raise();
+    }
+}
+
+/// For tables that the planner finds by itself, as in inlined functions.
+#[pg_guard]
+pub extern "C-unwind" fn before_expanding(table: Oid) {
+    if let Some(table) = moving_group().and_then(|_| cache::get(table)) {
+        settled_map_for(&table).or_raise();
+    }
+}
+
+/// Waits for a cutover that concerns the locked tables of a statement.
+pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
+    let Some(group) = moving_group() else { return Ok(()) };
+    tables.retain(|table| cache::get(*table).is_some_and(|table| table.group() == Some(&group)));
+    tables.sort_by_key(|table| table.to_u32());
+    tables.dedup();
+    if !tables.is_empty() && !participant::is_active() && gate().is_held_by_others() {
+        let columns = || tables.iter().copied().map(column_types).collect::<Vec<_>>();
+        let before = columns();
+        let wait = || {
+            gate().acquire(pg_sys::ShareLock);
+            gate().release(pg_sys::ShareLock);
+        };
+        if HAS_PASSED.get() || process::is_parallel_worker() || !locks::without_table_locks(&tables, wait) {
+            MUST_REPLAN.set(true);
+        } else if columns() != before {
+            return Err(not_switched(&group, "A table was altered while the statement waited for the move."));
+        }
+    }
+    tables.into_iter().filter_map(cache::get).try_for_each(|table| settled_map_for(&table).map(drop))
+}
+
+/// What an analyzed statement relies on. `None` if the table was dropped or undistributed.
+fn column_types(table: Oid) -> Option<Vec<(Oid, i32, Oid)>> {
+    let open = OpenRel::if_exists(table).filter(|open| open.rel().is_partitioned())?;
+    // SAFETY: the descriptor is valid while the table is open.
+    let columns = unsafe { values::attributes(open.rel().desc()) };
+    Some(columns.iter().map(|column| (column.atttypid, column.atttypmod, column.attcollation)).collect())
+}
+
+/// Like [`settled_map`], for a locked table that the transaction is about to use.
+pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
+    let map = map::current()?;
+    let running = map.as_ref().and_then(|map| map.moves.running());
+    let Some(running) = running.filter(|running| table.group() == Some(&running.group)) else { return Ok(map) };
+    static REGISTERED: Once = Once::new();
+    // SAFETY: the callback lives as long as the process.
+    REGISTERED.call_once(|| unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) });
+    HAS_PASSED.set(true);
+    if table.precedes_cutover.get() != Some(running.token()) && has_committed(running) {
+        return settled_map(&running.group);
+    }
+    table.precedes_cutover.set(Some(running.token()));
+    Ok(map)
+}
+
+/// The cluster map, once it reflects every cutover in a group that has committed on this node.
+pub fn settled_map(group: &str) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
+    let deadline = Instant::now() + MAP_TIMEOUT;
+    loop {
+        let map = map::current()?;
+        let running = map.as_ref().and_then(|map| map.moves.running());
+        if !running.is_some_and(|running| running.group == group && has_committed(running)) {
+            return Ok(map);
+        }
+        if Instant::now() > deadline {
+            return Err(not_switched(
+                group,
+                "The move has committed, but this node has not received the new cluster map.",
+            ));
+        }
+        process::wait(POLL_INTERVAL);
+    }
+}
+
+fn not_switched(group: &str, detail: &str) -> OrochiError {
+    OrochiError::NotDone {
+        what: format!("could not use co-location group \"{group}\" during a shard move"),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: detail.into(),
+        hint: Some("Retry the transaction. If the error persists, check orochi.cluster_health()."),
+    }
+}
+
+/// A table in `orochi_internal`; `None` before ALTER EXTENSION UPDATE has created it.
+pub fn internal_table(name: &CStr, lock: u32) -> Option<OpenRel> {
+    // SAFETY: catalog lookups with terminated names.
+    let table = unsafe {
+        pg_sys::get_relname_relid(name.as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
+    };
+    (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, lock))
+}
+
+/// Whether the cutover of a move has committed on this node, whatever the transaction's snapshot is. Waits for one that is prepared.
+pub fn has_committed(running: &Move) -> bool {
+    let lock = pg_sys::RowShareLock;
+    let Some(table) = internal_table(c"shard_cutover", lock) else { return false };
+    let mut is_found = false;
+    let Ok(()) = row_scan::for_each_row(table.rel(), Snap::latest(), None, |values, _| {
+        is_found |= values.first() == Some(&running.token().into());
+        Ok::<_, std::convert::Infallible>(())
+    });
+    table.unlock(lock);
+    is_found
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    use pg_sys::XactEvent::*;
+    if matches!(event, XACT_EVENT_COMMIT | XACT_EVENT_ABORT | XACT_EVENT_PREPARE) {
+        HAS_PASSED.set(false);
+        if MUST_REPLAN.take() {
+            // SAFETY: only marks plans as invalid.
+            unsafe { pg_sys::ResetPlanCache() };
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Keeps a part of a table from passing for the whole.
+//!
+//! Under its table locks, every statement checks that exactly the shards of the cluster map are attached, or all of them on a server
+//! without a map, and that its snapshot sees the transactions that filled them.
+//!
+//! - [`cache`]: what the catalog says about each table. [`cutover`]: statements that meet the end of a shard move.
+
+mod cache;
+pub mod cutover;
+
+use super::definition::Distribution;
+use super::map::{self, ClusterMap};
+use super::{part, snapshot};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{Ref, field, items};
+use crate::pg::query_snapshot::{self, KeptSnapshot};
+use crate::pg::server::{self, process};
+use crate::pg::snapshot::Snap;
+use crate::pg::{OpenRel, compat};
+use cache::Table;
+use pgrx::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
+use pgrx::{PgSqlErrorCode, pg_guard};
+
+pub const RESUME_HINT: &str =
+    "If this server is a restored node, call orochi.resume_node(). If it was removed from its cluster, drop the table.";
+
+/// Whether [`check_query`] has to be called. Raises nothing.
+///
+/// # Safety
+/// `query` must be about to start.
+pub unsafe fn may_concern(query: *mut QueryDesc, flags: i32) -> bool {
+    // SAFETY: a range table is null, or a list of entries.
+    unsafe {
+        let Some(tables) = (*(*query).plannedstmt).rtable.as_ref() else { return false };
+        let is_partitioned = |cell: &pg_sys::ListCell| {
+            (*cell.ptr_value.cast::<RangeTblEntry>()).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+        };
+        flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
+            && (!map::is_absent()
+                || std::slice::from_raw_parts(tables.elements, tables.length as usize).iter().any(is_partitioned))
+    }
+}
+
+/// # Safety
+/// `query` must be about to start, with its tables locked and its snapshots taken.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
+    if process::is_parallel_worker() {
+        return;
+    }
+    // SAFETY: a query that is about to start has a plan.
+    let plan = unsafe { Ref::of((*query).plannedstmt) };
+    for (entry, index) in items!(plan.rtable, RangeTblEntry).zip(1..) {
+        let may_be_labeled = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
+            && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || !map::is_absent());
+        let Some(table) = may_be_labeled.then(|| cache::get(entry.relid)).flatten() else { continue };
+        let alias = field!(entry.alias).map(|alias| alias.name()).unwrap_or_default();
+        check_shards(&table, part::version(&alias)).or_raise();
+        // SAFETY: the snapshot is checked for null, and the result relations are a list of integers.
+        unsafe {
+            let snapshot = (*query).snapshot;
+            if snapshot.is_null() || table.is_visible_to(Snap::new(snapshot)) || !matches!(map::current(), Ok(Some(_)))
+            {
+                continue;
+            }
+            let only_inserts = plan.commandType == pg_sys::CmdType::CMD_INSERT
+                && !plan.hasModifyingCTE
+                && compat::int_list(plan.resultRelations).contains(&index);
+            if !only_inserts && (part::is_by_snapshot(alias.as_bytes()) || !renew_snapshot(query)) {
+                retry(&table, "Its rows reached this node after the snapshot was taken.".into()).raise();
+            }
+        }
+    }
+}
+
+/// The same for COPY FROM into a locked table. `version` is the map version of a part.
+pub fn check_copy(table: Oid, version: Option<u64>) -> Result<(), OrochiError> {
+    cutover::pass_gate(vec![table])?;
+    cache::get(table).map_or(Ok(()), |table| check_shards(&table, version))
+}
+
+/// EXECUTE, COPY and functions take their snapshot before they wait for locks. At READ COMMITTED they can have a newer one.
+///
+/// # Safety
+/// `query` must be about to start, and have a snapshot.
+unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
+    // SAFETY: nothing has read by the query's snapshot yet, and its replacement is a private copy.
+    unsafe {
+        let is_renewable = snapshot::isolation() == snapshot::Isolation::Statement
+            && snapshot::point((*query).snapshot).is_none()
+            && !pg_sys::IsInParallelMode()
+            && query_snapshot::is_replaceable(query);
+        if is_renewable {
+            let (command, newer) = ((*(*query).snapshot).curcid, KeptSnapshot::take());
+            newer.give_to(query);
+            newer.release();
+            (*(*query).snapshot).curcid = command;
+        }
+        is_renewable
+    }
+}
+
+fn check_shards(table: &Table, version: Option<u64>) -> Result<(), OrochiError> {
+    let Distribution::Hash { group, .. } = &table.distribution else { return Ok(()) };
+    if server::binary_upgrade() {
+        return Ok(());
+    }
+    let map = cutover::settled_map_for(table)?;
+    if let (Some(map), Some(version)) = (&map, version)
+        && map.moves.moved_at.get(group).is_some_and(|moved_at| version < *moved_at)
+    {
+        return Err(retry(table, "A shard has moved since the statement was routed.".into()));
+    }
+    let Some(detail) = mismatch(table, map.as_deref()) else { return Ok(()) };
+    // A standby's map may be ahead of its WAL.
+    if map.is_some() && server::in_recovery() {
+        return Err(retry(table, detail));
+    }
+    Err(OrochiError::NotDone {
+        what: format!("distributed table \"{}\" is incomplete on this server", name(table)),
+        sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        detail,
+        hint: Some(if map.is_some() {
+            "Check orochi.shard_status(), and restore the node from a backup."
+        } else {
+            RESUME_HINT
+        }),
+    })
+}
+
+fn mismatch(table: &Table, map: Option<&ClusterMap>) -> Option<String> {
+    let placements = match map {
+        Some(map) => Some((map.me, map.groups.get(table.group()?)?)),
+        None => None,
+    };
+    let is_expected = |shard| placements.is_none_or(|(me, nodes)| nodes.get(shard) == Some(&me));
+    let (shard, is_attached) =
+        table.attached.iter().enumerate().find(|(shard, is_attached)| **is_attached != is_expected(*shard))?;
+    (!table.is_being_created()).then(|| match (map, is_attached) {
+        (None, _) => format!("Shard {shard} is missing, and the server has no cluster map."),
+        (Some(map), false) => format!("Shard {shard} is missing on node {}.", map.me),
+        (Some(map), true) => format!("Shard {shard} is attached on node {}, but belongs to another node.", map.me),
+    })
+}
+
+fn name(table: &Table) -> String {
+    OpenRel::table(table.oid, pg_sys::AccessShareLock).rel().name()
+}
+
+fn retry(table: &Table, detail: String) -> OrochiError {
+    OrochiError::NotDone {
+        what: format!(
+            "could not serialize access to table \"{}\" due to a concurrent change of its placement",
+            name(table)
+        ),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail,
+        hint: Some("Retry the transaction."),
+    }
+}
