@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore shard-moves gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -147,6 +147,10 @@ bench-standby: ## measure the cost of synchronous standbys in pgbench
 
 cluster-restore: ## back up and restore a cluster with pgBackRest, at full size
 	@OROCHI_SIZE=full scripts/test server tests/cluster/test_backup.py
+
+shard-moves: ## move shards under load and kill every step; measure the pause and the copy rate
+	@scripts/test server tests/cluster/test_moves.py tests/cluster/test_move_crashes.py
+	@scripts/gauge shard_moves $(ARGS)
 
 cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
 	@scripts/gauge cluster_tpcds $(ARGS)
