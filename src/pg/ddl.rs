@@ -14,6 +14,12 @@ use std::sync::Once;
 /// OID of pg_inherits.
 const INHERITS: u32 = 2611;
 
+/// ALTER COLUMN ... SET EXPRESSION, which exists since version 17.
+#[cfg(any(feature = "pg15", feature = "pg16"))]
+pub const SET_EXPRESSION: Option<pg_sys::AlterTableType::Type> = None;
+#[cfg(not(any(feature = "pg15", feature = "pg16")))]
+pub const SET_EXPRESSION: Option<pg_sys::AlterTableType::Type> = Some(pg_sys::AlterTableType::AT_SetExpression);
+
 /// While it lives, event triggers that are at work are told of no commands: the row that needs a partition may be one that an event trigger writes.
 struct Untold;
 

@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::group::GroupRequest;
-use super::{AIM, here, hypertable, key, pending_keys, shard, storage, waiting};
+use super::{AIM, dependents, here, hypertable, key, pending_keys, shard, storage, waiting};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
@@ -97,16 +97,17 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
         members.truncate(1);
     }
     let restore: Vec<_> = here(|| members.iter().map(|member| prepare(*member, layout)).collect::<Result<_, _>>())?;
-    for &member in &members {
+    pending_keys::around(&members, layout.nodes, true, |member| {
         let _scratch = ScratchContext::enter();
-        pending_keys::around(member, layout.nodes, true, || match is_partitioned(member) {
+        match is_partitioned(member) {
             true if is_hypertable => hypertable::convert(member, layout),
             true => convert_parent(member, layout),
             false => convert_leaf(member, layout),
-        })?;
-    }
+        }
+    })?;
     restore.iter().flatten().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))?;
-    waiting::guard()
+    waiting::guard()?;
+    dependents::share(&members)
 }
 
 /// A crash empties unlogged tables on one node only, which would leave a part of a table, or copies that differ.

@@ -3,11 +3,11 @@
 use super::{adapt, added};
 use crate::cluster::connection::{self, Link, participant};
 use crate::cluster::map::{self, ClusterMap};
+use crate::cluster::transaction::ddl_lock;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::jsonb::JsonbArgument;
-use crate::pg::server::{self, database};
+use crate::pg::server;
 use crate::pg::{error_fields, session_settings};
-use crate::workers::EXTENSION;
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
 use std::cell::Cell;
@@ -55,26 +55,13 @@ pub struct AllNodes {
     links: Vec<Rc<Link>>,
 }
 
-/// By what the sessions that change definitions keep each other out, on the node with the lowest number.
-const LOCK: &str = "SELECT pg_catalog.pg_advisory_xact_lock(1869770344, 1)";
-
 /// Settings that say what the literals in a statement mean.
 const LITERALS: [&CStr; 4] = [c"datestyle", c"intervalstyle", c"standard_conforming_strings", c"array_nulls"];
 
 impl AllNodes {
     /// Waits for its turn, until the end of the transaction; `None` on a server that is alone. To be called before any table is locked.
     pub fn begin() -> Result<Option<Self>, OrochiError> {
-        // Until the end of the transaction a server alone does not become one of several.
-        database::lock_extension(EXTENSION, false);
-        let Some(map) = map::current()? else { return Ok(None) };
-        // What others have done before is to be seen, also by queries of the catalogs.
-        server::begin_writing();
-        let first = map.nodes.iter().map(|node| node.id).min().unwrap_or(map.me);
-        if first == map.me {
-            server::with_system_names(|| Spi::run(LOCK)).map_err(|error| OrochiError::Internal(error.to_string()))?;
-        } else {
-            connection::to(first)?.execute(LOCK, &[])?;
-        }
+        ddl_lock::acquire()?;
         Self::connect()
     }
 

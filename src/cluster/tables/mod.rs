@@ -3,7 +3,7 @@
 //! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
 //! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
 //! - [`single_shard`], [`partitions`], [`hypertable`]: tables without a distribution column, partitioned tables, and existing hypertables. [`new_tables`]: those distributed by CREATE TABLE.
-//! - [`pending_keys`]: the foreign keys, views and functions of a table that is converted.
+//! - [`pending_keys`], [`dependents`]: the foreign keys, views and functions of a table that is converted.
 //! - [`sequences`]: interleaved copies of sequences. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
 //! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
 //! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add; [`generated_names`]: the names that they leave out.
@@ -23,6 +23,7 @@ mod convert;
 mod database;
 mod ddl_propagation;
 mod definitions;
+mod dependents;
 pub mod drop_index;
 mod dump;
 mod elsewhere;

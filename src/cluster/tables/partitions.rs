@@ -67,6 +67,15 @@ pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiE
         pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().try_for_each(|command| {
             let partition = (*command).def.cast::<pg_sys::PartitionCmd>();
             match (*command).subtype {
+                AlterTableType::AT_AttachPartition | AlterTableType::AT_DetachPartition
+                    if done(pending_keys::exist(table)) =>
+                {
+                    refuse(
+                        "attach or detach a partition",
+                        table,
+                        "First distribute the local tables that foreign keys link it with.",
+                    )
+                }
                 AlterTableType::AT_AttachPartition => {
                     prepare_attach(table, named::relation((*partition).name), nodes.as_ref())
                 }

@@ -134,23 +134,28 @@ fn has_rows(table: Oid) -> bool {
     partition::leaves(table).into_iter().any(moving::has_rows)
 }
 
-/// Calls `convert`, which makes a locked table a distributed one if `gets_shards`, or else a reference table.
+/// Calls `convert` for each of these locked tables. It makes them distributed ones if `gets_shards`, or else reference tables.
 pub fn around(
-    table: Oid,
+    tables: &[Oid],
     nodes: Option<&AllNodes>,
     gets_shards: bool,
-    convert: impl FnOnce() -> Result<(), spi::Error>,
+    convert: impl Fn(Oid) -> Result<(), spi::Error>,
 ) -> Result<(), spi::Error> {
     const KEYS: &str = "SELECT oid FROM pg_constraint WHERE $1 IN (conrelid, confrelid) AND confrelid NOT IN (0, conrelid) AND conparentid = 0 ORDER BY oid";
-    let Some(nodes) = nodes else { return convert() };
-    Guard::all()?.iter().filter(|guard| guard.table == table).try_for_each(Guard::remove)?;
-    let keys = oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get);
-    let (pending, completed): (Vec<_>, Vec<_>) = keys.partition(|key| is_local(key.other_than(table)));
-    for key in pending.iter().filter(|key| key.referencing == table || gets_shards && has_rows(key.referencing)) {
-        key.suspend(key.other_than(table), nodes.map.me)?;
+    let Some(nodes) = nodes else { return tables.iter().copied().try_for_each(convert) };
+    let mut missing = Vec::new();
+    for &table in tables {
+        Guard::all()?.iter().filter(|guard| guard.table == table).try_for_each(Guard::remove)?;
+        let keys = oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get);
+        let (pending, completed): (Vec<_>, Vec<_>) = keys.partition(|key| is_local(key.other_than(table)));
+        for key in pending.iter().filter(|key| key.referencing == table || gets_shards && has_rows(key.referencing)) {
+            key.suspend(key.other_than(table), nodes.map.me)?;
+        }
+        convert(table)?;
+        missing.extend(completed.into_iter().filter(|key| key.referenced == table));
     }
-    convert()?;
-    completed.iter().filter(|key| key.referenced == table).try_for_each(|key| key.propagate(nodes))?;
+    // The other nodes validate them, for which they need all partitions.
+    missing.iter().try_for_each(|key| key.propagate(nodes))?;
     remove_obsolete()
 }
 
@@ -170,6 +175,13 @@ fn awaited_by(table: Oid) -> Result<Option<String>, spi::Error> {
     let names: std::collections::BTreeSet<_> =
         guards.filter_map(|guard| Some(name(guard.key?.other_than(guard.table)))).collect();
     Ok((!names.is_empty()).then(|| Vec::from_iter(names).join(", ")))
+}
+
+/// Whether a table has pending keys on any node.
+pub fn exist(table: Oid) -> Result<bool, spi::Error> {
+    const GUARDS: &str =
+        "SELECT oid FROM pg_trigger WHERE tgrelid = $1 AND starts_with(tgname::text, 'Orochi_pending_')";
+    server::with_system_names(|| oids(GUARDS, &[table.into()])).map(|guards| !guards.is_empty())
 }
 
 /// Tells the user which tables have to follow one that was converted.

@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
 use super::table_ddl::{self, TableDdl};
-use super::{SYSTEM, convert, obstacles, pending_keys, rows, sequences, waiting};
+use super::{SYSTEM, convert, dependents, obstacles, pending_keys, rows, sequences, waiting};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::columnar::am;
@@ -25,7 +25,8 @@ pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         return Ok(());
     };
     waiting::release(table)?;
-    pending_keys::around(table, Some(nodes), false, || replicate(table, nodes))
+    pending_keys::around(&[table], Some(nodes), false, |table| replicate(table, nodes))?;
+    dependents::share(&[table])
 }
 
 fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {

@@ -5,7 +5,7 @@
 use super::alter_table::Next;
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
-use super::{convert, named, pending_keys};
+use super::{convert, key, named, pending_keys, undistribute};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::{done, oids};
 use crate::pg::compat::pointers;
@@ -14,7 +14,7 @@ use crate::pg::frame::NotNull;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::regclass::RegClass;
 use crate::pg::repartition::cached_key;
-use crate::pg::{OpenRel, error_fields, server};
+use crate::pg::{OpenRel, ddl, error_fields, server};
 use pgrx::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
 use pgrx::prelude::*;
 use pgrx::spi;
@@ -70,8 +70,7 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
         let name =
             pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().find_map(|command| match (*command).subtype {
                 AlterTableType::AT_AddColumn | AlterTableType::AT_AlterColumnType => Some(alter.relation),
-                #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-                AlterTableType::AT_SetExpression => Some(alter.relation),
+                kind if Some(kind) == ddl::SET_EXPRESSION => Some(alter.relation),
                 AlterTableType::AT_AddConstraint => WITH_INDEX
                     .contains(&(*(*command).def.cast::<pg_sys::Constraint>()).contype)
                     .then_some(alter.relation),
@@ -80,6 +79,17 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
             })?;
         Some((named::relation(name), pg_sys::AccessExclusiveLock))
     }
+}
+
+/// Makes a single-shard table of the current user's local, so that it can be distributed differently, and returns its new OID. Any other
+/// table is returned as it is.
+pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<Oid, spi::Error> {
+    if !matches!(Distribution::of(table), Some(Distribution::Hash { .. })) || key::number(table) != 0 {
+        return Ok(table);
+    }
+    let name = OpenRel::owned(table, pg_sys::AccessShareLock).rel().sql_name();
+    undistribute::undistribute(table, nodes)?;
+    Ok(oids("SELECT $1::regclass::oid", &[name.into()])?.pop().unwrap_or(table))
 }
 
 /// Makes all local tables of a schema co-located single-shard tables, and returns them.

@@ -2,7 +2,7 @@
 
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
-use super::{convert, pending_keys, reference, undistribute};
+use super::{convert, pending_keys, reference, single_shard, undistribute};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -26,8 +26,10 @@ fn create_distributed_table(
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
-        convert::distribute(table_name.0, distribution_column, &request, nodes.as_ref())?;
-        pending_keys::report(table_name.0)
+        let table =
+            distribution_column.map_or(Ok(table_name.0), |_| single_shard::make_local(table_name.0, nodes.as_ref()))?;
+        convert::distribute(table, distribution_column, &request, nodes.as_ref())?;
+        pending_keys::report(table)
     }));
 }
 
@@ -37,10 +39,11 @@ fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    convert::lock_local(table_name.0);
     done(server::with_system_names(|| {
-        reference::create(table_name.0, nodes.as_ref())?;
-        pending_keys::report(table_name.0)
+        let table = single_shard::make_local(table_name.0, nodes.as_ref())?;
+        convert::lock_local(table);
+        reference::create(table, nodes.as_ref())?;
+        pending_keys::report(table)
     }));
 }
 

@@ -2,7 +2,7 @@
 
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
-use super::{key, others, partitions, storage, table_ddl};
+use super::{dependents, key, others, partitions, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
@@ -63,6 +63,7 @@ pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Err
     let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
     let numbers: String =
         sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect();
+    dependents::withdraw(table)?;
     match Distribution::of(table) {
         Some(Distribution::Reference) => keep_local_copy(table, &name, nodes),
         _ if partitions::is_parent(table) => gather_partitions(table, &name, nodes)?,

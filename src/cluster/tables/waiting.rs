@@ -39,8 +39,11 @@ pub fn guard() -> Result<(), spi::Error> {
 
 fn guard_table(table: Oid) -> Result<(), spi::Error> {
     let name = OpenRel::table(table, pg_sys::ShareRowExclusiveLock).rel().sql_name();
+    // Only row triggers also fire for writes that name a partition.
+    let is_partitioned = OpenRel::table(table, pg_sys::NoLock).rel().is_partitioned();
+    let (timing, level) = if is_partitioned { ("AFTER", "ROW") } else { ("BEFORE", "STATEMENT") };
     let create = format!(
-        "CREATE OR REPLACE TRIGGER {GUARD} BEFORE INSERT OR UPDATE ON {name} EXECUTE FUNCTION orochi_internal.wait_for_distribution();
+        "CREATE OR REPLACE TRIGGER {GUARD} {timing} INSERT OR UPDATE ON {name} FOR EACH {level} EXECUTE FUNCTION orochi_internal.wait_for_distribution();
          ALTER TABLE {name} ENABLE ALWAYS TRIGGER {GUARD}"
     );
     // The owner of the other table may be another one, and policies must hide no row.

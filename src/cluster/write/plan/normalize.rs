@@ -66,7 +66,7 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
         // On a partitioned table, PostgreSQL expects an assignment to remain after rewriting.
         let unchanged_key = HashKey::of(table).filter(|_| conflict.onConflictSet.is_null()).and_then(|key| {
             let column = tree::table_columns(table).into_iter().find(|column| match key.column() {
-                0 => !column.attisdropped && column.attgenerated == 0 && column.attidentity == 0,
+                0 => is_assignable(column),
                 number => column.attnum == number,
             })?;
             Some(
@@ -83,6 +83,11 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
     {
         set!(action, targetList = restore_defaults(items!(action.targetList, TargetEntry), statement, table));
     }
+}
+
+/// Whether UPDATE can set a column to something other than DEFAULT.
+pub fn is_assignable(column: &pg_sys::FormData_pg_attribute) -> bool {
+    !column.attisdropped && column.attgenerated == 0 && column.attidentity as u8 != b'a'
 }
 
 /// Restores `column = DEFAULT` where nothing else can be assigned. The rewriter drops it for generated columns, and expands it for

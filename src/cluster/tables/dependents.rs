@@ -1,0 +1,85 @@
+//! Views and functions that depend on a table. They are on all nodes exactly while all their tables are.
+
+use super::ddl_propagation::AllNodes;
+use super::{SYSTEM, views};
+use crate::cluster::map;
+use crate::pg::error::OrRaise;
+use crate::pg::server::worker::Failure;
+use crate::pg::{operator_schemas, server, subtransaction};
+use crate::settings;
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{Spi, spi};
+
+struct Dependent {
+    oid: Oid,
+    owner: Oid,
+    /// After `VIEW` or `ROUTINE`.
+    name: String,
+    definition: String,
+}
+
+impl Dependent {
+    /// Oldest first, without views that also read local tables.
+    fn of(tables: &[Oid]) -> Result<Vec<Self>, spi::Error> {
+        if !settings::ddl_propagation() || map::current().or_raise().is_none() {
+            return Ok(Vec::new());
+        }
+        let read = |row: spi::SpiHeapTupleData| {
+            let (oid, owner) = (row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default());
+            Ok(Self { oid, owner, name: row.get(3)?.unwrap_or_default(), definition: row.get(4)?.unwrap_or_default() })
+        };
+        let query = include_str!("dependents.sql");
+        let all = || Spi::connect(|client| client.select(query, None, &[tables.to_vec().into()])?.map(read).collect());
+        // The recursion is estimated at far more rows than it has.
+        let found: Result<Vec<_>, spi::Error> =
+            server::with_setting(c"jit", Some(c"off"), || server::with_portable_settings(all));
+        Ok(found?
+            .into_iter()
+            .filter(|object| !object.name.starts_with("VIEW") || views::is_shared(object.oid))
+            .collect())
+    }
+
+    /// Runs statements on all other nodes or none, as the object's owner unless the current user has that role's privileges.
+    fn attempt(&self, statements: &str) -> Result<(), Failure> {
+        let run = || {
+            AllNodes::connect()
+                .and_then(|nodes| nodes.map_or(Ok(()), |nodes| nodes.execute(statements, SYSTEM)))
+                .or_raise()
+        };
+        // SAFETY: a catalog lookup that accepts any OIDs.
+        let is_owner = unsafe { pg_sys::has_privs_of_role(server::current_user(), self.owner) };
+        server::with_portable_text(|| {
+            subtransaction::attempt(|| if is_owner { run() } else { server::as_user(self.owner, run) })
+        })
+    }
+}
+
+/// Retries `action` while it succeeds for some object, since they may depend on each other in any order. Returns the last failures.
+fn in_any_order(
+    mut objects: Vec<Dependent>,
+    action: impl Fn(&Dependent) -> Result<(), Failure>,
+) -> Vec<(String, Failure)> {
+    loop {
+        let (count, mut failures) = (objects.len(), Vec::new());
+        objects
+            .retain(|object| action(object).map_err(|failure| failures.push((object.name.clone(), failure))).is_err());
+        if objects.len() == count {
+            return failures;
+        }
+    }
+}
+
+/// Creates those of tables that have just been converted on the other nodes.
+pub fn share(tables: &[Oid]) -> Result<(), spi::Error> {
+    let create = |object: &Dependent| object.attempt(&operator_schemas::wrap(object.oid, object.definition.clone()));
+    for (name, failure) in in_any_order(Dependent::of(tables)?, create) {
+        pgrx::notice!("{name} stays local, because another node could not create it: {}", failure.message);
+    }
+    Ok(())
+}
+
+/// Drops those of a table that is about to become local on the other nodes. Dropping the table there reports any that remain.
+pub fn withdraw(table: Oid) -> Result<(), spi::Error> {
+    in_any_order(Dependent::of(&[table])?, |object| object.attempt(&format!("DROP {}", object.name)));
+    Ok(())
+}
