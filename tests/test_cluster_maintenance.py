@@ -132,16 +132,16 @@ def test_maintenance_reaches_all_nodes(cluster, node):
 
 
 def test_dump(cluster, node):
-    """A dump of one node says that it would lack rows. Those of all nodes together have each row once."""
+    """A dump of any node has all rows. Dumps of the nodes' own shards together have each row once."""
     def dump(server, *options, setting="off"):
         return server.run("pg_dump", *options, "-d", f"{server.dsn(user='keeper')} options='-c orochi.dump_own_shards={setting}'", check=False)
 
     for options in ((), ("--inserts",)):
-        refused = dump(cluster.servers[0], "-t", "kept.t*", *options)
-        assert refused.returncode != 0 and "only a part of distributed table" in refused.stderr
+        whole = dump(cluster.servers[0], "-t", "kept.t*", *options)
+        assert whole.returncode == 0 and whole.stdout.count("INSERT" if options else "\t") == 300
     schemas = [dump(server, "-t", "kept.t*", "--schema-only") for server in cluster.servers]
     assert all(done.returncode == 0 and "CREATE TABLE kept.t " in done.stdout for done in schemas)
-    assert sum("distributed table kept.one" in dump(server, "-t", "kept.one*").stderr for server in cluster.servers) == 2
+    assert all(dump(server, "-t", "kept.one*").stdout.count("\t") == 300 for server in cluster.servers)
     parts = [dump(server, "--data-only", "--load-via-partition-root", "-t", "kept.t_shard_*", setting="on").stdout for server in cluster.servers]
     before = ok(node, "TABLE t ORDER BY k")
     ok(node, "TRUNCATE t")

@@ -1,7 +1,9 @@
 //! The hook around statements that are not planned.
 
 use super::PREVIOUS;
-use crate::cluster::tables::{alter_table, drop_index, indexes, only, partitions, single_shard, statements};
+use crate::cluster::tables::{
+    alter_table, drop_index, dump, indexes, only, partitions, single_shard, statements, write_pause,
+};
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self, am};
@@ -33,6 +35,17 @@ pub unsafe extern "C-unwind" fn process_utility(
     // SAFETY: core's arguments.
     unsafe {
         reserve::hold();
+        let original = (*statement).utilityStmt;
+        if write_pause::may_delay(original) {
+            reserve::require();
+            write_pause::wait((*original).type_);
+        }
+        if dump::may_concern(original) {
+            reserve::require();
+            if dump::intercept(original, text) {
+                return;
+            }
+        }
         let mut statement = read_whole(statement);
         let is_subcommand = context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
         if only::may_concern((*(*statement).utilityStmt).type_) && !is_subcommand {

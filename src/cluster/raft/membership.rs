@@ -1,5 +1,10 @@
 //! Servers come and go: what `add_node` and `remove_node` do in the session that calls them, and what the other server does for it.
 
+mod admission;
+pub mod local_objects;
+
+pub use local_objects::require_no_local_objects;
+
 use super::client;
 use super::directory::{Directory, Identity};
 use super::groups;
@@ -30,8 +35,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What has to happen to tables when servers come and go. `cluster::tables` registers it.
 pub struct Tables {
-    /// Makes the tables of the cluster on a new node.
-    pub teach: fn(NodeId) -> Result<(), OrochiError>,
+    /// Raises an error if a table of a single server cannot be on several nodes.
+    pub check: fn(),
+    /// Pauses writes to reference tables until the end of the transaction. Takes the joining node if that is already in the map.
+    pub pause_writes: fn(Option<NodeId>) -> Result<(), OrochiError>,
+    /// Copies the schema and the reference tables to a joining node.
+    pub copy_schema: fn(NodeId) -> Result<(), OrochiError>,
+    /// Updates this node after it was restored from an older backup. Needs READ COMMITTED, and all nodes.
+    #[allow(dead_code, reason = "for resume_node")]
+    pub reconcile: fn() -> Result<(), OrochiError>,
+    /// Preserves the sequence positions of a node that is about to be removed.
+    pub retire: fn(NodeId) -> Result<(), OrochiError>,
     /// Keeps all nodes from changing tables until the end of the transaction.
     pub hold: fn() -> Result<(), OrochiError>,
 }
@@ -41,9 +55,11 @@ static TABLES: OnceLock<Tables> = OnceLock::new();
 /// Once, in `_PG_init`.
 pub fn set_tables(tables: Tables) {
     TABLES.get_or_init(|| tables);
+    admission::register();
+    local_objects::define_setting();
 }
 
-fn tables() -> Result<&'static Tables, OrochiError> {
+pub fn tables() -> Result<&'static Tables, OrochiError> {
     TABLES.get().ok_or_else(|| OrochiError::Internal("the tables of the cluster are not known".into()))
 }
 
@@ -54,10 +70,10 @@ pub struct Candidate {
     instance: String,
     version: String,
     /// The cluster that it belongs to.
-    cluster: Option<String>,
-    distributed: i64,
+    pub cluster: Option<String>,
+    pub distributed: i64,
     /// How it reaches the server that asks, or why it does not.
-    way: Result<Address, String>,
+    pub way: Result<Address, String>,
 }
 
 pub fn refuse(
@@ -98,6 +114,20 @@ pub fn require_superuser() -> Result<(), OrochiError> {
 pub fn connect(address: &Address, user: &str) -> Result<Remote, Failure> {
     let (port, database) = (address.port.to_string(), database::name(database::current()).unwrap_or_default());
     Remote::connect(&link::parameters(address, &port, &database, user), Instant::now() + RPC_TIMEOUT, interrupt)
+}
+
+/// A session on a node as the cluster's superuser, outside this session's transaction.
+pub fn connect_to_node(node: &map::Node) -> Result<Remote, OrochiError> {
+    let address = Address { host: node.host.clone(), port: node.port };
+    connect(&address, &own_identity(&Directory::default())?.user).map_err(|failure| {
+        let what = format!("could not connect to node {} at {address}", node.id);
+        refuse(
+            what,
+            PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
+            failure.message,
+            Some("Check orochi.cluster_health()."),
+        )
+    })
 }
 
 /// Tells two servers from each other, and from copies of themselves.
@@ -172,7 +202,7 @@ pub fn create(identity: Identity) -> Result<(), OrochiError> {
 }
 
 /// Asks the server that is to be added about itself, and refuses what cannot become a node.
-fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiError> {
+pub fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiError> {
     use PgSqlErrorCode::*;
     let what = || format!("could not add the server at {address}");
     let refuse = |detail: String, hint| refuse(what(), ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint);
@@ -240,6 +270,9 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     if candidate.distributed > 0 && !same {
         return Err(not_ready("It has distributed tables of its own.".into(), Some("Drop them there first.")));
     }
+    if map::current()?.is_none_or(|map| map.nodes.len() == 1) {
+        (tables()?.check)();
+    }
     let identity = match known {
         Some(identity) => identity,
         None => found(candidate.way.map_err(OrochiError::Internal)?, &user)?,
@@ -247,34 +280,7 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     wait_for(until, || Ok(map::current()?.map(|_| ())))?;
     credentials::ensure_role()?;
     adopt_groups()?;
-    let secret = Some(credentials::secret()?);
-    let joining = client::propose(
-        Command::AddNode { host: address.host.clone(), port: address.port },
-        MEMBERSHIP_CHANGE_TIMEOUT,
-    )?;
-    let (node, member) = match joining {
-        Outcome::Joining { node, member } => (node, member),
-        outcome => return Err(refused(outcome)),
-    };
-    let invitation = Identity { member, founder: None, secret, ..identity };
-    let text = serde_json::to_string(&invitation).map_err(|error| OrochiError::Internal(error.to_string()))?;
-    let joined = remote.query(c"SELECT orochi_internal.cluster_join($1)", &[&text], Instant::now() + RPC_TIMEOUT);
-    if let Err(failure) = joined {
-        client::propose(Command::RemoveNode { node }, MEMBERSHIP_CHANGE_TIMEOUT)?;
-        return Err(not_ready(format!("It says: {}.", failure.message), None));
-    }
-    wait_for(until, || {
-        let status = client::status(RPC_TIMEOUT)?;
-        let here = map::current()?.filter(|map| map.node(node).is_some());
-        let there = status.others.iter().find(|other| other.member == member).and_then(|other| other.heard.as_ref());
-        Ok(here.zip(there).filter(|(map, (beat, _))| beat.version >= map.version).map(|_| ()))
-    })?;
-    // It is in the map, for its tables are made as those of any node.
-    subtransaction::attempt(|| tables().and_then(|tables| (tables.teach)(node)).or_raise()).or_else(|failure| {
-        client::propose(Command::RemoveNode { node }, MEMBERSHIP_CHANGE_TIMEOUT)?;
-        failure.raise_as(format!("could not make the tables of the cluster on the server at {address}"))
-    })?;
-    Ok(node)
+    admission::Admission { remote, address }.run(identity, same)
 }
 
 /// Tells a new cluster of the groups of tables that were distributed when this server was alone.
@@ -353,7 +359,17 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
         return Err(missing());
     }
     let number = NodeId::try_from(node).map_err(|_| missing())?;
+    crate::cluster::transaction::require_settled(number)?;
     drop_unused_groups()?;
+    // Raft refuses the other cases, with a more useful error.
+    if map::current()?.is_some_and(|map| {
+        map.nodes.len() > 1
+            && map.node(number).is_some()
+            && !map.groups.values().flatten().any(|holder| *holder == number)
+    }) {
+        require_no_local_objects(number, "remove")?;
+        (tables()?.retire)(number)?;
+    }
     match client::propose(Command::RemoveNode { node: number }, MEMBERSHIP_CHANGE_TIMEOUT)? {
         Outcome::Done => Ok(()),
         outcome => Err(refused(outcome)),
@@ -393,7 +409,7 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             format!("could not remove node {node}"),
             ERRCODE_OBJECT_IN_USE,
             format!("It holds {shards} shards."),
-            Some("Drop the tables whose shards it holds."),
+            Some("Move them with orochi.drain_node()."),
         ),
         Refusal::TooLate => refuse(
             "the cluster does not know whether it has done this".into(),

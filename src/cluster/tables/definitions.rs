@@ -11,7 +11,7 @@ use crate::settings;
 use pgrx::prelude::*;
 use pgrx::{pg_sys, spi};
 
-const DEFINITIONS: &str = include_str!("definitions.sql");
+pub const DEFINITIONS: &str = include_str!("definitions.sql");
 
 /// The step of views, which need tables.
 const VIEWS: i32 = 4;
@@ -21,6 +21,7 @@ const NAMES: usize = 10;
 
 struct Definition {
     step: i32,
+    object: Option<pg_sys::Oid>,
     name: String,
     text: String,
 }
@@ -34,39 +35,32 @@ impl Definitions {
         if !settings::ddl_propagation() {
             return Ok(Self(Vec::new()));
         }
-        let found: Vec<(i64, Definition)> = server::with_portable_settings(|| {
-            Spi::connect(|client| {
-                let rows = client.select(DEFINITIONS, None, &[])?;
-                let read = |row: spi::SpiHeapTupleData| {
-                    let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
-                    let definition = Definition { step: row.get(1)?.unwrap_or(0), name: text(3)?, text: text(4)? };
-                    Ok((row.get(2)?.unwrap_or(0), definition))
-                };
-                rows.map(read).collect::<Result<_, spi::Error>>()
-            })
-        })?;
-        let is_shared = |number: i64| u32::try_from(number).is_ok_and(|oid| views::is_shared(pg_sys::Oid::from(oid)));
-        let wanted = found.into_iter().filter(|(number, found)| found.step != VIEWS || is_shared(*number));
-        let with_operators = |(number, found): (i64, Definition)| match u32::try_from(number) {
-            Ok(oid) => Definition { text: operator_schemas::wrap(oid.into(), found.text), ..found },
-            Err(_) => found,
+        let read = |row: spi::SpiHeapTupleData| {
+            let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(pg_sys::Oid::from);
+            let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
+            Ok(Definition { step: row.get(1)?.unwrap_or(0), object, name: text(3)?, text: text(4)? })
         };
-        Ok(Self(wanted.map(with_operators).collect()))
+        let all = || Spi::connect(|client| client.select(DEFINITIONS, None, &[])?.map(read).collect::<Result<_, _>>());
+        server::with_portable_settings(all).map(Self)
     }
 
-    /// Makes on a node what can be made there, in whatever order they need each other.
-    pub fn make_on(&mut self, node: NodeId, before_tables: bool) {
+    /// Creates on a node what can be created there, in whatever order they depend on each other; true if there was anything.
+    pub fn create_on(&mut self, node: NodeId, before_tables: bool) -> bool {
+        let initial = self.0.len();
         loop {
             let before = self.0.len();
-            self.0.retain(|wanted| before_tables && wanted.step == VIEWS || !wanted.make_on(node));
-            if [0, before].contains(&self.0.len()) {
-                return;
+            self.0.retain(|wanted| {
+                before_tables && wanted.step == VIEWS || !wanted.is_shared() || !wanted.create_on(node)
+            });
+            if self.0.len() == before {
+                return before < initial;
             }
         }
     }
 
     /// Says what the node does without.
-    pub fn report(self, node: NodeId) {
+    pub fn report(mut self, node: NodeId) {
+        self.0.retain(Definition::is_shared);
         let names: Vec<_> = self.0.iter().take(NAMES).map(|wanted| wanted.name.as_str()).collect();
         if !names.is_empty() {
             let more = if self.0.len() > NAMES { ", and others" } else { "" };
@@ -79,10 +73,16 @@ impl Definitions {
 }
 
 impl Definition {
+    fn is_shared(&self) -> bool {
+        self.step != VIEWS || self.object.is_some_and(views::is_shared)
+    }
+
     /// Whether the node has it now. It may have had it before.
-    fn make_on(&self, node: NodeId) -> bool {
+    fn create_on(&self, node: NodeId) -> bool {
         use PgSqlErrorCode::*;
-        let text = format!("SET LOCAL check_function_bodies = off; {}", self.text);
+        let text =
+            self.object.map_or_else(|| self.text.clone(), |object| operator_schemas::wrap(object, self.text.clone()));
+        let text = format!("SET LOCAL check_function_bodies = off; {text}");
         let tried = subtransaction::attempt(|| {
             connection::to(node).and_then(|link| run_on(&link, &text, SYSTEM)).or_raise();
         });

@@ -4,13 +4,13 @@ WITH schemas AS (
     SELECT n.* FROM pg_namespace n WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')
         AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_namespace'::regclass AND e.objid = n.oid AND e.deptype = 'e')
 ),
-objects (step, number, name, class, target, definition, owner, acl) AS (
+objects (step, number, name, class, target, definition, owner) AS (
     SELECT 1, n.oid::bigint, 'schema ' || quote_ident(n.nspname), 'pg_namespace'::regclass, 'SCHEMA ' || quote_ident(n.nspname),
-        format('CREATE SCHEMA IF NOT EXISTS %I', n.nspname), n.nspowner, n.nspacl FROM schemas n
+        format('CREATE SCHEMA IF NOT EXISTS %I', n.nspname), n.nspowner FROM schemas n
     UNION ALL SELECT 3, c.oid::bigint, 'collation ' || c.oid::regcollation, 'pg_collation'::regclass, 'COLLATION ' || c.oid::regcollation,
         format('CREATE COLLATION %s (%s, PROVIDER = %s, DETERMINISTIC = %s)', c.oid::regcollation,
             coalesce('LOCALE = ' || quote_literal(coalesce(to_jsonb(c) ->> 'colllocale', to_jsonb(c) ->> 'colliculocale')), format('LC_COLLATE = %L, LC_CTYPE = %L', c.collcollate, c.collctype)),
-            CASE c.collprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END, CASE WHEN c.collisdeterministic THEN 'true' ELSE 'false' END), c.collowner, NULL
+            CASE c.collprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END, CASE WHEN c.collisdeterministic THEN 'true' ELSE 'false' END), c.collowner
         FROM pg_collation c JOIN schemas n ON n.oid = c.collnamespace
     UNION ALL SELECT 3, t.oid::bigint, 'type ' || t.oid::regtype, 'pg_type'::regclass, 'TYPE ' || t.oid::regtype, CASE t.typtype
             WHEN 'e' THEN format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
@@ -25,7 +25,7 @@ objects (step, number, name, class, target, definition, owner, acl) AS (
             WHEN 'r' THEN (SELECT concat(format('CREATE TYPE %s AS RANGE (SUBTYPE = %s, SUBTYPE_OPCLASS = %I.%I, MULTIRANGE_TYPE_NAME = %s', t.oid::regtype, r.rngsubtype::regtype,
                     s.nspname, o.opcname, r.rngmultitypid::regtype), ', COLLATION = ' || nullif(r.rngcollation, 0)::regcollation, ', SUBTYPE_DIFF = ' || nullif(r.rngsubdiff::oid, 0)::regproc, ')')
                 FROM pg_range r JOIN pg_opclass o ON o.oid = r.rngsubopc JOIN pg_namespace s ON s.oid = o.opcnamespace WHERE r.rngtypid = t.oid AND r.rngcanonical = 0)
-        END, t.typowner, t.typacl
+        END, t.typowner
         FROM pg_type t JOIN schemas n ON n.oid = t.typnamespace
         WHERE t.typtype IN ('e', 'd', 'r') OR t.typtype = 'c' AND (SELECT relkind = 'c' FROM pg_class c WHERE c.oid = t.typrelid)
     UNION ALL SELECT 3, p.oid::bigint, 'function ' || p.oid::regprocedure, 'pg_proc'::regclass, 'ROUTINE ' || p.oid::regprocedure, CASE WHEN p.prokind <> 'a' THEN pg_get_functiondef(p.oid) ELSE
@@ -37,36 +37,51 @@ objects (step, number, name, class, target, definition, owner, acl) AS (
                 'MSFUNC = ' || nullif(a.aggmtransfn::oid, 0)::regproc, 'MINVFUNC = ' || nullif(a.aggminvtransfn::oid, 0)::regproc,
                 CASE WHEN a.aggmtransfn <> 0 THEN concat('MSTYPE = ', a.aggmtranstype::regtype, ', MSSPACE = ', a.aggmtransspace, ', MINITCOND = ' || quote_literal(a.aggminitval)) END,
                 'MFINALFUNC = ' || nullif(a.aggmfinalfn::oid, 0)::regproc, CASE WHEN a.aggmfinalextra THEN 'MFINALFUNC_EXTRA' END, CASE WHEN a.aggkind = 'h' THEN 'HYPOTHETICAL' END,
-                'PARALLEL = ' || CASE p.proparallel WHEN 's' THEN 'SAFE' WHEN 'r' THEN 'RESTRICTED' ELSE 'UNSAFE' END)) FROM pg_aggregate a WHERE a.aggfnoid = p.oid) END, p.proowner, p.proacl
+                'PARALLEL = ' || CASE p.proparallel WHEN 's' THEN 'SAFE' WHEN 'r' THEN 'RESTRICTED' ELSE 'UNSAFE' END)) FROM pg_aggregate a WHERE a.aggfnoid = p.oid) END, p.proowner
         FROM pg_proc p JOIN schemas n ON n.oid = p.pronamespace
     UNION ALL SELECT 3, o.oid::bigint, 'operator ' || o.oid::regoperator, 'pg_operator'::regclass, 'OPERATOR ' || o.oid::regoperator,
         format('CREATE OPERATOR %I.%s (%s)', n.nspname, o.oprname, concat_ws(', ', 'FUNCTION = ' || o.oprcode, 'LEFTARG = ' || nullif(o.oprleft, 0)::regtype, 'RIGHTARG = ' || nullif(o.oprright, 0)::regtype,
             (SELECT format('COMMUTATOR = OPERATOR(%I.%s)', s.nspname, c.oprname) FROM pg_operator c JOIN pg_namespace s ON s.oid = c.oprnamespace WHERE c.oid = o.oprcom),
             (SELECT format('NEGATOR = OPERATOR(%I.%s)', s.nspname, c.oprname) FROM pg_operator c JOIN pg_namespace s ON s.oid = c.oprnamespace WHERE c.oid = o.oprnegate),
             'RESTRICT = ' || nullif(o.oprrest::oid, 0)::regproc, 'JOIN = ' || nullif(o.oprjoin::oid, 0)::regproc, CASE WHEN o.oprcanhash THEN 'HASHES' END, CASE WHEN o.oprcanmerge THEN 'MERGES' END)),
-        o.oprowner, NULL
+        o.oprowner
         FROM pg_operator o JOIN schemas n ON n.oid = o.oprnamespace WHERE o.oprcode <> 0
-    UNION ALL SELECT 4, c.oid::bigint, 'view ' || c.oid::regclass, 'pg_class'::regclass, 'TABLE ' || c.oid::regclass,
-        concat('CREATE OR REPLACE VIEW ', c.oid::regclass, ' WITH (' || array_to_string(c.reloptions, ', ') || ')', ' AS ', rtrim(pg_get_viewdef(c.oid), ';')), c.relowner, c.relacl
+    UNION ALL SELECT 4, c.oid::bigint, 'view ' || c.oid::regclass, 'pg_class'::regclass, 'VIEW ' || c.oid::regclass,
+        concat('CREATE OR REPLACE VIEW ', c.oid::regclass, ' WITH (' || array_to_string(c.reloptions, ', ') || ')', ' AS ', rtrim(pg_get_viewdef(c.oid), ';'),
+            (SELECT string_agg(format('; ALTER VIEW %s ALTER %I SET DEFAULT %s', c.oid::regclass, a.attname, pg_get_expr(d.adbin, c.oid)), '' ORDER BY a.attnum)
+                FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE d.adrelid = c.oid),
+            (SELECT string_agg('; ' || pg_get_triggerdef(g.oid), '' ORDER BY g.tgname) FROM pg_trigger g WHERE g.tgrelid = c.oid)), c.relowner
         FROM pg_class c JOIN schemas n ON n.oid = c.relnamespace WHERE c.relkind = 'v'
 )
-SELECT 0 AS step, r.oid::bigint AS number, 'role ' || quote_ident(r.rolname) AS name, concat(format('CREATE ROLE %I', r.rolname), CASE WHEN r.rolsuper THEN ' SUPERUSER' END,
-        CASE WHEN r.rolcreatedb THEN ' CREATEDB' END, CASE WHEN r.rolcreaterole THEN ' CREATEROLE' END, CASE WHEN NOT r.rolinherit THEN ' NOINHERIT' END, CASE WHEN r.rolcanlogin THEN ' LOGIN' END,
-        CASE WHEN r.rolreplication THEN ' REPLICATION' END, CASE WHEN r.rolbypassrls THEN ' BYPASSRLS' END, ' CONNECTION LIMIT ' || nullif(r.rolconnlimit, -1),
-        ' PASSWORD ' || quote_literal(r.rolpassword), ' VALID UNTIL ' || quote_literal(r.rolvaliduntil)) AS definition
+-- A role that the node already has gets the same attributes, except for a superuser's password, with which nodes may log in.
+SELECT 0 AS step, r.oid::bigint AS number, 'role ' || quote_ident(r.rolname) AS name, concat(
+        format('DO %L; ', format('BEGIN IF to_regrole(%L) IS NULL THEN CREATE ROLE %I PASSWORD %L; END IF; END', quote_ident(r.rolname), r.rolname, r.rolpassword)),
+        format('ALTER ROLE %I CONNECTION LIMIT %s', r.rolname, r.rolconnlimit),
+        (SELECT string_agg(CASE WHEN is_set THEN ' ' ELSE ' NO' END || attribute, '') FROM (VALUES ('SUPERUSER', r.rolsuper), ('CREATEDB', r.rolcreatedb), ('CREATEROLE', r.rolcreaterole),
+            ('INHERIT', r.rolinherit), ('LOGIN', r.rolcanlogin), ('REPLICATION', r.rolreplication), ('BYPASSRLS', r.rolbypassrls)) a (attribute, is_set)),
+        CASE WHEN NOT r.rolsuper THEN ' PASSWORD ' || quote_literal(r.rolpassword) END, ' VALID UNTIL ' || quote_literal(r.rolvaliduntil)) AS definition
     FROM pg_authid r WHERE r.oid >= 16384 AND r.rolname !~ '^pg_' AND r.rolname <> 'orochi_node'
-UNION ALL SELECT 0, 5000000000 + m.member::bigint, format('membership of %I in %I', pg_get_userbyid(m.member), pg_get_userbyid(m.roleid)),
-        format('GRANT %I TO %I', pg_get_userbyid(m.roleid), pg_get_userbyid(m.member)) || CASE WHEN m.admin_option THEN ' WITH ADMIN OPTION' ELSE '' END
-    FROM pg_auth_members m WHERE m.member >= 16384
-UNION ALL SELECT 0, 10000000000 + s.setrole::bigint, 'settings of role ' || quote_ident(pg_get_userbyid(s.setrole)), (SELECT string_agg(format('ALTER ROLE %I SET %s TO %s', pg_get_userbyid(s.setrole),
-            v.name, CASE WHEN v.name IN ('search_path', 'temp_tablespaces', 'session_preload_libraries', 'local_preload_libraries') THEN v.value ELSE quote_literal(v.value) END), '; ')
-        FROM (SELECT split_part(o, '=', 1), substr(o, strpos(o, '=') + 1) FROM unnest(s.setconfig) o) v (name, value))
-    FROM pg_db_role_setting s WHERE s.setrole >= 16384 AND s.setdatabase = 0
+UNION ALL SELECT 0, 5000000000 + m.member::bigint, format('membership of %s in %s', m.member::regrole, m.roleid::regrole),
+        concat(format('GRANT %s TO %s', m.roleid::regrole, m.member::regrole), ' WITH ' || nullif(concat_ws(', ', CASE WHEN bool_or(m.admin_option) THEN 'ADMIN OPTION' END,
+            'INHERIT ' || bool_or((to_jsonb(m) -> 'inherit_option')::bool), 'SET ' || bool_or((to_jsonb(m) -> 'set_option')::bool)), ''))
+    FROM pg_auth_members m WHERE m.member >= 16384 GROUP BY m.member, m.roleid
+UNION ALL SELECT 0, 10000000000 + s.setrole::bigint, format('setting %s of %s', v.name, t.target), format('ALTER %s SET %I TO %s', t.target, v.name,
+        -- These lists are stored as identifiers, of which an empty one cannot be written in SQL.
+        CASE WHEN v.name IN ('search_path', 'temp_tablespaces', 'session_preload_libraries', 'local_preload_libraries')
+            THEN coalesce((SELECT string_agg(quote_literal(coalesce(replace(item[1], '""', '"'), item[2])), ', ')
+                FROM regexp_matches(v.value, '"((?:[^"]|"")*)"|([^", ]+)', 'g') item), quote_literal(''))
+            ELSE quote_literal(v.value) END)
+    FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase,
+        concat('ROLE ', coalesce(nullif(s.setrole, 0)::regrole::text, 'ALL'), ' IN DATABASE ' || quote_ident(d.datname)) t (target),
+        LATERAL (SELECT split_part(o, '=', 1), substr(o, strpos(o, '=') + 1) FROM unnest(s.setconfig) o) v (name, value)
+    WHERE s.setdatabase = 0 OR d.datname = current_database()
+UNION ALL SELECT 1, 15000000000, 'database ' || quote_ident(d.datname),
+        format('ALTER DATABASE %1$I OWNER TO %2$s; ALTER DATABASE %1$I CONNECTION LIMIT %3$s', d.datname, d.datdba::regrole, d.datconnlimit)
+    FROM pg_database d WHERE d.datname = current_database()
 UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname)
     FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname NOT IN ('plpgsql', 'orochi')
-UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, format('; ALTER %s OWNER TO %I', o.target, pg_get_userbyid(o.owner)), CASE WHEN o.acl IS NOT NULL THEN format('; REVOKE ALL ON %s FROM PUBLIC', o.target) END,
-        (SELECT string_agg(format('; GRANT %s ON %s TO %s%s', a.privilege_type, o.target, CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(a.grantee)) END,
-            CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' ELSE '' END), '') FROM aclexplode(o.acl) a WHERE a.grantee <> o.owner))
+UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, format('; ALTER %s OWNER TO %I', o.target, pg_get_userbyid(o.owner)),
+        (SELECT format('; COMMENT ON %s IS %L', o.target, d.description) FROM pg_description d WHERE d.classoid = o.class AND d.objoid = o.number::oid AND d.objsubid = 0))
     FROM objects o WHERE o.definition IS NOT NULL
         AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = o.class AND e.objid = o.number::oid AND e.deptype IN ('e', 'i'))
 ORDER BY step, number

@@ -2,10 +2,13 @@
 //!
 //! A migration tool would take each shard for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
 //! Two kinds of query get a filter: those that read `pg_constraint.contype` but not `conparentid`, and those that return nothing but
-//! table names from `pg_class` and `pg_namespace`. pg_dump and psql read the columns about partitions, and see everything.
+//! table names from `pg_class` and `pg_namespace`. psql reads the columns about partitions, and sees everything. [`dump`] handles pg_dump.
 
+use super::dump;
 use crate::partitioning::convert::done;
 use crate::pg::compat::pointers;
+use crate::pg::error::OrRaise;
+use crate::pg::node::Ref;
 use crate::pg::{constraints, select, server, stack};
 use pgrx::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry};
 use std::ffi::{CStr, CString};
@@ -14,7 +17,7 @@ use std::ptr::{null, null_mut};
 const DISTRIBUTED_TABLES: &str =
     "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference'";
 
-/// Whether a query reads one of the two catalogs, or has a subquery in FROM. Raises nothing.
+/// Whether a query reads one of the two catalogs, has a subquery in FROM, or may belong to a dump. Raises nothing.
 ///
 /// # Safety
 /// `query` must be a rewritten query.
@@ -25,11 +28,12 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
         else {
             return false;
         };
-        (0..entries.length as usize).any(|index| {
-            let entry = &*(*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
-            entry.rtekind == RTEKind::RTE_SUBQUERY
-                || [constraints::CATALOG.into(), pg_sys::RelationRelationId].contains(&entry.relid)
-        })
+        dump::has_begun()
+            || (0..entries.length as usize).any(|index| {
+                let entry = &*(*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
+                entry.rtekind == RTEKind::RTE_SUBQUERY
+                    || [constraints::CATALOG.into(), pg_sys::RelationRelationId].contains(&entry.relid)
+            })
     }
 }
 
@@ -40,7 +44,11 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn hide_shards(query: *mut Query) {
     // SAFETY: the planner hook's query is rewritten, and is the planner's own copy.
-    unsafe { add_filters(query) }
+    unsafe {
+        if !dump::catalog::rewrite(Ref::of(query)).or_raise() {
+            add_filters(query);
+        }
+    }
 }
 
 /// # Safety

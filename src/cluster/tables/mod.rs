@@ -25,7 +25,7 @@ mod ddl_propagation;
 mod definitions;
 mod dependents;
 pub mod drop_index;
-mod dump;
+pub mod dump;
 mod elsewhere;
 pub mod error_names;
 mod foreign_keys;
@@ -65,14 +65,14 @@ mod value;
 mod views;
 mod waiting;
 
-use crate::cluster::raft;
 use crate::partitioning::obstacles::Aim;
 
 pub use ddl_propagation::{AllNodes, here};
+pub use schema_sync::write_pause;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {
-    raft::set_tables(raft::Tables { teach: schema_sync::sync_node, hold: || AllNodes::begin().map(drop) });
+    schema_sync::register();
     crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
     new_tables::register();

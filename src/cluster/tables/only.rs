@@ -24,7 +24,11 @@ pub unsafe extern "C-unwind" fn include_shards(statement: *mut PlannedStmt) -> *
     unsafe {
         let node = (*statement).utilityStmt;
         // A dump of a single server creates an index ON ONLY the table, and then attaches the index of each shard.
-        if is_internal || with_only(node).is_empty() || creates_index(node) && !matches!(map::current(), Ok(Some(_))) {
+        let is_restored = || with_only(node).iter().any(|name| super::dump::is_restored(named::relation(*name)));
+        if is_internal
+            || with_only(node).is_empty()
+            || creates_index(node) && !matches!(map::current(), Ok(Some(_))) && !is_restored()
+        {
             return statement;
         }
         let copy = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();

@@ -4,7 +4,7 @@
 //! returns 1, 1025, 2049 on node 1 and 2, 1026, 2050 on node 2. A security label records the increment and start that the user declared.
 //! Version 0.2.0-dev wrote no label; its shared sequences are recognized by the table that owns them.
 
-use super::ddl_propagation::{AllNodes, ask_rows, run_on};
+use super::ddl_propagation::{AllNodes, ask, run_on};
 use super::maintenance::name_of;
 use super::{SYSTEM, named};
 use crate::cluster::connection::Link;
@@ -28,6 +28,15 @@ const USED: &str = "SELECT array_agg(seqrelid ORDER BY seqrelid) FROM pg_sequenc
     SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1 AND deptype IN ('a', 'i')
     UNION SELECT d.refobjid FROM pg_attrdef a JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid
         WHERE a.adrelid = $1 AND d.refclassid = 'pg_class'::regclass)";
+
+/// For each numeric column that owns sequence `$1` or uses it in a default, a query for aggregate `$2` of its values.
+const COLUMN_QUERIES: &str = "SELECT array_agg(format('SELECT %1$s(%2$I)::int8 FROM %3$s WHERE %2$I BETWEEN %4$s AND %5$s', $2, a.attname, c.oid::regclass, s.seqmin, s.seqmax))
+    FROM pg_sequence s, pg_attribute a JOIN pg_type t ON t.oid = a.atttypid JOIN pg_class c ON c.oid = a.attrelid
+    WHERE s.seqrelid = $1 AND t.typcategory = 'N' AND c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relpersistence <> 't'
+        AND c.relnamespace <> 'orochi_internal'::regnamespace AND (a.attrelid, a.attnum) IN (
+            SELECT refobjid, refobjsubid FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = $1 AND deptype IN ('a', 'i')
+            UNION SELECT f.adrelid, f.adnum FROM pg_attrdef f JOIN pg_depend d ON d.classid = f.tableoid AND d.objid = f.oid
+                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = $1)";
 
 /// The types of sequences, each with its stride: the number of copies that can be interleaved.
 const TYPES: [(Oid, &str, i64); 3] =
@@ -155,26 +164,71 @@ impl Sequence {
         }
     }
 
+    /// The increment and start that the user declared.
+    pub fn declared(&self) -> (i64, i64) {
+        (self.declared.increment, self.declared.start)
+    }
+
+    /// The declared sequence's next value after a `last_value` and `is_called`.
+    fn after(&self, (last, is_called): (i64, bool)) -> i128 {
+        i128::from(last) + if is_called { i128::from(self.declared.increment) } else { 0 }
+    }
+
+    fn furthest(&self, one: (i64, bool), other: (i64, bool)) -> (i64, bool) {
+        if (self.after(other) > self.after(one)) == (self.declared.increment > 0) { other } else { one }
+    }
+
+    /// The furthest `last_value` and `is_called` of this node and the given ones. Does not block `nextval`.
+    pub fn position<'a>(&self, others: impl Iterator<Item = &'a Link>) -> (i64, bool) {
+        let query = format!("SELECT pg_catalog.concat_ws(' ', last_value, is_called) FROM {}", self.name);
+        let parse = |text: Option<String>| {
+            let parts = text.as_deref().and_then(|text| text.split_once(' '));
+            let position = parts.and_then(|(last, is_called)| Some((last.parse().ok()?, is_called == "t")));
+            position
+                .ok_or_else(|| OrochiError::Internal(format!("unexpected state of sequence {}: {text:?}", self.name)))
+                .or_raise()
+        };
+        let others = others.map(|link| parse(ask(link, &query, &[]).or_raise().pop()));
+        others.fold(parse(done(one(&query, &[]))), |one, other| self.furthest(one, other))
+    }
+
+    /// `position`, or the furthest value in the numeric columns that the sequence fills. Reads those columns on all nodes.
+    pub fn position_in_columns(&self, position: (i64, bool)) -> (i64, bool) {
+        let aggregate = if self.declared.increment > 0 { "max" } else { "min" };
+        let queries =
+            done(select::one::<Vec<String>>(COLUMN_QUERIES, &[self.oid.into(), aggregate.into()])).unwrap_or_default();
+        let values = queries.iter().filter_map(|query| done(select::one::<i64>(query, &[])));
+        values.fold(position, |position, value| self.furthest(position, (value, true)))
+    }
+
+    /// A statement that blocks `nextval` until the transaction ends.
+    fn lock(&self) -> String {
+        format!("ALTER SEQUENCE {} CACHE {}", self.name, self.cache)
+    }
+
+    /// The statements that move a node's copy beyond a position, unless it is there already.
+    pub fn advance(&self, node: NodeId, position: (i64, bool)) -> String {
+        let next = self.declared.first_of_node(self.after(position), node, self.stride);
+        let within = next.clamp(*self.bounds.start(), *self.bounds.end());
+        let (lock, name, literal, is_exhausted) =
+            (self.lock(), &self.name, pgrx::spi::quote_literal(&self.name), within != next);
+        let before = if self.declared.increment > 0 { "<" } else { ">" };
+        format!(
+            "{lock}; SELECT (SELECT moved FROM pg_catalog.setval({literal}, {within}, {is_exhausted}) moved) FROM {name} WHERE last_value {before} {next}"
+        )
+    }
+
     /// The first value beyond all that this node and the given ones have returned. Blocks `nextval` there until the transaction ends.
     fn next_value<'a>(&self, others: impl Iterator<Item = &'a Link>) -> i128 {
-        let Self { name, cache, declared: Declared { increment, start }, .. } = self;
-        let lock = format!("ALTER SEQUENCE {name} CACHE {cache}");
-        let query = format!("SELECT last_value, is_called FROM {name}");
-        let next = |last: i64, is_called: bool| i128::from(last) + if is_called { i128::from(*increment) } else { 0 };
-        ddl::execute(&lock);
-        let (last, is_called) = done(pgrx::Spi::get_two::<i64, bool>(&query));
-        others.fold(next(last.unwrap_or(*start), is_called == Some(true)), |furthest, link| {
-            let row = run_on(link, &lock, SYSTEM).and_then(|()| ask_rows(link, &query, &[])).or_raise().concat();
-            let Some(last) = row.first().and_then(|last| last.parse().ok()) else {
-                OrochiError::Internal(format!(
-                    "unexpected state of sequence {name} on node {}: {row:?}",
-                    link.node().id
-                ))
-                .raise()
-            };
-            let theirs = next(last, row.last().is_some_and(|is_called| is_called == "t"));
-            if *increment > 0 { furthest.max(theirs) } else { furthest.min(theirs) }
-        })
+        ddl::execute(&self.lock());
+        self.after(self.position(others.inspect(|link| run_on(link, &self.lock(), SYSTEM).or_raise())))
+    }
+
+    /// Interleaves the copy on a joining node. The other copies already skip its values, and are not locked.
+    pub fn extend_to(&self, nodes: &AllNodes, joining: &Link) {
+        let node = joining.node().id;
+        let next = self.after(self.position(nodes.others().map(|link| &**link).filter(|link| link.node().id != node)));
+        run_on(joining, &self.interleaved(node, next).join("; "), SYSTEM).or_raise();
     }
 
     fn alter(&self, increment: i128, start: i128, next: i128) -> String {
@@ -283,7 +337,7 @@ pub fn is_sequence(relation: Oid) -> bool {
     unsafe { pg_sys::get_rel_relkind(relation) as u8 == pg_sys::RELKIND_SEQUENCE }
 }
 
-fn has_label(sequence: Oid) -> bool {
+pub fn has_label(sequence: Oid) -> bool {
     label::get(sequence, 0, PROVIDER).is_some()
 }
 
@@ -329,27 +383,36 @@ pub fn used_by(table: Oid) -> Vec<Oid> {
     done(server::with_system_names(|| select::one(USED, &[table.into()]))).unwrap_or_default()
 }
 
-/// The sequences that have a label.
-pub fn labeled() -> Vec<Oid> {
-    let query = "SELECT array_agg(objoid) FROM pg_seclabel WHERE provider = 'orochi_sequence'";
-    done(server::with_system_names(|| select::one(query, &[]))).unwrap_or_default()
+/// All shared sequences.
+pub fn shared() -> Vec<Oid> {
+    let query = "SELECT array_agg(seqrelid ORDER BY seqrelid) FROM pg_sequence";
+    let all: Vec<Oid> = done(server::with_system_names(|| select::one(query, &[]))).unwrap_or_default();
+    all.into_iter().filter(|sequence| is_shared(*sequence)).collect()
+}
+
+/// Shares a sequence, unless it is shared already.
+pub fn share(nodes: &AllNodes, sequence: Oid) {
+    if !is_shared(sequence) {
+        export_one(nodes, sequence, None).interleave(nodes, |_| false);
+    }
 }
 
 /// Creates the sequences that a table needs on the other nodes, and returns those that are new there. The caller has to interleave them.
 #[must_use]
 pub fn export(nodes: &AllNodes, table: Oid) -> Vec<Sequence> {
-    let export = |oid| {
-        server::require_owner_of(oid);
-        let sequence = Sequence::read(oid);
-        // SAFETY: a catalog lookup for a relation that exists.
-        if unsafe { pg_sys::get_rel_persistence(oid) } as u8 == pg_sys::RELPERSISTENCE_TEMP {
-            let what = format!("cannot share temporary sequence {} between nodes", sequence.name);
-            OrochiError::Unsupported { what, hint: Some("Use a permanent sequence.") }.raise();
-        }
-        nodes.others().for_each(|link| sequence.create_on(link, |owner| owner == table));
-        sequence
-    };
-    used_by(table).into_iter().filter(|sequence| !is_shared(*sequence)).map(export).collect()
+    used_by(table).into_iter().filter(|oid| !is_shared(*oid)).map(|oid| export_one(nodes, oid, Some(table))).collect()
+}
+
+fn export_one(nodes: &AllNodes, oid: Oid, table: Option<Oid>) -> Sequence {
+    server::require_owner_of(oid);
+    let sequence = Sequence::read(oid);
+    // SAFETY: a catalog lookup for a relation that exists.
+    if unsafe { pg_sys::get_rel_persistence(oid) } as u8 == pg_sys::RELPERSISTENCE_TEMP {
+        let what = format!("cannot share temporary sequence {} between nodes", sequence.name);
+        OrochiError::Unsupported { what, hint: Some("Use a permanent sequence.") }.raise();
+    }
+    nodes.others().for_each(|link| sequence.create_on(link, |owner| Some(owner) == table));
+    sequence
 }
 
 /// The table in the OWNED BY clause of sequence options; null if there is none.

@@ -10,8 +10,8 @@ use super::new_tables::NewTable;
 use super::objects::{self, Definition};
 use super::sequence_statements::{self, Effect};
 use super::{
-    adapt, added, database, dump, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped,
-    schema_sync, sequences, table_ddl, waiting,
+    adapt, added, database, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped, schema_sync,
+    sequences, table_ddl, waiting,
 };
 use crate::cluster::map;
 use crate::partitioning::convert::done;
@@ -126,7 +126,7 @@ pub unsafe extern "C-unwind" fn before(
         if ddl_propagation::is_here() || is_subcommand {
             return pending(None, Vec::new());
         }
-        dump::check(node).and_then(|()| database::check(node)).and_then(|()| local_use::check(node)).or_raise();
+        database::check(node).and_then(|()| local_use::check(node)).or_raise();
         let named = Named::by(node);
         let sequences = sequence_statements::effects(node, &named.local);
         let task = task(statement, text, context, named).filter(|task| {

@@ -35,6 +35,9 @@ pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
 impl Target {
     /// The table has to stay open while the result is used.
     pub fn new(table: Rel, distribution: &Distribution) -> Result<Self, OrochiError> {
+        if *distribution == Distribution::Reference {
+            crate::cluster::tables::write_pause::enter_gate();
+        }
         let missing =
             || OrochiError::Internal(format!("the cluster map has no placement for table \"{}\"", table.name()));
         let map = map::current()?.ok_or_else(missing)?;

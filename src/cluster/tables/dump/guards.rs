@@ -1,0 +1,130 @@
+//! Refuses dumps that would hold a part of the database, or rows from different snapshots.
+
+use super::{Layout, layout, transaction_start};
+use crate::cluster::definition::{self, Distribution};
+use crate::cluster::map;
+use crate::cluster::raft::membership::local_objects;
+use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::tables::ddl_propagation::{AllNodes, ask, is_here};
+use crate::cluster::tables::{maintenance::name_of, named};
+use crate::pg::compat::pointers;
+use crate::pg::error::OrochiError;
+use crate::pg::{OpenRel, partition, server, session_settings};
+use crate::settings;
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
+use std::cell::Cell;
+use std::ffi::CStr;
+
+/// pg_dump calls this function only when it dumps the data of the whole database.
+const WHOLE_DATABASE: &str = "orochi_internal.jobs_to_dump()";
+
+thread_local! {
+    /// The start time of the last transaction that imported a snapshot.
+    static IMPORTED: Cell<Option<TimestampTz>> = const { Cell::new(None) };
+}
+
+pub fn unsupported(what: String, detail: &str, hint: &'static str) -> OrochiError {
+    let sqlstate = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
+    OrochiError::NotDone { what, sqlstate, detail: detail.into(), hint: Some(hint) }
+}
+
+/// Called before SET TRANSACTION SNAPSHOT.
+pub fn note_imported_snapshot() {
+    IMPORTED.set(Some(transaction_start()));
+    // The first query would replace the snapshot with a cluster-wide one, which a single node does not need.
+    if matches!(map::current(), Ok(Some(map)) if map.nodes.len() == 1) {
+        server::set_for_transaction(c"orochi.consistent_reads", c"off");
+    }
+}
+
+/// Decides how the dump that begins in this transaction sees the database.
+pub fn choose_layout() -> Result<Layout, OrochiError> {
+    let map = map::current().ok().flatten().filter(|_| !settings::dump_own_shards() && !server::binary_upgrade());
+    match map {
+        Some(map) if map.nodes.len() == 1 => Ok(Layout::Logical),
+        Some(_) if !server::in_recovery() => require_one_snapshot().map(|()| Layout::Logical),
+        _ => Ok(Layout::Physical),
+    }
+}
+
+fn require_one_snapshot() -> Result<(), OrochiError> {
+    // SAFETY: reads a variable of this process.
+    let has_exported = unsafe { pg_sys::XactHasExportedSnapshots() };
+    let (detail, hint) = if has_exported || IMPORTED.get() == Some(transaction_start()) {
+        ("An exported snapshot covers one node only.", "Run pg_dump without --jobs and --snapshot.")
+    } else if snapshot::isolation() != Isolation::Transaction {
+        ("Only REPEATABLE READ has one snapshot for all nodes.", "Run pg_dump without --serializable-deferrable.")
+    } else if !settings::consistent_reads() {
+        ("orochi.consistent_reads is off.", "Set PGOPTIONS='-c orochi.consistent_reads=on'.")
+    } else {
+        return Ok(());
+    };
+    Err(unsupported("cannot dump all nodes from one snapshot".into(), detail, hint))
+}
+
+/// # Safety
+/// `node` must be a valid utility statement.
+pub unsafe fn check_statement(node: *mut Node, text: &CStr) -> Result<(), OrochiError> {
+    if settings::dump_own_shards() || server::binary_upgrade() || is_here() {
+        return Ok(());
+    }
+    if layout() == Some(Layout::Logical) {
+        return if text.to_string_lossy().contains(WHOLE_DATABASE) { check_other_nodes() } else { Ok(()) };
+    }
+    let check_shard = |shard| definition::table_of_shard(shard).map_or(Ok(()), require_all_shards);
+    // SAFETY: the tag proves each cast, and the query of a cursor is analysed.
+    unsafe {
+        match (*node).type_ {
+            NodeTag::T_CopyStmt => {
+                let copy = &*node.cast::<pg_sys::CopyStmt>();
+                if copy.is_from || copy.relation.is_null() {
+                    Ok(())
+                } else {
+                    check_shard(named::relation(copy.relation))
+                }
+            }
+            // With --inserts.
+            NodeTag::T_DeclareCursorStmt => {
+                let cursor = &*node.cast::<pg_sys::DeclareCursorStmt>();
+                let is_dump = CStr::from_ptr(cursor.portalname) == c"_pg_dump_cursor";
+                let entries = pointers::<pg_sys::RangeTblEntry>((*cursor.query.cast::<pg_sys::Query>()).rtable);
+                entries.into_iter().filter(|_| is_dump).try_for_each(|entry| check_shard((*entry).relid))
+            }
+            // pg_dump locks every table that it dumps, even one without a local shard. The name catches versions with unknown queries.
+            NodeTag::T_LockStmt if layout().is_some() || session_settings::equals(c"application_name", c"pg_dump") => {
+                let names = pointers((*node.cast::<pg_sys::LockStmt>()).relations);
+                names.into_iter().try_for_each(|name| require_all_shards(named::relation(name)))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
+    let Some(Distribution::Hash { shards, .. }) = Distribution::of(table) else { return Ok(()) };
+    let here = partition::own(OpenRel::table(table, pg_sys::AccessShareLock).rel()).len();
+    if here >= shards as usize || !definition::has_own_shards(table) {
+        return Ok(());
+    }
+    Err(unsupported(
+        format!(
+            "a dump of this server would have only a part of distributed table {}",
+            name_of(table).unwrap_or_default()
+        ),
+        &format!("The server has {here} of its {shards} shards."),
+        "Dump the table itself on the primary of a running node. To dump only this server's shards, set PGOPTIONS='-c orochi.dump_own_shards=on'.",
+    ))
+}
+
+fn check_other_nodes() -> Result<(), OrochiError> {
+    let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
+    nodes.others().try_for_each(|link| match ask(link, local_objects::QUERY, &[])?.pop() {
+        None => Ok(()),
+        Some(names) => Err(unsupported(
+            format!("the dump would lack the local objects of node {}", link.node().id),
+            &format!("Only that node has {names}."),
+            "Run pg_dump on that node, or omit them with PGOPTIONS='-c orochi.ignore_local_objects=on'.",
+        )),
+    })
+}

@@ -1,0 +1,142 @@
+//! Executes the labels in a dump of a cluster. Each follows the CREATE statement of its table or sequence, and distributes it.
+
+use crate::cluster::definition::{Distribution, PROVIDER};
+use crate::cluster::tables::ddl_propagation::{AllNodes, here};
+use crate::cluster::tables::{maintenance::name_of, others, sequences};
+use crate::partitioning::convert::{done, one};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{label, server};
+use pgrx::pg_sys::{self, ObjectType, Oid};
+use pgrx::spi::{self, Spi, quote_identifier, quote_literal};
+use serde::Deserialize;
+use std::ffi::{CStr, CString};
+
+/// Records a restored table's distribution in the dumped cluster. The label is on the row type, where pg_dump does not look.
+const ORIGIN: &CStr = c"orochi_restored";
+
+/// A table that had distribution `$1` in the dump, or else has it here.
+const COLOCATED: &str = "SELECT c.oid::regclass::text FROM pg_class c
+    JOIN pg_seclabel l ON l.objoid = c.oid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
+    LEFT JOIN pg_seclabel o ON o.objoid = c.reltype AND o.provider = 'orochi_restored'
+    WHERE $1 IN (l.label, o.label) AND has_schema_privilege(c.relnamespace, 'USAGE') ORDER BY o.label IS DISTINCT FROM $1, c.oid DESC";
+
+#[derive(Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
+enum Dumped {
+    Sequence,
+    Reference,
+    Distributed { column: Option<String>, shard_count: u16, group: String, hypertable: Option<Vec<HypertableLabel>> },
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HypertableLabel {
+    provider: Provider,
+    column: Option<String>,
+    label: String,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+enum Provider {
+    #[serde(rename = "orochi")]
+    Columnar,
+    #[serde(rename = "orochi_hypertable")]
+    Hypertable,
+}
+
+impl Provider {
+    fn name(self) -> &'static CStr {
+        match self {
+            Self::Columnar => crate::columnar::write::options::PROVIDER,
+            Self::Hypertable => label::HYPERTABLE,
+        }
+    }
+}
+
+fn row_type(table: Oid) -> pg_sys::ObjectAddress {
+    // SAFETY: a catalog lookup that accepts any OID.
+    let row_type = unsafe { pg_sys::get_rel_type_id(table) };
+    pg_sys::ObjectAddress { classId: pg_sys::TypeRelationId, objectId: row_type, objectSubId: 0 }
+}
+
+/// Whether a table comes from a dump of a cluster, which has no statements for its shards.
+pub fn is_restored(table: Oid) -> bool {
+    // SAFETY: a catalog lookup with a terminated name.
+    unsafe { !pg_sys::GetSecurityLabel(&row_type(table), ORIGIN.as_ptr()).is_null() }
+}
+
+/// Executes the statement if its label comes from a dump; true if it did.
+///
+/// # Safety
+/// `statement` must come from the parser.
+pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
+    let is_relation = [ObjectType::OBJECT_TABLE, ObjectType::OBJECT_SEQUENCE].contains(&statement.objtype);
+    if !is_relation || statement.provider.is_null() || statement.label.is_null() {
+        return false;
+    }
+    // SAFETY: both strings are terminated, and the name of a relation is a list of strings.
+    let (text, relation) = unsafe {
+        let text = CStr::from_ptr(statement.label).to_bytes();
+        if CStr::from_ptr(statement.provider) != PROVIDER || !text.starts_with(b"{") {
+            return false;
+        }
+        let name = pg_sys::makeRangeVarFromNameList(statement.object.cast());
+        (text, pg_sys::RangeVarGetRelidExtended(name, pg_sys::NoLock as _, 0, None, std::ptr::null_mut()))
+    };
+    server::forbid_if_read_only(c"SECURITY LABEL");
+    server::require_owner_of(relation);
+    let invalid = |error| OrochiError::InvalidOption {
+        what: format!("invalid distribution of {}: {error}", name_of(relation).unwrap_or_default()),
+        hint: "Restore with the version of Orochi that wrote the dump, or a later one.".into(),
+    };
+    let dumped = serde_json::from_slice(text).map_err(invalid).or_raise();
+    done(server::with_system_names(|| restore(relation, dumped)));
+    true
+}
+
+fn restore(relation: Oid, dumped: Dumped) -> Result<(), spi::Error> {
+    let nodes = AllNodes::begin().or_raise();
+    match dumped {
+        Dumped::Sequence => {
+            nodes.iter().for_each(|nodes| sequences::share(nodes, relation));
+            Ok(())
+        }
+        Dumped::Reference => Spi::run_with_args("SELECT orochi.create_reference_table($1)", &[relation.into()]),
+        Dumped::Distributed { column, shard_count, group, hypertable } => {
+            distribute(relation, column, shard_count, group)?;
+            hypertable.map_or(Ok(()), |labels| partition_by_time(relation, &labels))
+        }
+    }
+}
+
+fn distribute(table: Oid, column: Option<String>, shard_count: u16, group: String) -> Result<(), spi::Error> {
+    // Only a group that `colocate_with => 'none'` created has a qualified name.
+    let new_group = if group.contains('.') { "none" } else { "default" };
+    let origin = Distribution::Hash { shards: shard_count.into(), group }.to_string();
+    let colocate_with = one(COLOCATED, &[origin.as_str().into()])?.unwrap_or_else(|| new_group.into());
+    let shard_count = column.is_some().then_some(i32::from(shard_count));
+    let arguments = [table.into(), column.into(), shard_count.into(), colocate_with.into()];
+    Spi::run_with_args("SELECT orochi.create_distributed_table($1::regclass, $2, $3, $4)", &arguments)?;
+    let origin = CString::new(origin).unwrap_or_default();
+    // SAFETY: both strings are terminated, and the conversion has locked the table.
+    unsafe { pg_sys::SetSecurityLabel(&row_type(table), ORIGIN.as_ptr(), origin.as_ptr()) };
+    Ok(())
+}
+
+fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::Error> {
+    const PARTITION: &str = "SELECT orochi_internal.partition_shards($1, false)";
+    let name = name_of(table).unwrap_or_default();
+    for HypertableLabel { provider, column, label } in labels {
+        let object = column
+            .as_ref()
+            .map_or(format!("TABLE {name}"), |column| format!("COLUMN {name}.{}", quote_identifier(column)));
+        let (provider, label) = (provider.name().to_string_lossy(), quote_literal(label));
+        here(|| Spi::run(&format!("SECURITY LABEL FOR {provider} ON {object} IS {label}")))?;
+    }
+    for provider in [Provider::Hypertable, Provider::Columnar] {
+        others::share_labels(table, provider.name());
+    }
+    Spi::run_with_args(PARTITION, &[table.into()])?;
+    others::ask(table, PARTITION, &[]);
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Copies the schema and the reference tables to a node that joins the cluster, during a [`write_pause`].
+//!
+//! [`reconcile`] updates a node that was restored from an older backup.
+
+mod privileges;
+mod reconcile;
+pub mod write_pause;
+
+use super::ddl_propagation::{AllNodes, run_on};
+use super::definitions::Definitions;
+use super::elsewhere::label;
+use super::sequences::Sequence;
+use super::table_ddl::TableDdl;
+use super::{SYSTEM, obstacles, reference, rows, sequences, waiting};
+use crate::cluster::definition::Distribution;
+use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::{connection, raft};
+use crate::partitioning::convert::{done, one};
+use crate::partitioning::obstacles::Aim;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::partition::HashKey;
+use crate::pg::{OpenRel, query_snapshot, server, subtransaction};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{Spi, spi};
+use std::collections::BTreeSet;
+
+/// The statements that give a node the policies of distributed hypertables, with job numbers that are free there.
+const POLICIES: &str = "SELECT string_agg(format($$SELECT orochi_internal.restore_job((%L::jsonb
+        || jsonb_build_object('job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi_internal.job)))::text);$$, dumped), '')
+    FROM orochi_internal.jobs_to_dump() dumped JOIN orochi_internal.job j ON j.job_id = (dumped::jsonb -> 'job_id')::int
+    WHERE j.hypertable IN (SELECT table_name FROM orochi.distributed_tables)";
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    server::shmem::register(&write_pause::AREA);
+    raft::set_tables(raft::Tables {
+        check: || server::with_system_names(check_tables),
+        hold: || lock_ddl().map(drop),
+        pause_writes: |joining| server::with_system_names(|| pause_writes(joining)),
+        copy_schema: |node| server::with_system_names(|| copy_schema(node)),
+        reconcile: || server::with_portable_settings(reconcile::restored_node),
+        retire: |node| server::with_system_names(|| reconcile::leaving_node(node)),
+    });
+}
+
+fn lock_ddl() -> Result<AllNodes, OrochiError> {
+    AllNodes::begin()?.ok_or_else(|| OrochiError::Internal("this server has no cluster map".into()))
+}
+
+/// Makes later queries see everything that was committed while this transaction waited for locks, at any isolation level.
+fn refresh_snapshot() {
+    server::begin_writing();
+    if snapshot::isolation() != Isolation::Statement {
+        query_snapshot::renew_transaction_snapshot();
+    }
+}
+
+/// Refuses tables with features that only a single server supports.
+fn check_tables() {
+    const AIM: Aim = Aim { table: "available on several nodes", column: "the distribution column" };
+    refresh_snapshot();
+    for (table, _) in done(tables()) {
+        let column = HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column());
+        done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
+    }
+}
+
+fn is_reference(table: Oid) -> bool {
+    Distribution::of(table) == Some(Distribution::Reference)
+}
+
+/// Whether this server is the only node besides the joining one.
+fn was_alone(map: &ClusterMap, joining: Option<NodeId>) -> bool {
+    map.others().all(|node| Some(node.id) == joining)
+}
+
+fn needed_sequences() -> Vec<Oid> {
+    let used = done(tables()).into_iter().flat_map(|(table, _)| sequences::used_by(table));
+    let distinct: BTreeSet<_> = used.chain(sequences::shared()).map(Oid::to_u32).collect();
+    distinct.into_iter().map(Oid::from).collect()
+}
+
+fn pause_writes(joining: Option<NodeId>) -> Result<(), OrochiError> {
+    let map = lock_ddl()?.map;
+    refresh_snapshot();
+    let mut relations = Vec::new();
+    if was_alone(&map, joining) {
+        done(waiting::guard());
+        relations.extend(done(tables()).into_iter().map(|(table, _)| table).filter(|table| is_reference(*table)));
+        relations.extend(needed_sequences());
+    }
+    write_pause::begin(&map, relations)?;
+    refresh_snapshot();
+    Ok(())
+}
+
+/// Creates everything that all nodes share on one that is already in the map. Its distributed tables have no shards yet.
+fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
+    let (nodes, link) = (lock_ddl()?, connection::to(node)?);
+    let was_alone = was_alone(&nodes.map, Some(node));
+    let mut definitions = done(Definitions::here());
+    definitions.create_on(node, true);
+    let read = if was_alone { Sequence::read } else { Sequence::read_shared };
+    let shared: Vec<_> = needed_sequences().into_iter().map(|oid| (oid, read(oid))).collect();
+    shared.iter().for_each(|(_, sequence)| sequence.create_on(&link, |table| Distribution::of(table).is_some()));
+    let remaining = create_tables(node, &mut definitions);
+    definitions.create_on(node, false);
+    run_on(&*connection::to(node)?, &remaining, SYSTEM)?;
+    for (oid, sequence) in shared {
+        if sequences::has_label(oid) && !was_alone {
+            sequence.extend_to(&nodes, &link);
+        } else {
+            let was_shared = sequences::is_shared(oid);
+            sequence.interleave(&nodes, |other| was_shared && other != node);
+        }
+    }
+    if was_alone {
+        // SAFETY: within a transaction. Cached plans of a single server write only to that server.
+        unsafe { pg_sys::CacheInvalidateRelcacheAll() };
+    }
+    // Views may depend on constraints, and on sequences that are shared only now.
+    definitions.create_on(node, false);
+    privileges::copy_to(&link)?;
+    if let Some(policies) = done(server::with_portable_settings(|| one(POLICIES, &[]))) {
+        run_on(&link, &policies, SYSTEM)?;
+    }
+    definitions.report(node);
+    Ok(())
+}
+
+/// Creates the tables in whatever order they and the definitions depend on each other. Returns the statements that need all of them.
+fn create_tables(node: NodeId, definitions: &mut Definitions) -> String {
+    let (mut missing, mut remaining) = (done(tables()), String::new());
+    loop {
+        let (before, mut first_failure) = (missing.len(), None);
+        missing.retain(|(table, clauses)| match subtransaction::attempt(|| create_table(node, *table, clauses)) {
+            Ok(statements) => {
+                remaining += &statements;
+                false
+            }
+            Err(failure) => {
+                first_failure.get_or_insert((*table, failure));
+                true
+            }
+        });
+        let Some((table, failure)) = first_failure else { return remaining };
+        if !definitions.create_on(node, false) && missing.len() == before {
+            failure.raise_as(format!(
+                "could not create table {}",
+                OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+            ));
+        }
+    }
+}
+
+fn create_table(node: NodeId, table: Oid, partition_by: &str) -> String {
+    let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    let ddl = done(TableDdl::of(table, if is_reference(table) { reference::clauses(table) } else { partition_by }));
+    let link = connection::to(node).or_raise();
+    run_on(&link, &ddl.table, SYSTEM).or_raise();
+    if is_reference(table) {
+        done(rows::send(table, &name, &[link]));
+    }
+    let label = Distribution::of(table).map(|distribution| label(&name, &distribution)).unwrap_or_default();
+    label + &ddl.links + &ddl.row_security
+}
+
+/// The tables of the cluster with their names, which are kept from others' changes.
+pub fn named_tables() -> Result<Vec<(Oid, String)>, spi::Error> {
+    let name = |table| OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    Ok(tables()?.into_iter().map(|(table, _)| (table, name(table))).collect())
+}
+
+/// The tables of the cluster, each with how it is partitioned.
+pub fn tables() -> Result<Vec<(Oid, String)>, spi::Error> {
+    let query = "SELECT c.oid, coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), '') FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_class c ON c.oid = l.objoid
+        WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 ORDER BY c.oid";
+    Spi::connect(|client| {
+        let found = client.select(query, None, &[])?;
+        found.map(|row| Ok((row.get(1)?.unwrap_or(pg_sys::InvalidOid), row.get(2)?.unwrap_or_default()))).collect()
+    })
+}

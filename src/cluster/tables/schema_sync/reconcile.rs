@@ -1,0 +1,176 @@
+//! Reconciles shared state when a node returns from an older backup, or leaves.
+
+use super::{is_reference, lock_ddl, named_tables, write_pause};
+use crate::cluster::connection::{self, Link};
+use crate::cluster::definition::{Distribution, PROVIDER};
+use crate::cluster::map::{self, NodeId};
+use crate::cluster::raft::membership::{connect_to_node, refuse};
+use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::tables::ddl_propagation::{ask, ask_rows, here};
+use crate::cluster::tables::definitions::DEFINITIONS;
+use crate::cluster::tables::sequences::{self, Sequence};
+use crate::cluster::tables::{maintenance::name_of, table_ddl};
+use crate::partitioning::convert::{done, one};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::ScratchContext;
+use crate::pg::{OpenRel, label, server, subtransaction};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{PgSqlErrorCode, Spi};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Rows of a reference table that are in memory at a time.
+const BATCH_ROWS: usize = 1000;
+const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Warns of schema differences, copies the reference tables from another node, and advances this node's sequences.
+pub fn restored_node() -> Result<(), OrochiError> {
+    if snapshot::isolation() != Isolation::Statement {
+        let what = "cannot update a restored node at this isolation level".into();
+        return Err(OrochiError::Unsupported { what, hint: Some("Use READ COMMITTED.") });
+    }
+    let nodes = lock_ddl()?;
+    let Some(source) = nodes.others().next() else { return Ok(()) };
+    let tables = done(named_tables());
+    compare_tables(source, &tables)?;
+    compare_definitions(source)?;
+    write_pause::begin(&nodes.map, Vec::new())?;
+    for (table, name) in tables.iter().filter(|(table, _)| is_reference(*table)) {
+        warn_on_error(&format!("copy reference table {name}"), || copy_reference_table(source.node().id, *table, name));
+    }
+    for oid in sequences::shared() {
+        warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {
+            let links: Vec<_> = nodes.map.others().map(|node| connection::to(node.id).or_raise()).collect();
+            let sequence = Sequence::read_shared(oid);
+            // Only the rows show which values this node returned after its backup.
+            let position = sequence.position_in_columns(sequence.position(links.iter().map(|link| &**link)));
+            done(here(|| Spi::run(&sequence.advance(nodes.map.me, position))));
+        });
+    }
+    Ok(())
+}
+
+/// Advances a remaining node's sequences beyond those of a leaving one, so that a later dump continues after all values in use.
+pub fn leaving_node(node: NodeId) -> Result<(), OrochiError> {
+    let (map, shared) = (map::current()?.unwrap_or_default(), sequences::shared());
+    let mut remaining = map.nodes.iter().filter(|other| other.id != node && !shared.is_empty());
+    // One transaction for each sequence cannot deadlock with clients.
+    let Some((heir, session)) = remaining.find_map(|other| Some((other.id, connect_to_node(other).ok()?))) else {
+        return Ok(());
+    };
+    let link = || (node != map.me).then(|| connection::to(node).or_raise());
+    let is_reachable = subtransaction::attempt(link).is_ok();
+    for oid in shared {
+        warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {
+            let sequence = Sequence::read_shared(oid);
+            let position = match is_reachable {
+                true => sequence.position(link().as_deref().into_iter()),
+                false => sequence.position_in_columns(sequence.position(std::iter::empty())),
+            };
+            let (run, statements) =
+                (c"SELECT orochi_internal.run_here($1, 'pg_catalog')", sequence.advance(heir, position));
+            if let Err(failure) = session.query(run, &[&statements], Instant::now() + ADVANCE_TIMEOUT) {
+                refuse(failure.message, PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE, "", None).raise();
+            }
+        });
+    }
+    Ok(())
+}
+
+/// An object that differs between the nodes must not keep the others from being updated.
+fn warn_on_error(operation: &str, body: impl FnOnce()) {
+    if let Err(failure) = subtransaction::attempt(body) {
+        pgrx::warning!("could not {operation}: {}", failure.message);
+    }
+}
+
+/// The statements that define each object, by its name.
+type Schema = BTreeMap<String, Vec<String>>;
+
+fn ask_schema(link: &Link, query: &str) -> Result<Schema, OrochiError> {
+    let mut schema = Schema::new();
+    for [name, statement] in ask_rows(link, query, &[])?.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok())
+    {
+        schema.entry(name).or_default().push(statement);
+    }
+    Ok(schema)
+}
+
+fn warn_of_differences(node: NodeId, own: &Schema, theirs: &Schema, show_statements: bool) {
+    for name in theirs.keys().filter(|name| !own.contains_key(*name)) {
+        pgrx::warning!("{name} exists on node {node}, but not on this node");
+    }
+    let only = |these: &[String], those: &[String]| {
+        these.iter().filter(|text| !those.contains(text)).map(String::as_str).collect::<Vec<_>>().join("; ")
+    };
+    for (name, own) in own {
+        match theirs.get(name) {
+            None => pgrx::warning!("{name} exists on this node, but not on node {node}"),
+            Some(theirs) if theirs == own => {}
+            Some(theirs) if show_statements => {
+                pgrx::warning!(
+                    "{name} differs from node {node}: only here [{}], only there [{}]",
+                    only(own, theirs),
+                    only(theirs, own)
+                )
+            }
+            Some(_) => pgrx::warning!("{name} differs from node {node}"),
+        }
+    }
+}
+
+fn compare_tables(source: &Link, tables: &[(Oid, String)]) -> Result<(), OrochiError> {
+    let query =
+        "SELECT 'table ' || table_name, orochi_internal.table_statements(table_name) FROM orochi.distributed_tables";
+    let own = tables.iter().map(|(table, name)| (format!("table {name}"), table_ddl::description(*table))).collect();
+    warn_of_differences(source.node().id, &own, &ask_schema(source, query)?, true);
+    Ok(())
+}
+
+/// Password verifiers are left out: each node salts its own.
+fn compare_definitions(source: &Link) -> Result<(), OrochiError> {
+    let query =
+        format!("SELECT name, regexp_replace(definition, 'SCRAM-SHA-256[^'']*', '', 'g') FROM ({DEFINITIONS}) d");
+    let own = Spi::connect(|client| {
+        let rows = client.select(&query, None, &[])?;
+        rows.map(|row| Ok((row.get(1)?.unwrap_or_default(), Vec::from_iter(row.get::<String>(2)?)))).collect()
+    });
+    warn_of_differences(source.node().id, &done(own), &ask_schema(source, &query)?, false);
+    Ok(())
+}
+
+/// Replaces this node's rows, without firing triggers or foreign key actions.
+fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
+    const COLUMNS: &str = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum), string_agg(quote_ident(attname), ', ') FILTER (WHERE attgenerated = '')
+        FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped";
+    const TRIGGERS: &str = "SELECT string_agg(format('ALTER TABLE %s %s TRIGGER %I;', tgrelid::regclass,
+            CASE WHEN NOT $2 THEN 'DISABLE' WHEN tgenabled = 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, tgname), '')
+        FROM pg_trigger WHERE tgrelid = $1 AND tgenabled IN ('A', 'R')";
+    let (all, stored) = done(Spi::get_two_with_args::<String, String>(COLUMNS, &[table.into()]));
+    let (all, stored) = (all.unwrap_or_default(), stored.unwrap_or_default());
+    let [disable, enable] = [false, true].map(|enabled| done(one(TRIGGERS, &[table.into(), enabled.into()])));
+    let link = connection::to(source).or_raise();
+    link.execute(&format!("DECLARE orochi_reference NO SCROLL CURSOR FOR SELECT ROW({all}) FROM {name}"), &[])
+        .or_raise();
+    // Without its label, writes to the table stay on this node. No other transaction sees that.
+    label::set(table, 0, PROVIDER, None);
+    OpenRel::table(table, pg_sys::RowExclusiveLock).rel().invalidate();
+    // SAFETY: within a transaction that writes.
+    unsafe { pg_sys::CommandCounterIncrement() };
+    let insert =
+        format!("INSERT INTO {name} ({stored}) OVERRIDING SYSTEM VALUE SELECT {stored} FROM unnest($1::{name}[])");
+    server::with_setting(c"session_replication_role", Some(c"replica"), || {
+        done(Spi::run(&format!("{} DELETE FROM {name}", disable.unwrap_or_default())));
+        loop {
+            let _scratch = ScratchContext::enter();
+            let rows = ask(&link, &format!("FETCH {BATCH_ROWS} FROM orochi_reference"), &[]).or_raise();
+            if rows.is_empty() {
+                break;
+            }
+            done(Spi::run_with_args(&insert, &[rows.into()]));
+        }
+        enable.iter().for_each(|statements| done(Spi::run(statements)));
+    });
+    link.execute("CLOSE orochi_reference", &[]).or_raise();
+    Distribution::Reference.set(table);
+}
