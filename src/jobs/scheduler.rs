@@ -4,6 +4,7 @@ use super::process;
 use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::prelude::*;
+use std::cell::Cell;
 use std::time::Duration;
 
 /// How often the maintenance worker looks.
@@ -11,12 +12,23 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A look takes milliseconds, but may wait for who changes a job.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 
+/// Runs that a previous primary, or this server before a crash, was about to start. They would otherwise block their jobs for a minute.
+const END_REPLAYED_RUNS: &str = "SELECT orochi_internal.end_run(run_id, '57P01', 'the process of the job ended before the job did', NULL)
+    FROM orochi_internal.job_run WHERE status = 'starting' AND started_at <= pg_catalog.pg_last_xact_replay_timestamp()";
+
+thread_local! {
+    static IS_FIRST_RUN: Cell<bool> = const { Cell::new(true) };
+}
+
 /// Makes it a job of every maintenance worker.
 pub fn register() {
     jobs::register(JobSpec { name: "scheduler", interval: || PERIOD, stall_limit: STALL_LIMIT, run });
 }
 
 fn run(_context: &JobContext) -> Result<JobReport, JobError> {
+    if IS_FIRST_RUN.take() {
+        server::transaction(|| Spi::connect(|client| client.select(END_REPLAYED_RUNS, None, &[]).map(drop)))?;
+    }
     let mut started = 0;
     let next = || Spi::get_two::<i64, pg_sys::Oid>("SELECT run, owner FROM orochi_internal.schedule()");
     while let (Some(run), Some(owner)) = server::transaction(next)? {

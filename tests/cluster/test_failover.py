@@ -68,11 +68,16 @@ def test_jobs_pipelines_and_clients_follow_the_primary(installation, monkeypatch
             process.wait_until(lambda: finds("SELECT count(*), count(DISTINCT id) FROM events", (total, total)), 120, "each row arrives once", 0.2)
 
         ingest(100)
+        process.wait_until(lambda: first.query("TABLE runs"), 120, "the job runs")
+        # As if the primary failed while it started a run.
+        run = first.scalar("INSERT INTO orochi_internal.job_run (job_id, status) SELECT max(job_id), 'starting' FROM orochi.jobs RETURNING run_id")
+        machines.settle()
         with machines.kill(1):
             ingest(200)
             process.wait_until(lambda: finds("SELECT count(DISTINCT port) FROM runs", (2,)), 120, "the job runs on the new primary", 0.2)
         process.wait_until(lambda: machines.settle() or machines.primaries[0] is first, 180, "the node fails back")
         ingest(300)
+        assert first.scalar("SELECT sqlstate FROM orochi_internal.job_run WHERE run_id = %s", (run,)) == "57P01"
 
 
 def append(number, began, outcome="ok", keys=(0,)):

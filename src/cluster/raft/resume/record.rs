@@ -11,6 +11,8 @@ use crate::workers::EXTENSION;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::{Spi, pg_sys};
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -119,12 +121,20 @@ pub fn note_departure() -> io::Result<()> {
 }
 
 pub fn register() {
-    let interval = || Duration::from_secs(if map::is_absent() { 60 } else { 1 });
+    let interval = || Duration::from_secs(1);
     jobs::register(JobSpec { name: "node identity", interval, stall_limit: Duration::from_secs(120), run });
 }
 
 fn run(_: &JobContext) -> Result<JobReport, JobError> {
-    server::transaction(|| if Directory::default().is_member() { save() } else { check_former_node() }.or_raise());
+    thread_local! {
+        static IS_CHECKED: Cell<bool> = const { Cell::new(false) };
+    }
+    if Directory::default().is_member() {
+        server::transaction(|| save().or_raise());
+    } else if !IS_CHECKED.get() || Path::new(DEPARTURE_FILE).exists() {
+        server::transaction(|| check_former_node().or_raise());
+        IS_CHECKED.set(true);
+    }
     Ok(JobReport::default())
 }
 
