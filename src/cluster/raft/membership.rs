@@ -42,7 +42,6 @@ pub struct Tables {
     /// Copies the schema and the reference tables to a joining node.
     pub copy_schema: fn(NodeId) -> Result<(), OrochiError>,
     /// Updates this node after it was restored from an older backup. Needs READ COMMITTED, and all nodes.
-    #[allow(dead_code, reason = "for resume_node")]
     pub reconcile: fn() -> Result<(), OrochiError>,
     /// Preserves the sequence positions of a node that is about to be removed.
     pub retire: fn(NodeId) -> Result<(), OrochiError>,

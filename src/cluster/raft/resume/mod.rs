@@ -93,7 +93,7 @@ pub fn connected_address() -> Option<Address> {
 /// The last step, which also forgets the intent.
 fn reconcile() -> Result<(), OrochiError> {
     if is_outdated() {
-        //RECONCILE (membership::tables()?.reconcile)()?;
+        (membership::tables()?.reconcile)()?;
     }
     pgrx::register_xact_callback(pgrx::PgXactCallbackEvent::Commit, || drop(Directory::default().delete(INTENT_FILE)));
     Ok(())
