@@ -56,7 +56,8 @@ class TlsTerminator(socketserver.ThreadingTCPServer):
 
     def __init__(self, store):
         super().__init__(("127.0.0.1", 0), None)
-        process.run("openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout key.pem -out cert.pem".split(), store.root)
+        process.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost",
+                     "-keyout", "key.pem", "-out", "cert.pem"], store.root)
         self.target, self.context = store.port, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(store.root / "cert.pem", store.root / "key.pem")
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -189,6 +190,13 @@ def assert_recovered(nodes):
         assert server.query("SELECT count(*), sum(amount) FROM purse") == [(str(tellers.ACCOUNTS), tellers.TOTAL)]
 
 
+def leave_in_doubt(nodes, number):
+    """Two parts on node 2 that have missed phase two. Node 1 has committed one of them."""
+    names = {f"committed_{number}": f"orochi_1_{number:031x}0_1", f"aborted_{number}": f"orochi_1_{number:031x}1_1"}
+    nodes[0].query("INSERT INTO orochi_internal.distributed_transaction VALUES (%s, true, '{2}')", (names[f"committed_{number}"],))
+    nodes[1].query("".join(f"BEGIN; CREATE TABLE {table} (); PREPARE TRANSACTION '{name}';" for table, name in names.items()))
+
+
 @pytest.mark.parametrize("number", range(settings.size(1, 10)))
 def test_restore_all_nodes(nodes, number):
     """One node has lost its disk, and the others are restored with --delta."""
@@ -198,6 +206,7 @@ def test_restore_all_nodes(nodes, number):
     on_all(nodes, cron_command("incr"))
     nodes[0].query(f"COMMENT ON TABLE purse IS '{point}'")
     with transfers(nodes):
+        leave_in_doubt(nodes, number)
         shell(lost, take, point)
     nodes[0].query("DELETE FROM purse")
     on_all(nodes, await_archive)
@@ -211,6 +220,7 @@ def test_restore_all_nodes(nodes, number):
         shell(server, *blocks("Resume"))
     assert_recovered(nodes)
     assert {server.scalar("SELECT obj_description('purse'::regclass)") for server in nodes} == {point}
+    assert nodes[1].query(f"SELECT to_regclass('committed_{number}'), to_regclass('aborted_{number}')") == [(f"committed_{number}", None)]
     print("prepared transactions restored so far:", sum(server.log_text().count("recovering prepared transaction") for server in nodes))
 
 

@@ -20,8 +20,8 @@ mod restore_point;
 mod settle;
 mod supervisor;
 
-#[allow(unused_imports)]
-pub use {settle::require_settled, supervisor::supervise};
+pub use settle::require_settled;
+pub use supervisor::supervise;
 
 use super::connection::wait::{Patience, Stopped};
 use super::connection::{self, Link, serializable};
@@ -40,6 +40,9 @@ use std::time::{Duration, Instant};
 
 /// Nodes have this long to end a transaction that has been decided. Locks are held meanwhile.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node notices an overdue transaction within this time.
+const SUPERVISION_DELAY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 type Links = Vec<Rc<Link>>;
 
@@ -248,8 +251,13 @@ fn commit_prepared() {
     let Some(prepared) = PREPARED.take() else { return };
     counters::add(Counter::DistributedTransactions, 1);
     let statement = format!("COMMIT PREPARED '{}'", prepared.name);
+    let orphaned_at = Instant::now() + recovery::OVERDUE + SUPERVISION_DELAY;
     let late = end_all(&prepared.links, |_| statement.clone());
-    for link in &late {
+    // A participant may not have noticed the lost connection. The client is answered once reads there wait for the transaction.
+    while Instant::now() < orphaned_at && late.iter().any(|(link, is_lost)| *is_lost && !link.is_superseded()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    for (link, _) in &late {
         connection::finish_later(link, statement.clone());
     }
     connection::forget_lost();
@@ -277,16 +285,16 @@ fn roll_back() {
     connection::forget_lost();
 }
 
-/// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned.
-fn end_all(links: &[Rc<Link>], statement: impl Fn(&Link) -> String) -> Vec<Rc<Link>> {
+/// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned, with whether the node has not answered.
+fn end_all(links: &[Rc<Link>], statement: impl Fn(&Link) -> String) -> Vec<(Rc<Link>, bool)> {
     let patience = Patience::Until(Instant::now() + END_TIMEOUT);
     let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), patience).is_ok()).collect();
     let mut late = Vec::new();
     for (link, is_sent) in links.iter().zip(sent) {
         let outcome = if is_sent { link.end_script(patience) } else { Err(Stopped::Lost) };
         if !matches!(outcome, Ok(Ok(_))) {
+            late.push((link.clone(), outcome.is_err() || !link.is_usable()));
             link.close();
-            late.push(link.clone());
         }
         link.has_ended();
     }

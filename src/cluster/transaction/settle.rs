@@ -32,7 +32,6 @@ fn prepared_on(map: &ClusterMap, node: NodeId, coordinator: NodeId) -> Result<Ve
 }
 
 /// Fails while a reachable node waits for a decision of a node that is about to be removed.
-#[allow(dead_code)]
 pub fn require_settled(coordinator: NodeId) -> Result<(), OrochiError> {
     let Some(map) = map::current()? else { return Ok(()) };
     for node in map.nodes.iter().map(|node| node.id).filter(|node| *node != coordinator) {
