@@ -43,6 +43,27 @@ def test_catalog(server, database, old_script):
         server.query("DROP DATABASE old WITH (FORCE)")
 
 
+@pytest.mark.parametrize("old_script", RELEASED[-1:], indirect=True)
+def test_update_records_node_identity(make_server, old_script):
+    """A cluster works before the update, and pg_upgrade may follow it at once."""
+    nodes = [make_server(name=f"node{number}") for number in (1, 2)]
+    for node in nodes:
+        node.query(f"CREATE EXTENSION orochi VERSION '{old_script}'")
+    nodes[0].query("SELECT orochi.add_node('127.0.0.1', %s)", (nodes[1].port,))
+    nodes[0].query("CREATE TABLE t AS SELECT generate_series(1, 100) AS id; SELECT orochi.create_distributed_table('t', 'id', 2)")
+    for number, node in enumerate(nodes, 1):
+        assert len(node.query("UPDATE t SET id = id RETURNING id")) == 100
+        assert not node.query("SELECT * FROM orochi.health() WHERE status = 'fail' AND \"check\" <> 'workers'")
+        assert node.scalar("ALTER EXTENSION orochi UPDATE; SELECT record::json #>> '{peers,node}' FROM orochi_internal.node_identity") == str(number)
+
+
+@pytest.mark.parametrize("old_script", RELEASED[-1:], indirect=True)
+def test_update_without_preloading(make_server, old_script):
+    server = make_server(preload="")
+    server.query(f"CREATE EXTENSION orochi VERSION '{old_script}'")
+    assert not server.query("ALTER EXTENSION orochi UPDATE; TABLE orochi_internal.node_identity")
+
+
 # What users build on functions and views: each is one statement with the query that shows that it works.
 BUILT = {
     "CREATE VIEW chunk_list AS SELECT c FROM orochi.show_chunks('m', newer_than => timestamptz '2024-12-31 00:00+00') c": "SELECT count(*) FROM chunk_list",
