@@ -225,6 +225,7 @@ def test_restore_all_nodes(nodes, number):
 
 
 def test_replace_one_node(nodes):
+    """After the previous test, its WAL has a timeline switch with prepared transactions."""
     lost, session, contents = nodes[1], nodes[0].connect(), "SELECT * FROM purse ORDER BY id"
     with transfers(nodes):
         pass
