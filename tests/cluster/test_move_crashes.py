@@ -45,7 +45,8 @@ def backend(server, kind):
 def prepare(servers):
     servers[0].query(SCHEMA)
     for server in servers:
-        server.query("CREATE CONSTRAINT TRIGGER stall AFTER INSERT ON orochi_internal.shard_cutover INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION stall_commit()")
+        server.query("CREATE CONSTRAINT TRIGGER stall AFTER INSERT ON orochi_internal.shard_cutover "
+                     "INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION stall_commit()")
 
 
 def interrupt(servers, step, victim):

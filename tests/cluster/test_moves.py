@@ -42,7 +42,8 @@ def store():
 
 @pytest.fixture(scope="module")
 def nodes(installation, store):
-    found = Cluster(installation, scram=True, config={**store.settings(), "orochi.object_keep_minutes": 0, "max_worker_processes": 16})
+    config = {**store.settings(), "orochi.object_keep_minutes": 0, "max_worker_processes": 16, "log_min_messages": "debug1"}
+    found = Cluster(installation, scram=True, config=config)
     try:
         yield found.start()
     finally:
@@ -54,7 +55,6 @@ def session(nodes):
     with closing(nodes.connect(options={"statement_timeout": "60s"})) as found:
         yield found
         ok(found, "ROLLBACK; RESET ALL")
-        print(ok(found, "SELECT * FROM orochi.shard_moves() ORDER BY move_id DESC LIMIT 2"), *(server.log_tail(800) for server in nodes.servers))
         ok(found, "SELECT orochi.cancel_shard_moves()")
         settle(nodes.servers)
         ok(found, "DROP TABLE IF EXISTS twin; DROP TABLE IF EXISTS t, entries, accounts, kinds")
@@ -118,8 +118,9 @@ def test_changes_during_a_move(nodes, session, kind):
         ok(session, "BEGIN; DELETE FROM t; ROLLBACK")
         for table in ("t", "twin"):
             session.cursor().copy_expert(f"COPY {table} (k, at) FROM STDIN", io.StringIO("".join(f"k{i}\t{400 + i}\n" for i in range(20))))
-        before = chunks(nodes)
+        before, logged = chunks(nodes), len(nodes.servers[source % 3].log_text())
     assert state(session) == ("done", None) and placement(nodes.servers[0], "t", 0) != source
+    assert '_shard_0" is implied by existing constraints' in nodes.servers[source % 3].log_text()[logged:], "the cutover scanned the shard"
     compare(nodes, session)
     assert chunks(nodes) == before
     assert {row[0] for row in ok(session, "SELECT state FROM orochi.shard_status('t')")} == {"active"}
@@ -133,6 +134,27 @@ def test_no_errors_under_load(nodes, session):
             move(nodes, session, "accounts", turn % 4)
     assert not load.errors
     load.verify(nodes.servers[1])
+
+
+def test_no_errors_while_a_node_joins_and_leaves(nodes, session, installation, copies):
+    joining = Cluster(installation, size=1, scram=True)
+    copies.extend(joining.servers)
+    port = joining.start().servers[0].port
+    ok(session, LEDGER.format(shards=4) + "; INSERT INTO accounts SELECT generate_series(1, 500)")
+    with Transfers(nodes.servers, 500, 3) as load:
+        ok(session, "SELECT orochi.add_node('127.0.0.1', %s)", (port,))
+        assert ok(session, "SELECT orochi.rebalance_shards('by_shard_count')") == [("1",)]
+        assert ok(session, "SELECT orochi.drain_node(4)") == [("1",)]
+        ok(session, "SELECT orochi.remove_node(4)")
+    assert not load.errors
+    load.verify(nodes.servers[0])
+
+
+def test_plan_by_load(nodes, session):
+    ok(session, LEDGER.format(shards=4) + "; INSERT INTO accounts SELECT generate_series(1, 500)")
+    ok(session, "SELECT orochi.move_shard('accounts', shard, 1) FROM generate_series(0, 3) shard")
+    with Transfers(nodes.servers, 500, 1):
+        assert set(ok(session, "SELECT target_node FROM orochi.get_rebalance_plan('by_load')")) == {("2",), ("3",)}
 
 
 def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
@@ -168,7 +190,8 @@ def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
 def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
     create(session, KINDS["hypertable"])
     source = placement(nodes.servers[0], "t", 0)
-    nodes.query("SELECT orochi.move_chunk_to_tier(c, CASE WHEN n % 2 = 0 THEN 'cold' ELSE 'frozen' END) FROM orochi.show_chunks('t') WITH ORDINALITY s (c, n)", node=source)
+    nodes.query("SELECT orochi.move_chunk_to_tier(c, CASE WHEN n % 2 = 0 THEN 'cold' ELSE 'frozen' END) "
+                "FROM orochi.show_chunks('t') WITH ORDINALITY s (c, n)", node=source)
     ok(session, "SET orochi.read_frozen = on")
     both(session, "UPDATE {t} SET n = 77 WHERE at % 11 = 0" if is_portable else "ALTER TABLE {t} ADD later int DEFAULT 5")
     objects = {key for key in store.stored() if "/chunks/" in key}
@@ -184,7 +207,7 @@ def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
     assert chunks(nodes) == before
     assert ({key for key in store.stored() if "/chunks/" in key} == objects) == is_portable
     if is_portable:
-        assert [server.scalar("SELECT EXISTS (SELECT FROM orochi_internal.object_group WHERE database <> 0)") == "t" for server in nodes.servers] == [node == source for node in (1, 2, 3)]
+        assert [node for node in (1, 2, 3) if nodes.query("SELECT 1 FROM orochi_internal.object_group WHERE database <> 0", node=node)] == [source]
 
 
 @pytest.mark.parametrize("change", ("move", "distribute"))

@@ -57,7 +57,8 @@ class Transfers:
         while not self._stop.is_set():
             try:
                 with closing(server.connect()) as session, session.cursor() as cursor:
-                    cursor.execute("SET plan_cache_mode = force_generic_plan; PREPARE book (int, int) AS UPDATE accounts SET balance = balance + $1 WHERE id = $2")
+                    cursor.execute("SET plan_cache_mode = force_generic_plan")
+                    cursor.execute("PREPARE book (int, int) AS UPDATE accounts SET balance = balance + $1 WHERE id = $2")
                     while not self._stop.is_set():
                         self._transfer(cursor, update, sorted(chance.sample(range(1, self.accounts + 1), 2)))
             except psycopg2.Error as error:

@@ -162,3 +162,47 @@ impl State {
         self.active().map(|known| known.node.id).filter(|node| !self.moves.drained.contains(node))
     }
 }
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+    use crate::cluster::raft::state::Command;
+
+    /// Two nodes, and two queued moves from the first to the second.
+    fn moving() -> State {
+        let mut state = State::default();
+        state.apply(&Command::Found { database: "d".into(), host: "a".into(), port: 1 });
+        state.apply(&Command::CreateShards { group: "g".into(), shards: 2 });
+        state.apply(&Command::AddNode { host: "b".into(), port: 1 });
+        state.apply(&Command::Activate { member: 2 });
+        let moves = (0..2).map(|shard| Move { group: "g".into(), shard, source: 1, target: 2, ..Move::default() });
+        let enqueue = Change::Enqueue { moves: moves.collect(), at: 0 };
+        assert_eq!([state.change_moves(&enqueue), state.change_moves(&enqueue)], [Outcome::Done, Outcome::Done]);
+        state
+    }
+
+    fn finish(state: &State, epoch: u64, result: MoveResult) -> Change {
+        Change::Finish { id: state.moves.queue[0].id, epoch, ending: Ending { at: 1, result } }
+    }
+
+    #[test]
+    fn a_committed_cutover_wins_over_cancelling() {
+        let mut state = moving();
+        let done = finish(&state, 0, MoveResult::Done { rows: None, pause_ms: None });
+        for change in [&Change::Cancel { at: 0 }, &done, &done] {
+            assert_eq!(state.change_moves(change), Outcome::Done);
+        }
+        assert_eq!(state.groups["g"], [2, 1]);
+        assert_eq!((state.moves.queue.len(), state.moves.history.len()), (0, 2));
+    }
+
+    #[test]
+    fn only_the_current_primary_undoes_a_move() {
+        let mut state = moving();
+        state.nodes[0].node.epoch = 1;
+        assert_ne!(state.change_moves(&finish(&state, 0, MoveResult::Cancelled)), Outcome::Done);
+        assert_ne!(state.apply(&Command::RemoveNode { node: 2 }), Outcome::Done);
+        assert_eq!(state.change_moves(&finish(&state, 1, MoveResult::Cancelled)), Outcome::Done);
+        assert_eq!(state.apply(&Command::RemoveNode { node: 2 }), Outcome::Done);
+    }
+}
