@@ -132,7 +132,7 @@ def test_no_errors_under_load(nodes, session):
     with Transfers(nodes.servers, 500, settings.size(4, 8)) as load:
         for turn in range(settings.size(6, 100)):
             move(nodes, session, "accounts", turn % 4)
-    assert not load.errors
+    assert not load.errors, "".join(load.errors)
     load.verify(nodes.servers[1])
 
 
@@ -146,7 +146,7 @@ def test_no_errors_while_a_node_joins_and_leaves(nodes, session, installation, c
         assert ok(session, "SELECT orochi.rebalance_shards('by_shard_count')") == [("1",)]
         assert ok(session, "SELECT orochi.drain_node(4)") == [("1",)]
         ok(session, "SELECT orochi.remove_node(4)")
-    assert not load.errors
+    assert not load.errors, "".join(load.errors)
     load.verify(nodes.servers[0])
 
 

@@ -164,7 +164,9 @@ impl State {
             Command::Moves(change) => self.change_moves(change),
             Command::DropShards { group } => {
                 if self.groups.remove(group).is_some() {
-                    self.note_change();
+                    // Only groups without tables are dropped, so no statement uses it.
+                    self.moves.moved_at.remove(group);
+                    self.note_addition();
                 }
                 Outcome::Done
             }
