@@ -1,0 +1,1 @@
+"""The Django application of docs/growing.md."""
