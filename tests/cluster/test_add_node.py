@@ -1,6 +1,5 @@
 """add_node copies everything, is atomic, and causes no errors for clients. remove_node leaves nothing behind unnoticed."""
 
-import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -26,6 +25,11 @@ GRANT USAGE ON SEQUENCE orders_id_seq TO app WITH GRANT OPTION;
 CREATE FUNCTION first_kind() RETURNS int RETURN (SELECT min(id) FROM kinds); ALTER TABLE orders ALTER shop SET DEFAULT first_kind();
 CREATE VIEW shops AS SELECT * FROM orders; GRANT SELECT (shop) ON shops TO guest; ALTER VIEW shops ALTER shop SET DEFAULT 7; COMMENT ON VIEW shops IS 'all';
 ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; ALTER DEFAULT PRIVILEGES FOR ROLE app IN SCHEMA public GRANT SELECT ON TABLES TO guest;
+CREATE TABLE logins (id serial PRIMARY KEY, name text UNIQUE); INSERT INTO logins (name) VALUES ('ann'), ('bob');
+CREATE TABLE payments (k int, year int, kind int REFERENCES kinds, PRIMARY KEY (k, year)) PARTITION BY LIST (year); CREATE INDEX ON payments (kind);
+CREATE TABLE early_payments PARTITION OF payments FOR VALUES IN (1); CREATE TABLE payments_rest PARTITION OF payments DEFAULT;
+INSERT INTO payments SELECT i, i % 3 FROM generate_series(1, 20) i;
+SELECT orochi.create_distributed_table('logins', NULL), orochi.create_distributed_table('payments', 'k', 2);
 CREATE TABLE readings (device int, at date); SELECT orochi.create_distributed_table('readings', 'device', 2), orochi.create_hypertable('readings', 'at');
 SELECT orochi.alter_job(orochi.add_retention_policy('readings', INTERVAL '1 year'), scheduled => false);
 """
@@ -86,19 +90,26 @@ def test_under_load(servers, isolation):
             commits.append(server)
             assert ok(session, "EXECUTE d") == [("t",)]
 
-    with ThreadPoolExecutor(6) as pool:
+    with ThreadPoolExecutor(4) as pool:
         writers = []
         try:
-            for server, joining in itertools.zip_longest(servers, servers[1:]):
+            for server, joining in zip(servers, servers[1:], strict=False):
                 writers += [pool.submit(write, server, order) for order in ("abc", "bac")]
                 process.wait_until(lambda server=server: commits.count(server) > 12 or any(writer.done() for writer in writers), 120, "plans are cached")
-                if joining:
-                    ok(server.connect(options={"default_transaction_isolation": isolation.replace(" ", r"\\ ")}), ADD, (joining.port,))
+                ok(server.connect(options={"default_transaction_isolation": isolation.replace(" ", r"\\ ")}), ADD, (joining.port,))
+            before = len(commits)
+            process.wait_until(lambda: len(commits) > before + 8 or any(writer.done() for writer in writers), 120, "writes reach all nodes")
+            copies = "SELECT count(*), sum(uses) FROM kinds"
+            session = servers[0].connect()
+            ok(session, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+            assert ok(session, copies) == ok(session, "SELECT result[1], result[2] FROM orochi.run_on_nodes(%s, '{3}')", (copies,))
+            session.close()
+            servers[0].query("SELECT orochi.remove_node(3)")
         finally:
             stop.set()
         for writer in writers:
             writer.result()
-    for server in servers:
+    for server in servers[:2]:
         assert server.query("SELECT count(*) - 1, sum(uses), (SELECT count(DISTINCT id) FROM orders) FROM kinds") == [(str(len(commits)),) * 3]
 
 
@@ -129,3 +140,21 @@ def test_interrupted(servers):
     ok(blocker, "ROLLBACK")
     first.query(ADD, (second.port,))
     assert second.scalar("SELECT count(*) FROM kinds") == "3"
+
+
+def test_node_from_an_older_backup(servers, copies):
+    first, second, third = servers
+    first.psql("""ALTER TABLE orders ADD kind int DEFAULT 1 REFERENCES kinds ON DELETE CASCADE; INSERT INTO kinds DEFAULT VALUES; CREATE ROLE app""")
+    for server in (second, third):
+        first.query(ADD, (server.port,))
+    first.query("ALTER ROLE app PASSWORD 'salted on each node'")
+    copies.append(copy := third.backup("copy"))
+    third.psql("""INSERT INTO orders SELECT generate_series(1, 100); DELETE FROM kinds WHERE id = 2; INSERT INTO kinds SELECT FROM generate_series(1, 1500);
+        CREATE INDEX by_id ON orders (id); CREATE TYPE mood AS ENUM ()""")
+    third.crash()
+    outcome = perform(copy.start().connect(), "SELECT orochi.resume_node()")
+    differences = [notice for notice in outcome.notices if " node 1" in notice or "could not" in notice]
+    assert len(differences) == 2 and "CREATE INDEX by_id" in differences[0] and "type public.mood exists on node 1" in differences[1], outcome
+    copy.query("INSERT INTO kinds DEFAULT VALUES")
+    assert copy.query("TABLE kinds ORDER BY id") == first.query("TABLE kinds ORDER BY id")
+    assert copy.scalar("SELECT nextval('orders_id_seq') > max(id) FROM orders") == "t"

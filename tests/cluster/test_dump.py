@@ -28,6 +28,11 @@ SELECT orochi.create_reference_table('kinds'), orochi.create_distributed_table('
     orochi.create_distributed_table('orders', 'customer', colocate_with => 'customers'), orochi.create_distributed_table('facts', 'k', 1),
     orochi.create_distributed_table('readings', 'device', 2), orochi.create_hypertable('readings', 'at', INTERVAL '30 days');
 SELECT orochi.add_compression_policy('readings', INTERVAL '1 year'), orochi.columnar_set_options('readings', segment_by => 'device');
+CREATE TABLE logins (id serial PRIMARY KEY, name text UNIQUE); INSERT INTO logins (name) VALUES ('ann'), ('bob');
+CREATE TABLE payments (k int, year int, kind int REFERENCES kinds, PRIMARY KEY (k, year)) PARTITION BY LIST (year); CREATE INDEX ON payments (kind);
+CREATE TABLE early_payments PARTITION OF payments FOR VALUES IN (1); CREATE TABLE payments_rest PARTITION OF payments DEFAULT;
+INSERT INTO payments SELECT i, i % 3 FROM generate_series(1, 20) i;
+SELECT orochi.create_distributed_table('logins', NULL), orochi.create_distributed_table('payments', 'k', 2);
 CREATE VIEW totals AS SELECT c.mood, count(*) FROM customers c JOIN orders ON customer = "it's" GROUP BY "it's";
 GRANT SELECT ON totals TO keeper; GRANT UPDATE (total) ON orders TO keeper;
 CREATE POLICY glad ON customers USING (mood = 'glad'); ALTER TABLE customers ENABLE ROW LEVEL SECURITY;
@@ -39,7 +44,7 @@ INSERT = """SET search_path = "My App"; INSERT INTO kinds (name) SELECT 'kind' F
     WITH new AS (INSERT INTO customers (kind, mood) SELECT 1, 'glad' FROM generate_series(1, {0}) RETURNING "it's")
     INSERT INTO orders (customer, total) SELECT *, 1 + random() FROM new"""
 QUESTIONS = [
-    *(f'SELECT t::text FROM "My App".{table} t' for table in ("kinds", "customers", "orders", "facts", "readings", "totals")),
+    *(f'SELECT t::text FROM "My App".{table} t' for table in ("kinds", "customers", "orders", "facts", "readings", "totals", "logins", "payments", "early_payments")),
     "SELECT sum(amount) FROM purse_view",
     "SELECT table_name, distribution_column, shard_count, orochi_internal.table_statements(table_name) FROM orochi.distributed_tables",
     "SELECT array_agg(table_name ORDER BY table_name::text) FROM orochi.distributed_tables GROUP BY colocation_group",

@@ -359,7 +359,12 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
     }
     let number = NodeId::try_from(node).map_err(|_| missing())?;
     crate::cluster::transaction::require_settled(number)?;
-    drop_unused_groups()?;
+    let is_held = subtransaction::attempt(|| tables().and_then(|tables| (tables.hold)()).or_raise()).is_ok();
+    if is_held {
+        drop_unused_groups()?;
+    }
+    let is_other = map::current()?.is_some_and(|map| map.me != number);
+    let mut is_paused = false;
     // Raft refuses the other cases, with a more useful error.
     if map::current()?.is_some_and(|map| {
         map.nodes.len() > 1
@@ -368,18 +373,23 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
     }) {
         require_no_local_objects(number, "remove")?;
         (tables()?.retire)(number)?;
+        // With an unreachable node, writes to reference tables fail anyway.
+        is_paused = is_held
+            && subtransaction::attempt(|| tables().and_then(|tables| (tables.pause_writes)(None)).or_raise()).is_ok();
     }
     match client::propose(Command::RemoveNode { node: number }, MEMBERSHIP_CHANGE_TIMEOUT)? {
+        Outcome::Done if is_paused && is_other => {
+            // The removal stands even if a node is slow to hear of it.
+            let _ = admission::wait_for_maps(Instant::now() + RPC_TIMEOUT, |map| map.node(number).is_none());
+            Ok(())
+        }
         Outcome::Done => Ok(()),
         outcome => Err(refused(outcome)),
     }
 }
 
-/// Forgets where the shards of tables were that have been dropped. Only if all nodes can be asked to change no tables meanwhile.
+/// Forgets where the shards of tables were that have been dropped. The caller holds the DDL lock.
 fn drop_unused_groups() -> Result<(), OrochiError> {
-    if subtransaction::attempt(|| tables().and_then(|tables| (tables.hold)()).or_raise()).is_err() {
-        return Ok(());
-    }
     let Some(map) = map::current()? else { return Ok(()) };
     let query = "SELECT array_agg(DISTINCT colocation_group) FROM orochi.distributed_tables";
     let used = server::with_system_names(|| Spi::get_one::<Vec<Option<String>>>(query));

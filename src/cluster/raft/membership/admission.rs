@@ -144,7 +144,7 @@ fn remove(node: NodeId) -> Result<(), OrochiError> {
 }
 
 /// Waits until every node has a map for which the condition holds.
-fn wait_for_maps(until: Instant, condition: impl Fn(&map::ClusterMap) -> bool) -> Result<(), OrochiError> {
+pub fn wait_for_maps(until: Instant, condition: impl Fn(&map::ClusterMap) -> bool) -> Result<(), OrochiError> {
     wait_for(until, || {
         let Some(map) = map::current()?.filter(|map| condition(map)) else { return Ok(None) };
         let members = client::status(RPC_TIMEOUT)?.others;

@@ -57,6 +57,8 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
     // SAFETY: checked for null above, and valid until the client's query ends.
     let text = unsafe { CStr::from_ptr(pg_sys::debug_query_string) }.to_string_lossy();
     let rewrite = if lists_tables {
+        // The rewritten queries would take longer to compile than to run.
+        server::set_for_transaction(c"jit", c"off");
         tables()?
     } else if has(&["indexdef", "indexname", "indrelid"]) {
         indexes()

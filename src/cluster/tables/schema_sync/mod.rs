@@ -20,6 +20,7 @@ use crate::partitioning::convert::{done, one};
 use crate::partitioning::obstacles::Aim;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
+use crate::pg::server::worker::Failure;
 use crate::pg::{OpenRel, query_snapshot, server, subtransaction};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
@@ -54,6 +55,14 @@ fn refresh_snapshot() {
     if snapshot::isolation() != Isolation::Statement {
         query_snapshot::renew_transaction_snapshot();
     }
+}
+
+/// Runs `body` in a subtransaction with its own transaction ID, without which SPI reads by the calling statement's old snapshot.
+fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
+    subtransaction::attempt(|| {
+        server::begin_writing();
+        body()
+    })
 }
 
 /// Refuses tables with features that only a single server supports.
@@ -98,6 +107,8 @@ fn pause_writes(joining: Option<NodeId>) -> Result<(), OrochiError> {
 /// Creates everything that all nodes share on one that is already in the map. Its distributed tables have no shards yet.
 fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     let (nodes, link) = (lock_ddl()?, connection::to(node)?);
+    // The catalog queries have estimates that trigger JIT compilation, which takes far longer than they do.
+    server::set_for_transaction(c"jit", c"off");
     let was_alone = was_alone(&nodes.map, Some(node));
     let mut definitions = done(Definitions::here());
     definitions.create_on(node, true);
@@ -134,7 +145,7 @@ fn create_tables(node: NodeId, definitions: &mut Definitions) -> String {
     let (mut missing, mut remaining) = (done(tables()), String::new());
     loop {
         let (before, mut first_failure) = (missing.len(), None);
-        missing.retain(|(table, clauses)| match subtransaction::attempt(|| create_table(node, *table, clauses)) {
+        missing.retain(|(table, clauses)| match attempt(|| create_table(node, *table, clauses)) {
             Ok(statements) => {
                 remaining += &statements;
                 false

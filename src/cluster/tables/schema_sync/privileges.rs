@@ -5,7 +5,6 @@ use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
 use crate::partitioning::convert::{done, one};
 use crate::pg::error::OrochiError;
-use crate::pg::server;
 use crate::settings;
 use std::ffi::CString;
 
@@ -29,9 +28,6 @@ pub fn copy_to(link: &Link) -> Result<(), OrochiError> {
             ) changes (step, statement)
         WHERE present.grants IS NOT NULL AND wanted.grants IS NOT NULL OR present.is_implied OR wanted.is_implied ORDER BY step"
     );
-    // The estimates for these queries are high enough for JIT compilation, which takes far longer than they do.
-    server::with_setting(c"jit", Some(c"off"), || {
-        let wanted = done(one(&list, &[false.into()])).and_then(|wanted| CString::new(wanted).ok());
-        run_on(link, &ask(link, &changes, &[Some(c"true".into()), wanted])?.concat(), SYSTEM)
-    })
+    let wanted = done(one(&list, &[false.into()])).and_then(|wanted| CString::new(wanted).ok());
+    run_on(link, &ask(link, &changes, &[Some(c"true".into()), wanted])?.concat(), SYSTEM)
 }

@@ -1,6 +1,6 @@
 //! Reconciles shared state when a node returns from an older backup, or leaves.
 
-use super::{is_reference, lock_ddl, named_tables, write_pause};
+use super::{attempt, is_reference, lock_ddl, named_tables, write_pause};
 use crate::cluster::connection::{self, Link};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map::{self, NodeId};
@@ -79,7 +79,7 @@ pub fn leaving_node(node: NodeId) -> Result<(), OrochiError> {
 
 /// An object that differs between the nodes must not keep the others from being updated.
 fn warn_on_error(operation: &str, body: impl FnOnce()) {
-    if let Err(failure) = subtransaction::attempt(body) {
+    if let Err(failure) = attempt(body) {
         pgrx::warning!("could not {operation}: {}", failure.message);
     }
 }
