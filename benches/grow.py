@@ -46,6 +46,7 @@ SHARD_SIZES = """SELECT node, sum(bytes) FROM orochi.distributed_tables, orochi.
 def request(database: str, number: int) -> None:
     """One transaction of the application, which writes to each kind of table."""
     from django.contrib.auth.models import User
+
     from fleet.models import Device, Kind, Reading
 
     with transaction.atomic(database):

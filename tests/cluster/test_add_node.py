@@ -94,7 +94,7 @@ def test_under_load(servers, isolation):
         writers = []
         try:
             for server, joining in zip(servers, servers[1:], strict=False):
-                writers += [pool.submit(write, server, order) for order in ("abc", "bac")]
+                writers.extend(pool.submit(write, server, order) for order in ("abc", "bac"))
                 process.wait_until(lambda server=server: commits.count(server) > 12 or any(writer.done() for writer in writers), 120, "plans are cached")
                 ok(server.connect(options={"default_transaction_isolation": isolation.replace(" ", r"\\ ")}), ADD, (joining.port,))
             before = len(commits)

@@ -16,7 +16,8 @@ CREATE ROLE app LOGIN; CREATE SCHEMA "My App" AUTHORIZATION app; SET ROLE app; S
 CREATE TYPE mood AS ENUM ('sad', 'glad');
 CREATE SEQUENCE countdown INCREMENT -5;
 CREATE TABLE kinds (id serial PRIMARY KEY, name text);
-CREATE TABLE customers (gone int, "it's" bigserial PRIMARY KEY, kind int REFERENCES kinds, mood mood, ticket int DEFAULT nextval('countdown')) WITH (fillfactor = 70);
+CREATE TABLE customers (gone int, "it's" bigserial PRIMARY KEY, kind int REFERENCES kinds, mood mood,
+    ticket int DEFAULT nextval('countdown')) WITH (fillfactor = 70);
 ALTER TABLE customers DROP gone;
 CREATE TABLE orders (customer bigint REFERENCES customers ON DELETE CASCADE, id int GENERATED ALWAYS AS IDENTITY, total float8 CHECK (total > 0),
     twice float8 GENERATED ALWAYS AS (total * 2) STORED, UNIQUE (customer, id));
@@ -44,7 +45,8 @@ INSERT = """SET search_path = "My App"; INSERT INTO kinds (name) SELECT 'kind' F
     WITH new AS (INSERT INTO customers (kind, mood) SELECT 1, 'glad' FROM generate_series(1, {0}) RETURNING "it's")
     INSERT INTO orders (customer, total) SELECT *, 1 + random() FROM new"""
 QUESTIONS = [
-    *(f'SELECT t::text FROM "My App".{table} t' for table in ("kinds", "customers", "orders", "facts", "readings", "totals", "logins", "payments", "early_payments")),
+    *(f'SELECT t::text FROM "My App".{table} t'
+      for table in ("kinds", "customers", "orders", "facts", "readings", "totals", "logins", "payments", "early_payments")),
     "SELECT sum(amount) FROM purse_view",
     "SELECT table_name, distribution_column, shard_count, orochi_internal.table_statements(table_name) FROM orochi.distributed_tables",
     "SELECT array_agg(table_name ORDER BY table_name::text) FROM orochi.distributed_tables GROUP BY colocation_group",
