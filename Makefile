@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore shard-moves gauges upgrade $(single) fuzz-queries
+.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore shard-moves grow scale-out gauges upgrade $(single) fuzz-queries
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -151,6 +151,12 @@ cluster-restore: ## back up and restore a cluster with pgBackRest, at full size
 shard-moves: ## move shards under load and kill every step; measure the pause and the copy rate
 	@scripts/test server tests/cluster/test_moves.py tests/cluster/test_move_crashes.py
 	@scripts/gauge shard_moves $(ARGS)
+
+grow: ## grow a Django application from one server to several, under load
+	@scripts/gauge grow
+
+scale-out: ## measure the busiest node's CPU time with 2, 4 and 8 nodes
+	@scripts/gauge scale_out $(ARGS)
 
 cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
 	@scripts/gauge cluster_tpcds $(ARGS)
