@@ -14,7 +14,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 from harness import scratch, settings  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
-from harness.moves import LEDGER, Transfers, placement, settle  # noqa: E402
+from harness.moves import LEDGER, Transfers, settle  # noqa: E402
 
 CONFIG = {"fsync": "on", "synchronous_commit": "on", "shared_buffers": settings.size("32MB", "512MB"), "max_wal_size": "4GB", "wal_level": "replica"}
 WRITERS = 8
@@ -35,8 +35,8 @@ def measure(cluster: Cluster, rows: int, shards: int) -> bool:
         first.query("COPY plain FROM %s", (file,))
         copy_rate = rows // 2 / (time.monotonic() - start)
         start, load.slowest = time.monotonic(), 0.0
-        for shard in range(shards // 2):
-            first.query("SELECT orochi.move_shard('accounts', %s, %s)", (shard, placement(first, "accounts", shard) % 3 + 1))
+        first.query(f"SELECT orochi.move_shard(table_name, shard, node % 3 + 1) FROM orochi.shards WHERE table_name = 'accounts'::regclass "
+                    f"AND shard < {shards // 2}")
         seconds = time.monotonic() - start
     settle(cluster.servers)
     load.verify(first)
