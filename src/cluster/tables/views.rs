@@ -33,6 +33,8 @@ pub fn is_shared(relation: Oid) -> bool {
     let kind = unsafe { pg_sys::get_rel_relkind(relation) } as u8;
     kind == pg_sys::RELKIND_VIEW
         && settings::ddl_propagation()
+        // SAFETY: reads a variable of this process. Each node runs the script of an extension itself.
+        && !unsafe { pg_sys::creating_extension }
         && matches!(map::current(), Ok(Some(_)))
         && Reads::of(relation).own.is_none()
 }
