@@ -63,12 +63,16 @@ pub fn secret() -> Result<String, OrochiError> {
 
 /// Identifies the cluster without revealing its id, which may be the secret.
 pub fn cluster_fingerprint() -> Result<String, OrochiError> {
-    authentication::hmac(&Member::read().map_err(unreadable)?.cluster, "cluster")
+    match Member::read() {
+        // A map that Raft does not manage has only the operator's secret.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => sign("cluster"),
+        member => authentication::hmac(&member.map_err(unreadable)?.cluster, "cluster"),
+    }
 }
 
 /// The role as which Raft connects, so every node admits it.
-pub fn cluster_superuser() -> Result<String, OrochiError> {
-    Ok(Member::read().map_err(unreadable)?.user)
+pub fn cluster_superuser() -> Option<String> {
+    Some(Member::read().ok()?.user)
 }
 
 fn unreadable(error: io::Error) -> OrochiError {

@@ -91,8 +91,7 @@ fn host_answers(node: &Node) -> bool {
 /// For clusters whose `pg_hba.conf` admits the clients' roles, with a password file or certificates, but not the cluster role.
 fn connect_as_client(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
     let identity = Identity::get();
-    let mut roles =
-        Vec::from_iter(context::is_system_worker(identity).then(credentials::cluster_superuser).transpose()?);
+    let mut roles = Vec::from_iter(context::is_system_worker(identity).then(credentials::cluster_superuser).flatten());
     roles.extend([identity.session_user, identity.current.role].into_iter().filter_map(role_name));
     roles.dedup();
     for name in roles {
