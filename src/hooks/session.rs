@@ -3,13 +3,13 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::{fence, map};
+use crate::cluster::{fence, map, snapshot};
 use crate::pg::reserve;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;
 use crate::pg::statement::{self, analysis};
 use pgrx::pg_sys::*;
-use std::ffi::c_char;
+use std::ffi::{CStr, c_char};
 
 pub unsafe extern "C-unwind" fn post_parse_analyze(
     state: *mut ParseState,
@@ -104,6 +104,12 @@ pub unsafe extern "C-unwind" fn process_utility(
             }
             guards::check_copy(node.cast(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
             serializable::set_uses_local_rows(true);
+        }
+        if (*node).type_ == NodeTag::T_VariableSetStmt {
+            let set = &*node.cast::<VariableSetStmt>();
+            if set.kind == VariableSetKind::VAR_SET_MULTI && CStr::from_ptr(set.name) == c"TRANSACTION SNAPSHOT" {
+                snapshot::note_import();
+            }
         }
         if !participant::is_active() {
             return next();

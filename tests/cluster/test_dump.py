@@ -7,6 +7,7 @@ import pytest
 
 from harness import process, settings, tellers
 from harness.cluster import Cluster
+from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 RUNBOOK = Path(__file__).resolve().parents[2] / "docs" / "dump.md"
@@ -158,3 +159,16 @@ def test_local_tables_of_other_nodes(source):
 def test_invalid_labels(source, role, label, message):
     script = f"BEGIN; CREATE TABLE t (k int); SET ROLE {role}; SECURITY LABEL FOR orochi_cluster ON TABLE t IS '{label}'"
     assert message in source.servers[0].psql(script, check=False).stderr
+
+
+def test_imported_snapshot_is_kept(source):
+    first = source.servers[0]
+    exporter = first.connect()
+    try:
+        first.query("CREATE TABLE imported (k int)")
+        (name,), = ok(exporter, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()")
+        first.query("INSERT INTO imported VALUES (1)")
+        assert first.psql(f"BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{name}'; SELECT count(*) FROM imported").stdout == "0\n"
+    finally:
+        exporter.close()
+        first.query("DROP TABLE imported")

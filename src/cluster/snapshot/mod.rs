@@ -126,6 +126,11 @@ pub fn note_plan_of_part() {
     PLANNED_PART.set(true);
 }
 
+/// The transaction has imported its snapshot, which must not be renewed.
+pub fn note_import() {
+    HAS_READ.set(true);
+}
+
 /// Whether [`before_start`] has to be called for a query. Raises nothing.
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
