@@ -182,7 +182,8 @@ def create_standby(instance: Instance, options: argparse.Namespace) -> None:
         for name in ("pg_hba.conf", "pg_ident.conf"):
             if not (data / name).exists():
                 write(data / name, configuration[name] or "")
-        own = {"port": options.port, "orochi.machine": options.machine}
+        # A query that delays replay also delays promotion.
+        own = {"port": options.port, "orochi.machine": options.machine, "max_standby_streaming_delay": "1s"}
         if not {"*", "0.0.0.0", "::", options.host} & set(re.split(r"[\s,]+", configuration["listen_addresses"])):
             own["listen_addresses"] = options.host
         configure(data / "postgresql.auto.conf", own | dict(options.set))

@@ -87,6 +87,20 @@ fn trouble(status: &Status, peer: &Peer) -> Option<Finding> {
 /// Settings of this server that endanger its replica set.
 fn misconfigurations() -> impl Iterator<Item = Finding> {
     [
+        (
+            !matches!(
+                server::with_setting(c"synchronous_commit", None, || setting(c"synchronous_commit")).as_str(),
+                "on" | "remote_apply"
+            ),
+            (
+                "By default, commits do not wait for the standby: a failover can lose them.",
+                "Set synchronous_commit = on.",
+            ),
+        ),
+        (
+            setting(c"allow_alter_system") == "off",
+            ("Orochi cannot configure replication.", "Set allow_alter_system = on."),
+        ),
         (!settings::FENCING.get(), ("orochi.fencing is off: a failover loses commits.", "Turn orochi.fencing on.")),
         (
             setting(c"wal_log_hints") == "off" && setting(c"data_checksums") == "off",
