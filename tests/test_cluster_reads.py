@@ -301,6 +301,8 @@ def test_foreign_keys(nodes):
     for number in (1, 2, 3):
         session = nodes.connect(number)
         ok(session, "CREATE TABLE d.items (order_id int REFERENCES d.orders, item int) PARTITION BY HASH (order_id)")
+        # As create_distributed_table does.
+        ok(session, "DROP TRIGGER orochi_waits ON d.items")
         for shard in (shard for shard, place in enumerate(places) if place == number):
             ok(session, f"CREATE TABLE d.items_{shard} PARTITION OF d.items FOR VALUES WITH (MODULUS 8, REMAINDER {shard})")
             here = f"satisfies_hash_partition('d.items'::regclass, 8, {shard}, i)"

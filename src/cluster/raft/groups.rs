@@ -3,7 +3,7 @@
 use super::client;
 use super::membership::refused;
 use super::state::{Command, Outcome};
-use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::placement::cutover;
 use crate::pg::error::OrochiError;
 use crate::pg::server::database;
@@ -17,16 +17,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Sees to it that there is a colocation group with so many shards, and returns a map that has it. A server alone holds all of them. Nothing happens if the
 /// group is there; one with another number of shards is an error. The group stays if the transaction is rolled back.
 pub fn ensure_group(name: &str, shards: u32) -> Result<Rc<ClusterMap>, OrochiError> {
-    ensure(name, shards, Command::CreateShards { group: name.into(), shards })
-}
-
-/// The same, but a new group has all shards on one node, unless that is drained.
-#[allow(dead_code, reason = "for single-shard tables")]
-pub fn ensure_group_on(name: &str, shards: u32, node: NodeId) -> Result<Rc<ClusterMap>, OrochiError> {
-    ensure(name, shards, Command::CreateShardsOn { group: name.into(), shards, node })
-}
-
-fn ensure(name: &str, shards: u32, create: Command) -> Result<Rc<ClusterMap>, OrochiError> {
     // Until the end of the transaction this server does not become one of several.
     database::lock_extension(EXTENSION, false);
     let Some(map) = cutover::settled_map(name)? else {
@@ -35,7 +25,7 @@ fn ensure(name: &str, shards: u32, create: Command) -> Result<Rc<ClusterMap>, Or
     if map.groups.get(name).is_some_and(|known| u32::try_from(known.len()) == Ok(shards)) {
         return Ok(map);
     }
-    match client::propose(create, PATIENCE)? {
+    match client::propose(Command::CreateShards { group: name.into(), shards }, PATIENCE)? {
         Outcome::Done => map::current()?.ok_or_else(|| OrochiError::Internal("the map of the cluster is gone".into())),
         outcome => Err(refused(outcome)),
     }

@@ -371,7 +371,7 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
             && map.node(number).is_some()
             && !map.groups.values().flatten().any(|holder| *holder == number)
     }) {
-        require_no_local_objects(number, "remove")?;
+        local_objects::warn(number)?;
         (tables()?.retire)(number)?;
         // With an unreachable node, writes to reference tables fail anyway.
         is_paused = is_held

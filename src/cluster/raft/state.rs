@@ -83,12 +83,6 @@ pub enum Command {
         group: String,
         shards: u32,
     },
-    /// The same with all shards on one node, unless that is drained.
-    CreateShardsOn {
-        group: String,
-        shards: u32,
-        node: NodeId,
-    },
     Moves(moves::Change),
     DropShards {
         group: String,
@@ -159,8 +153,7 @@ impl State {
             Command::AddNode { host, port } => self.add_node(host, *port),
             Command::Activate { member } => self.activate(*member),
             Command::RemoveNode { node } => self.remove_node(*node),
-            Command::CreateShards { group, shards } => self.create_shards(group, *shards, None),
-            Command::CreateShardsOn { group, shards, node } => self.create_shards(group, *shards, Some(*node)),
+            Command::CreateShards { group, shards } => self.create_shards(group, *shards),
             Command::Moves(change) => self.change_moves(change),
             Command::DropShards { group } => {
                 if self.groups.remove(group).is_some() {
@@ -252,7 +245,7 @@ impl State {
         Outcome::Done
     }
 
-    fn create_shards(&mut self, group: &str, shards: u32, preferred: Option<NodeId>) -> Outcome {
+    fn create_shards(&mut self, group: &str, shards: u32) -> Outcome {
         if let Some(known) = self.groups.get(group) {
             let count = u32::try_from(known.len()).unwrap_or(u32::MAX);
             let refusal = || Refusal::OtherShardCount { group: group.to_owned(), shards: count };
@@ -265,9 +258,6 @@ impl State {
         // What a node has of this group, then of all.
         let mut loads: Vec<(u32, u32, NodeId)> =
             self.shard_takers().map(|node| (0, self.shards_of(node), node)).collect();
-        if let Some(only) = loads.iter().find(|(.., node)| Some(*node) == preferred) {
-            loads = vec![*only];
-        }
         let mut placements = Vec::new();
         for _ in 0..shards {
             let Some(least) = loads.iter_mut().min() else { return Outcome::Refused(Refusal::NotFounded) };
