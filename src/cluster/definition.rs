@@ -89,7 +89,7 @@ pub fn table_of_shard(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
 ///
 /// A group that consists of partitioned tables without partitions has no shard on any node.
 pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
-    const QUERY: &str = r"SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* (\d+)\)$')::int
+    const QUERY: &str = "SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* ([0-9]+)[)]$')::int
         FROM pg_seclabel l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid
         WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 ORDER BY 1, 2";
     let rows: Result<Vec<(String, Option<i32>)>, spi::Error> = server::with_system_names(|| {
