@@ -93,6 +93,8 @@ def compare(sessions, query):
     ("SELECT o.state, sum(l.id) FROM orders o, LATERAL (SELECT id FROM items WHERE tenant = o.tenant ORDER BY id LIMIT 2) l GROUP BY 1 ORDER BY 1", "LATERAL"),
     ("SELECT id, (SELECT max(id) FROM items WHERE tenant = o.tenant) FROM orders o ORDER BY 1", "items.*orders"),
     ("SELECT id, n FROM orders WHERE cost > 1 UNION ALL SELECT id, n FROM other ORDER BY 1, 2 LIMIT 5", "LIMIT"),
+    ("SELECT count(*), sum(u.id) FROM (TABLE orders UNION ALL TABLE notes) u JOIN kinds k USING (n) WHERE u.id > 3", "UNION ALL.*JOIN|JOIN.*UNION ALL"),
+    ("SELECT sum(a) FROM (SELECT id, n FROM orders UNION ALL SELECT n, id FROM items) u (a, b) WHERE b IN (SELECT n FROM kinds)", "UNION ALL"),
     ("SELECT n FROM (TABLE orders UNION ALL TABLE other) u ORDER BY id, n LIMIT 5", "LIMIT"),
 ])
 def test_shipped(sessions, query, shipped):
@@ -179,12 +181,24 @@ def test_cached_plan_after_a_change_of_output_style(sessions):
     "SELECT count(*) FROM {} WHERE tenant = 3 AND n > 0", "SELECT (SELECT max(n) FROM {} WHERE tenant = 3)", "SELECT DISTINCT ON (tenant) n FROM {}",
     "WITH w AS MATERIALIZED (SELECT sum(n) OVER (PARTITION BY tenant) AS s FROM {}) SELECT max(s) FROM w",
     "SELECT 1 UNION ALL SELECT sum(n) OVER (PARTITION BY tenant) FROM {}",
+    "SELECT count(*) FROM (SELECT n FROM {0} UNION ALL SELECT n FROM {0}) u JOIN kinds USING (n)",
 ])
 def test_privileges_of_pushed_down_queries(sessions, query):
-    ok(sessions[1], "GRANT SELECT (tenant) ON items TO stranger")
+    ok(sessions[1], "GRANT SELECT (tenant) ON items TO stranger; GRANT SELECT ON kinds TO stranger")
     for session in sessions[1:]:
         ok(session, "SET ROLE stranger")
         assert [result(session, query.format(table)) for table in ("orders", "paid", "items")] == ["42501"] * 3
+
+
+@pytest.mark.parametrize("role", ["postgres", "member", "auditor"])
+@pytest.mark.parametrize("join", ["JOIN kinds k USING (n)", "LEFT JOIN kinds k ON k.n = u.id", "RIGHT JOIN kinds k USING (n)", "JOIN orders o USING (tenant)",
+                                  "WHERE NOT EXISTS (SELECT FROM kinds k WHERE k.id = u.n)", "JOIN kinds k USING (label) WHERE u.tenant = 3", ", kinds"])
+def test_joins_with_union_all(sessions, join, role):
+    for session in sessions:
+        ok(session, f"SET ROLE {role}")
+    for second in ("notes", "other", "kinds", "audited"):
+        for outputs in ("count(*)", "count(u.id), sum(u.cost)", "u.id"):
+            compare(sessions, f"SELECT {outputs} FROM (TABLE orders UNION ALL TABLE {second}) u {join} ORDER BY 1")
 
 
 def test_conditions_do_not_see_hidden_rows(sessions):

@@ -75,6 +75,7 @@ class TenantQueries:
             f"SELECT * {rows} ORDER BY id LIMIT 20", f"SELECT DISTINCT ON ({key}) * {rows} ORDER BY {key}, id DESC",
             f"SELECT {replaced(self.key(t), f'rank() OVER (PARTITION BY {key} ORDER BY cost)')} {rows}",
             f"SELECT * {rows} {self.pick('UNION ALL', 'UNION ALL', 'EXCEPT', 'INTERSECT')} TABLE {self.table()}",
+            f"TABLE {self.table()} UNION ALL TABLE {self.pick('orders', 'notes')}",
             f"SELECT {replaced('g.k', 'g.c')} FROM kinds {t}, (SELECT {key} AS k, count(*) AS c {rows}"
             f" GROUP BY {self.maybe('ROLLUP', 0.2)} ({key})) g WHERE id = 1")
         if self.random.random() < 0.3:

@@ -30,8 +30,9 @@ pub fn clause(root: Planner, rel: PlannerRel, columns: &[NodeRef]) -> Option<Str
             && catalog::is_deterministic(column.collation())
     };
     let is_correct = !columns.is_empty() && ignores_duplicates(root, rel) && columns.iter().all(is_exact);
-    (is_correct && root.group_count(columns, rel.rows) * MIN_COPIES <= rel.rows)
-        .then(|| select::group_by(1..=columns.len()))
+    // For several columns of one table, PostgreSQL never estimates more groups than a tenth of its rows.
+    let groups = || columns.iter().map(|column| root.group_count(&[*column], rel.rows)).product::<f64>();
+    (is_correct && groups() * MIN_COPIES <= rel.rows).then(|| select::group_by(1..=columns.len()))
 }
 
 fn ignores_duplicates(root: Planner, rel: PlannerRel) -> bool {

@@ -1,29 +1,31 @@
-//! The base relations that nodes can join with their shards: reference tables, and subqueries grouped by the distribution column.
+//! The base relations that nodes can join with their shards: reference tables, subqueries grouped by the distribution column, and UNION ALL of
+//! co-located tables.
 
 use super::path::ScanPath;
 use super::predicate_pushdown::Deparser;
-use super::relation::{self, Annotation, Filter, KeyColumn, KeyGrouping, Sharding, ShippedRel, Source};
+use super::relation::{self, Annotation, Branch, Filter, KeyColumn, KeyGrouping, Sharding, ShippedRel, Source};
 use super::select;
 use crate::cluster::definition::Distribution;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, field, relids};
-use pgrx::pg_sys::{self, RTEKind, RelOptKind};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, children, field, items, relids};
+use pgrx::pg_sys::{self, RTEKind, RelOptKind, Var};
 use std::rc::Rc;
 
 /// One side of a join, if nodes can compute it.
 pub fn shipped(root: Planner, rel: PlannerRel) -> Option<Rc<ShippedRel>> {
     if rel.fdw_private.is_null() && rel.fdwroutine.is_null() && rel.reloptkind == RelOptKind::RELOPT_BASEREL {
-        let found = relation::in_context_of(rel, || reference_table(root, rel).or_else(|| grouped_subquery(root, rel)));
+        let found = relation::in_context_of(rel, || {
+            reference_table(root, rel).or_else(|| grouped_subquery(root, rel)).or_else(|| union_all(root, rel))
+        });
         found.map_or(Annotation::Unshippable, |found| Annotation::Shipped(Rc::new(found))).attach(rel);
     }
     ShippedRel::of(rel)
 }
 
-/// Whether nodes can check all conditions of a base relation.
+/// Whether nodes can check all conditions of a base relation or a branch of UNION ALL.
 pub fn is_shippable(root: Planner, rel: PlannerRel) -> bool {
     let deparser = Deparser::new(root, relids!(rel.relids));
     root.only_reads()
         && root.query().resultRelation != rel.index()
-        && rel.reloptkind == RelOptKind::RELOPT_BASEREL
         && root.entry(rel).tablesample.is_null()
         && rel.lateral_relids.is_null()
         && rel
@@ -47,13 +49,8 @@ fn grouped_subquery(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
     let keys = (1..).zip(outputs).filter(|(_, output)| grouping.distribution_column.is(*output));
     let keys =
         keys.map(|(column, _)| KeyColumn { relation: rel.index(), column, ..grouping.distribution_column }).collect();
-    let local = relation::local_copy(rel);
-    local.set_rows(rel.rows * input.local_fraction());
-    let estimate = ScanPath::new(local, None).with_blocking_cost(grouping.cost);
-    local.set_paths([estimate.build(|_| unreachable!("a join with a subquery has no child plan"))], []);
-    local.adopt_paths();
     Some(ShippedRel {
-        local,
+        local: estimated(rel, rel.rows * input.local_fraction(), grouping.cost),
         sharding: Some(Sharding { keys, ..input.sharding.clone()? }),
         reader: input.reader,
         has_policies: input.has_policies,
@@ -61,6 +58,51 @@ fn grouped_subquery(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
         filters: rel.restrictions().into_iter().map(|restriction| Filter::Condition(restriction.condition())).collect(),
         ..ShippedRel::of_base_rel(root, rel)
     })
+}
+
+/// PostgreSQL has already copied the union's conditions to its branches.
+fn union_all(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
+    let entry = root.entry(rel);
+    if entry.rtekind != RTEKind::RTE_SUBQUERY || !entry.inh || !is_shippable(root, rel) {
+        return None;
+    }
+    let mut branches = Vec::new();
+    for member in items!(root.append_rel_list, AppendRelInfo).filter(|member| member.parent_relid == rel.relid) {
+        let table = ShippedRel::of(root.base_rels().into_iter().find(|table| table.relid == member.child_relid)?)?;
+        let outputs = children!(member.translated_vars);
+        let translate = |used: NodeRef| {
+            let used = used.cast::<Var>()?;
+            let column = outputs.get(usize::try_from(used.varattno - 1).ok()?)?.cast::<Var>()?;
+            let is_plain = column.varno == table.rel.index() && column.varattno > 0 && column.varlevelsup == 0;
+            (is_plain && column.varcollid == used.varcollid).then_some((used.varattno, column.varattno))
+        };
+        let columns = rel.target().expressions().into_iter().map(translate).collect::<Option<_>>()?;
+        branches.push(Branch { table, columns });
+    }
+    let tables: Vec<_> = branches.iter().map(|branch| branch.table.clone()).collect();
+    let (reader, sharding) = (tables.first()?.reader, tables.first()?.sharding.clone()?);
+    let fits = |table: &Rc<ShippedRel>| {
+        table.reader == reader && table.sharding.as_ref().is_some_and(|it| it.group == sharding.group)
+    };
+    let cost = tables.iter().filter_map(|table| Some(table.local.paths().first()?.total_cost)).sum();
+    tables.iter().all(fits).then(|| ShippedRel {
+        local: estimated(rel, tables.iter().map(|table| table.local.rows).sum(), cost),
+        sharding: Some(Sharding { keys: Vec::new(), key_filter: None, ..sharding }),
+        reader,
+        has_policies: tables.iter().any(|table| table.has_policies),
+        source: Source::UnionAll(branches),
+        ..ShippedRel::of_base_rel(root, rel)
+    })
+}
+
+/// The coordinator's part of a subquery, with a path that only carries estimates.
+fn estimated(rel: PlannerRel, rows: f64, cost: pg_sys::Cost) -> PlannerRel {
+    let local = relation::local_copy(rel);
+    local.set_rows(rows);
+    let estimate = ScanPath::new(local, None).with_blocking_cost(cost);
+    local.set_paths([estimate.build(|_| unreachable!("a join with a subquery has no child plan"))], []);
+    local.adopt_paths();
+    local
 }
 
 /// The aggregation of a planned subquery that does nothing else.

@@ -44,7 +44,7 @@ impl Join {
             path.total_cost -= estimate::fan_out_cost() - estimate::lookup_cost() / 2.0;
         }
         let includes_coordinator =
-            !(join.has_single_key() || limit_pushdown::may_stop_early(root)) || !join.subqueries().is_empty();
+            !(join.has_single_key() || limit_pushdown::may_stop_early(root)) || join.lacks_local_plan(root);
         if includes_coordinator {
             (path.local, path.startup_cost) = (None, path.total_cost);
         }

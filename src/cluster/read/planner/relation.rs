@@ -57,7 +57,16 @@ impl KeyColumn {
 pub enum Source {
     Table,
     Subquery(Rc<KeyGrouping>),
+    UnionAll(Vec<Branch>),
     Join { sides: [Rc<ShippedRel>; 2], on: Vec<Filter>, is_outer: bool },
+}
+
+/// A distributed table in a UNION ALL.
+#[derive(Clone)]
+pub struct Branch {
+    pub table: Rc<ShippedRel>,
+    /// The attribute numbers of each used column: in the union, and in the table.
+    pub columns: Vec<(i16, i16)>,
 }
 
 #[derive(Clone)]
@@ -138,11 +147,17 @@ impl ShippedRel {
         self.local.pathlist.is_null() || self.local.is_dummy()
     }
 
+    /// Whether it contains a subquery or UNION ALL, for which `local` has only an estimate.
+    pub fn lacks_local_plan(&self, root: Planner) -> bool {
+        let mut entries = self.tables.iter().filter_map(|index| root.query().entry(index));
+        entries.any(|entry| entry.rtekind == pg_sys::RTEKind::RTE_SUBQUERY)
+    }
+
     /// The grouped subqueries among its tables.
     pub fn subqueries(&self) -> Vec<Rc<KeyGrouping>> {
         stack::check_depth();
         let (own, on) = match &self.source {
-            Source::Table => (Vec::new(), &[][..]),
+            Source::Table | Source::UnionAll(_) => (Vec::new(), &[][..]),
             Source::Subquery(grouping) => (vec![grouping.clone()], &[][..]),
             Source::Join { sides, on, .. } => (sides.iter().flat_map(|side| side.subqueries()).collect(), &on[..]),
         };

@@ -2,7 +2,7 @@
 
 use super::limit_pushdown;
 use super::predicate_pushdown::Deparser;
-use super::relation::{Filter, KeyGrouping, ShippedRel, Source};
+use super::relation::{Branch, Filter, KeyGrouping, ShippedRel, Source};
 use crate::cluster::deparse::expression::{column_name, table_name};
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
@@ -83,6 +83,17 @@ impl<'a> Select<'a> {
                 let query = of_groups(grouping, &grouping.outputs(), std::mem::take(&mut self.deparser.parameters))?;
                 self.deparser.parameters = query.parameters;
                 query.template
+            }
+            Source::UnionAll(branches) => {
+                let deparse = |Branch { table, columns }: &Branch| {
+                    let open = OpenRel::table(self.root.entry(table.rel).relid, pg_sys::NoLock);
+                    let output = |(number, column): &(i16, i16)| {
+                        format!("{} AS {}", open.rel().sql_column(*column), column_name(*number as usize))
+                    };
+                    let outputs: Vec<_> = columns.iter().map(output).collect();
+                    Some(format!("SELECT {} FROM {}", outputs.join(", "), self.table(table)?))
+                };
+                branches.iter().map(deparse).collect::<Option<Vec<_>>>()?.join(" UNION ALL ")
             }
             Source::Table => {
                 // With a semijoin as its filter, `rel` is a join relation.
