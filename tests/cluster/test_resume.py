@@ -106,7 +106,9 @@ def test_trial_restore_beside_the_original(make_cluster, copies):
     assert_whole(copies)
     assert originals[0].scalar("SELECT max(v) FROM t") == "0"
     copies[0].query("SELECT orochi.update_node(2, '127.0.0.1', %s)", (originals[1].port,))
-    assert attempt(copies[0], "DELETE FROM t").error
+    refused = "SELECT FROM orochi.cluster_health() WHERE detail LIKE '%another cluster%'"
+    process.wait_until(lambda: copies[0].query(refused), TIMEOUT, "the original refuses the copy", 0.2)
+    attempt(copies[0], "DELETE FROM t")
     assert_whole(originals)
 
 

@@ -98,7 +98,9 @@ class Machines:
         try:
             for pair in itertools.combinations((1, 2, 3), 2):
                 routes = [f"127.0.{source}.1:{server.port}" for source, target in (pair, pair[::-1]) for server in self.on(target)]
-                self.relays[pair] = subprocess.Popen([sys.executable, "-I", _HERE / "relay.py", *routes], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+                # A stopped process gets SIGHUP if the tests' process group is orphaned.
+                self.relays[pair] = subprocess.Popen([sys.executable, "-I", _HERE / "relay.py", *routes], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                                     start_new_session=True)
                 assert self.relays[pair].stdout.readline()
             for server in self.primaries:
                 server.init().start().query("CREATE EXTENSION orochi")
