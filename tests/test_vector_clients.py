@@ -1,7 +1,5 @@
 """Programs written for pgvector's Python package: only the name of the extension is another one."""
 
-import os
-from pathlib import Path
 
 import pytest
 
@@ -9,13 +7,12 @@ from harness import settings
 from harness.session import ok, perform
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.once]
-PACKAGES = os.environ.get("OROCHI_PYTHON_DIR") or str(Path(__file__).resolve().parents[1] / ".build" / "python")
 
 
 @pytest.fixture(autouse=True)
 def packages(monkeypatch):
     """What scripts/setup has installed for tests."""
-    monkeypatch.syspath_prepend(PACKAGES)
+    monkeypatch.syspath_prepend(settings.PACKAGES)
 
 
 def test_psycopg(server, database):
