@@ -193,3 +193,15 @@ def test_failed_creation_leaves_nothing(pair, copies):
     create_standby(primary, second, "--waldir", second.root / "wal").start()
     standby.stop()
     wait(lambda: primary.query("SELECT FROM orochi.replication_status() WHERE in_sync AND machine = 'd'"), "the second standby becomes synchronous")
+
+
+def test_adding_a_node_beside_a_standby(pair):
+    """The new node is also the third voter."""
+    primary, standby, third = pair
+    primary.query("CREATE TABLE orders (id serial PRIMARY KEY); SELECT orochi.create_distributed_table('orders', 'id', 2); INSERT INTO orders DEFAULT VALUES")
+    primary.query("SELECT orochi.add_node('127.0.0.1', %s)", (third.port,))
+    wait(lambda: standby.query("SELECT FROM orochi.replication_status() WHERE is_here AND failover_safe"), "node 1 can fail over")
+    primary.crash()
+    wait(lambda: not attempt(standby, "INSERT INTO orders DEFAULT VALUES").error, "the standby takes over")
+    third.query("INSERT INTO orders DEFAULT VALUES")
+    assert third.scalar("SELECT count(*) FROM orders") == "3"
