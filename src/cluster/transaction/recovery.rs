@@ -158,7 +158,11 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     let mut kept = Vec::new();
     for (node, asked) in waiting {
         let what = "asking whether a node has ended distributed transactions";
-        let still = context.attempt(what, || still_prepared(map, node, &asked).or_raise());
+        let still = context.attempt(what, || match still_prepared(map, node, &asked) {
+            // The cluster's health check reports this. As a worker error, the warning would outlast the outage.
+            Err(error) if failover::is_unavailable(&error) => asked.clone(),
+            found => found.or_raise(),
+        });
         kept.extend(still.unwrap_or(asked));
         context.progress();
     }
