@@ -242,6 +242,9 @@ def test_random_reads(sessions):
     generator, counts = tenant_queries.TenantQueries(random.Random(settings.SEED)), Counter()
     while counts["statements"] < STATEMENTS:
         (query, is_ordered), pair = generator.query(), (sessions[0], generator.pick(*sessions[1:]))
+        if is_ordered and "ROLLUP (1)" in query and sessions[0].server_version < 180000:
+            # PostgreSQL itself drops a sort key that WHERE makes constant, although ROLLUP adds a NULL to it.
+            query, is_ordered = query.rpartition(" ORDER BY 1")[0], False
         mode, executions = generator.pick(("auto", 1), ("auto", 1), ("auto", 1), ("force_generic_plan", 2), ("force_generic_plan", 2), ("auto", 8))
         setup = f"DEALLOCATE ALL; SET plan_cache_mode = {mode}; SET ROLE {generator.pick('NONE', 'NONE', 'member', 'auditor')};"
         setup += f" PREPARE p (int, int, state) AS {query}"
