@@ -42,10 +42,10 @@ def disturb(kind: str, rounds: int) -> bool:
                 machines.settle()
         anomalies = workload.anomalies()
         clones = sum(server.log_text().count("copying all data") for server in machines.servers)
-    median, worst = statistics.median(times), max(times)
-    print("operations:", dict(Counter(f"{operation.outcome} {operation.error or ''}".strip() for operation in workload.history)))
-    print(f"{len(times)} times, all shards took writes after {median:.2f} s at the median and {worst:.2f} s at worst; limits {LIMITS[kind]}")
-    print(f"{clones} rejoins needed a full copy; {len(anomalies)} anomalies", *anomalies[:20], sep="\n")
+        median, worst = statistics.median(times), max(times)
+        print("operations:", dict(Counter(f"{operation.outcome} {operation.error or ''}".strip() for operation in workload.history)))
+        print(f"{len(times)} times, all shards took writes after {median:.2f} s at the median and {worst:.2f} s at worst; limits {LIMITS[kind]}")
+        print(f"{clones} rejoins needed a full copy; {len(anomalies)} anomalies", *anomalies[:20], sep="\n")
     return not anomalies and (settings.SIZE != "full" or median <= LIMITS[kind][0] and worst <= LIMITS[kind][1])
 
 

@@ -6,6 +6,7 @@ import json
 import random
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
 
@@ -116,12 +117,15 @@ class Workload:
         return seconds
 
     def switch_over(self, node):
-        """Returns the seconds from the request until all shards take writes: an upper bound of the pause."""
-        through = self.machines.primaries[node % 3]
-        began = time.monotonic()
-        through.query("SELECT orochi.switchover(%s)", (node,))
-        self.await_writes([through])
-        return time.monotonic() - began
+        """Returns the longest time that writing to all accounts took meanwhile: an upper bound of the pause."""
+        through, marks = self.machines.primaries[node % 3], [time.monotonic()]
+        with ThreadPoolExecutor() as pool:
+            request = pool.submit(through.query, "SELECT orochi.switchover(%s)", (node,))
+            while len(marks) == 1 or not request.done():
+                self.await_writes([through])
+                marks.append(time.monotonic())
+        request.result()
+        return max(end - start for start, end in itertools.pairwise(marks))
 
     def rolling_restart(self):
         """Restarts each standby, and then each primary by switching over. Returns the seconds of the switchovers."""

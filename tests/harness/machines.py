@@ -76,6 +76,12 @@ class _Server(ScramServer):
         if done.returncode == 0:
             self._spawn()
 
+    def raft_worker_errors(self):
+        """Not the termination by a fast shutdown, or by the watchdog after a freeze."""
+        log = self.log_text()
+        for pid in re.findall(r'"orochi cluster" \(PID (\d+)\) exited with exit code 1', log):
+            yield from re.findall(rf"\[{pid}\] (?:FATAL|ERROR):  (?!terminating .* due to administrator command).*", log)
+
     def status(self):
         """Port, role and whether all is well for each member; nothing while the server is down."""
         try:
@@ -115,7 +121,7 @@ class Machines:
         started = [server for server in self.servers if server.postmaster]
         problems = [problem for server in started for problem in server.disasters()]
         # A Raft worker that dies is restarted, which would show only as a slow failover.
-        problems += [found for server in started for found in re.findall(r'"orochi cluster" \(PID \d+\) exited with exit code 1', server.log_text())]
+        problems += [found for server in started for found in server.raft_worker_errors()]
         for server in started if failure or problems else ():
             print(f"--- {server.name} at port {server.port}\n{server.log_tail()}")
         for server in self.servers:
@@ -123,7 +129,7 @@ class Machines:
         for relay in self.relays.values():
             relay.kill()
             relay.communicate()
-        assert not problems
+        assert not problems, problems
 
     def add_standbys(self):
         for primary, standby in zip(self.primaries, self.servers[3:], strict=True):
