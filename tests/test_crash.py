@@ -6,7 +6,7 @@ import signal
 import psycopg2.errors
 import pytest
 
-from harness import settings, twins
+from harness import process, settings, twins
 from harness.actors import Cast
 from harness.readers import Reader, StatementReader, compaction, vacuum
 from harness.session import ok, perform
@@ -195,27 +195,36 @@ def test_entries_outlive_what_is_not_on_disk(make_server):
     session = server.connect("entries")
     if perform(session, "CREATE EXTENSION pageinspect").error:
         pytest.skip("pageinspect is not installed")
-    ok(session, "CREATE TABLE c (id int) USING columnar; INSERT INTO c SELECT generate_series(1, 5000)")
-    ok(session, "INSERT INTO c VALUES (5001)")
-    (index, walwriter), = ok(session, "SELECT reltoastrelid::regclass || '_index', pid FROM pg_class, pg_stat_activity WHERE relname = 'c' AND backend_type = 'walwriter'")
+    (walwriter,), = ok(session, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
 
     def passed_over():
         for _ in range(3):
             ok(session, "SELECT count(*) FROM c")
+        (index,), = ok(session, "SELECT reltoastrelid::regclass || '_index' FROM pg_class WHERE relname = 'c'")
         return int(ok(session, f"SELECT count(*) FROM generate_series(1, pg_relation_size('{index}') / 8192 - 1) page, bt_page_items('{index}', page) WHERE dead")[0][0])
 
-    # The reservation of the statement.
-    before = passed_over()
+    def remove_without_flush():
+        """Dead entries before and after the removal, or None if a background process flushed the WAL meanwhile."""
+        ok(session, "SET synchronous_commit = on; DROP TABLE IF EXISTS c")
+        ok(session, "CREATE TABLE c (id int) USING columnar; INSERT INTO c SELECT generate_series(1, 5000)")
+        ok(session, "INSERT INTO c VALUES (5001)")
+        flushed = ok(session, "SELECT pg_current_wal_flush_lsn()")
+        # A background worker's snapshot can keep the first INSERT's reservation alive for a moment.
+        before = process.wait_until(passed_over, 60, "the reservation's entry is marked dead")
+        ok(session, "SET synchronous_commit = off; DELETE FROM c WHERE id <= 100")
+        # Somebody else's row stays in the row store. When it is deleted the page changes that has the descriptions, but no index.
+        holder = server.connect("entries", autocommit=False)
+        holder.cursor().execute("SELECT FROM c WHERE id = 5001 FOR UPDATE")
+        ok(session, "CALL orochi.columnar_compact('c')")
+        holder.close()
+        ok(session, "DELETE FROM c WHERE id = 5001")
+        after = passed_over()
+        return (before, after) if ok(session, "SELECT pg_current_wal_flush_lsn()") == flushed else None
+
     os.kill(int(walwriter), signal.SIGSTOP)
-    ok(session, "SET synchronous_commit = off; DELETE FROM c WHERE id <= 100")
-    # Somebody else's row stays in the row store. When it is deleted the page changes that has the descriptions, but no index.
-    holder = server.connect("entries", autocommit=False)
-    holder.cursor().execute("SELECT FROM c WHERE id = 5001 FOR UPDATE")
-    ok(session, "CALL orochi.columnar_compact('c')")
-    holder.close()
-    ok(session, "DELETE FROM c WHERE id = 5001")
-    assert passed_over() == before
+    before, after = process.wait_until(remove_without_flush, 120, "a removal stays unflushed")
+    assert after == before
     ok(session, "SET synchronous_commit = on; CREATE TABLE other ()")
-    assert passed_over() > before
+    process.wait_until(lambda: passed_over() > before, 60, "the entry is marked dead")
     os.kill(int(walwriter), signal.SIGCONT)
     session.close()
