@@ -45,13 +45,19 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool) -> Result<R, Failure> {
         pg_sys::MemoryContextSwitchTo(before.0);
         before
     };
+    let run_and_release = || {
+        let value = body();
+        if keep {
+            // SAFETY: ends the subtransaction begun above. If a callback fails, as for an unreachable node, it stays open.
+            unsafe { pg_sys::ReleaseCurrentSubTransaction() };
+        }
+        Ok(value)
+    };
     let result =
-        PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|caught| Err(Box::new(caught))).execute();
+        PgTryBuilder::new(AssertUnwindSafe(run_and_release)).catch_others(|caught| Err(Box::new(caught))).execute();
     // SAFETY: ends the subtransaction begun above.
     unsafe {
-        if keep && result.is_ok() {
-            pg_sys::ReleaseCurrentSubTransaction();
-        } else {
+        if !keep || result.is_err() {
             pg_sys::RollbackAndReleaseCurrentSubTransaction();
         }
         pg_sys::MemoryContextSwitchTo(memory);

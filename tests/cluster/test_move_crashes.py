@@ -34,7 +34,7 @@ STEPS = {
     "committed": ("other", "SELECT pg_advisory_xact_lock(3)", "committing"),
 }
 ROUNDS = settings.size(
-    list(zip(STEPS, ("mover", "target", "mover", "source", "mover", "other", "source", "source"), strict=True)),
+    [*zip(STEPS, ("mover", "target", "mover", "source", "mover", "other", "source", "source"), strict=True), ("replay", "target")],
     list(itertools.islice(itertools.cycle((step, victim) for victim in ("source", "target", "other", "mover") for step in STEPS), 50)))
 
 

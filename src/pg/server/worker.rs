@@ -260,10 +260,10 @@ pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     result
 }
 
-/// Aborts the open transaction, if there is one.
+/// Aborts the open transaction, if there is one, with all its subtransactions.
 pub fn abort_transaction() {
     // SAFETY: allowed in any state.
-    unsafe { pg_sys::AbortCurrentTransaction() };
+    unsafe { pg_sys::AbortOutOfAnyTransaction() };
 }
 
 /// What PostgreSQL's own worker loops do after an error, besides reporting it.
