@@ -77,16 +77,8 @@ CREATE TABLE orochi_internal.restore_point (
 COMMENT ON TABLE orochi_internal.restore_point IS 'names of restore points, which are never reused';
 
 CREATE VIEW orochi.restore_points AS SELECT name, created_at, lsn, wal_file FROM orochi_internal.restore_point WHERE lsn IS NOT NULL;
--- Nodes are updated one at a time, so the others may not have the view yet.
-DO $$
-DECLARE
-    propagation text := current_setting('orochi.enable_ddl_propagation');
-BEGIN
-    SET LOCAL orochi.enable_ddl_propagation = off;
-    COMMENT ON VIEW orochi.restore_points IS 'restore points, with their position in the WAL of this node';
-    GRANT SELECT ON orochi.restore_points TO PUBLIC;
-    PERFORM set_config('orochi.enable_ddl_propagation', propagation, true);
-END $$;
+COMMENT ON VIEW orochi.restore_points IS 'restore points, with their position in the WAL of this node';
+GRANT SELECT ON orochi.restore_points TO PUBLIC;
 
 CREATE FUNCTION orochi.create_restore_point(name text) RETURNS TABLE (node int, timeline bigint, lsn pg_lsn, wal_file text)
     LANGUAGE c AS 'MODULE_PATHNAME', 'create_restore_point_wrapper';
