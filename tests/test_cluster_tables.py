@@ -330,7 +330,6 @@ CHANGES = [
 ]
 NOT_YET = [
     "ALTER TABLE t ALTER w TYPE int USING random()",
-    "CREATE TRIGGER g BEFORE TRUNCATE ON t FOR EACH STATEMENT EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 ]
 
 

@@ -24,7 +24,7 @@ pub const KINDS: [Obstacle; 3] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 > 0 AND (relkind <> 'r' OR relpersistence <> 'p')",
         problem: "is not an ordinary table that is logged",
-        hint: "Create the table without TEMPORARY and UNLOGGED.",
+        hint: "Use an ordinary permanent table.",
     },
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class c WHERE oid = $1 AND $2 > 0 AND (relispartition OR reloftype <> 0

@@ -3,6 +3,8 @@
 //! With `wal_level = logical` PostgreSQL names all truncated tables in one WAL record, from which subscribers and other readers of logical slots learn of them. Tables
 //! whose rows these never hear of are left out here, which takes what `ExecuteTruncate` does before it calls `ExecuteTruncateGuts`.
 
+pub mod triggers;
+
 use super::compat;
 use super::partition::family;
 use pgrx::pg_guard;
@@ -24,15 +26,10 @@ pub unsafe fn execute(statement: *mut pg_sys::TruncateStmt, hidden: fn(pg_sys::R
             return false;
         }
         let mut tables = Tables::default();
-        for named in compat::pointers::<pg_sys::RangeVar>((*statement).relations) {
-            let table = pg_sys::RangeVarGetRelidExtended(named, LOCK, 0, Some(check_rights), std::ptr::null_mut());
-            tables.add(table);
-            if (*named).inh {
-                family(table, pg_sys::AccessExclusiveLock).into_iter().for_each(|child| tables.add(child));
-            }
-        }
-        if (*statement).behavior == pg_sys::DropBehavior::DROP_CASCADE {
-            tables.add_referencing();
+        let [named, cascaded] = lock_tables(statement);
+        named.iter().chain(&cascaded).for_each(|table| tables.add(*table));
+        for table in &tables.open[named.len()..] {
+            pgrx::notice!("truncate cascades to table \"{}\"", super::Rel::new(*table).name());
         }
         let logged = tables.open.iter().filter(|table| is_logged(**table) && !hidden(**table));
         let logged = logged.fold(std::ptr::null_mut(), |list, table| pg_sys::lappend_oid(list, (**table).rd_id));
@@ -41,6 +38,37 @@ pub unsafe fn execute(statement: *mut pg_sys::TruncateStmt, hidden: fn(pg_sys::R
         tables.open.into_iter().for_each(|table| pg_sys::table_close(table, NO_LOCK));
         pg_sys::CommandCounterIncrement();
         true
+    }
+}
+
+/// Checks privileges and locks what a statement truncates, in PostgreSQL's order. Returns the named tables with their descendants,
+/// and those that CASCADE adds.
+///
+/// # Safety
+/// `statement` must be a valid TRUNCATE.
+unsafe fn lock_tables(statement: *mut pg_sys::TruncateStmt) -> [Vec<Oid>; 2] {
+    let (mut tables, mut seen) = (Vec::new(), std::collections::HashSet::new());
+    // SAFETY: the statement's list holds RangeVars, and `check_rights` reads only the OID.
+    unsafe {
+        for named in compat::pointers::<pg_sys::RangeVar>((*statement).relations) {
+            let table = pg_sys::RangeVarGetRelidExtended(named, LOCK, 0, Some(check_rights), std::ptr::null_mut());
+            let members = if (*named).inh { family(table, pg_sys::AccessExclusiveLock) } else { vec![table] };
+            tables.extend(members.into_iter().filter(|member| seen.insert(*member)));
+        }
+        let named = tables.len();
+        let mut may_cascade = (*statement).behavior == pg_sys::DropBehavior::DROP_CASCADE;
+        while may_cascade {
+            let known = tables.iter().fold(std::ptr::null_mut(), |list, table| pg_sys::lappend_oid(list, *table));
+            let found = compat::oid_list(pg_sys::heap_truncate_find_FKs(known));
+            may_cascade = !found.is_empty();
+            for table in found {
+                pg_sys::LockRelationOid(table, LOCK);
+                check_rights(std::ptr::null(), table, table, std::ptr::null_mut());
+                tables.push(table);
+            }
+        }
+        let cascaded = tables.split_off(named);
+        [tables, cascaded]
     }
 }
 
@@ -155,9 +183,6 @@ impl Tables {
     unsafe fn add(&mut self, table: Oid) {
         // SAFETY: the caller's promise; open relations have an OID.
         unsafe {
-            if self.open.iter().any(|open| (**open).rd_id == table) {
-                return;
-            }
             let relation = pg_sys::table_open(table, NO_LOCK);
             pg_sys::CheckTableNotInUse(relation, c"TRUNCATE".as_ptr());
             self.open.push(relation);
@@ -169,29 +194,5 @@ impl Tables {
     unsafe fn oids(&self) -> *mut pg_sys::List {
         // SAFETY: the caller's promise; open relations have an OID.
         unsafe { self.open.iter().fold(std::ptr::null_mut(), |list, table| pg_sys::lappend_oid(list, (**table).rd_id)) }
-    }
-
-    /// Adds the tables whose foreign keys lead to these, and so on.
-    ///
-    /// # Safety
-    /// Must be called inside a transaction.
-    unsafe fn add_referencing(&mut self) {
-        // SAFETY: the caller's promise.
-        unsafe {
-            loop {
-                let found = compat::oid_list(pg_sys::heap_truncate_find_FKs(self.oids()));
-                if found.is_empty() {
-                    return;
-                }
-                for table in found {
-                    pg_sys::LockRelationOid(table, LOCK);
-                    check_rights(std::ptr::null(), table, table, std::ptr::null_mut());
-                    self.add(table);
-                    if let Some(added) = self.open.last() {
-                        pgrx::notice!("truncate cascades to table \"{}\"", super::Rel::new(*added).name());
-                    }
-                }
-            }
-        }
     }
 }

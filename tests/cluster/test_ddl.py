@@ -188,6 +188,23 @@ def test_only(pair):
     assert pair.same("TABLE t") == []
 
 
+@pytest.mark.parametrize("kind", [DISTRIBUTED, REFERENCE, "create_distributed_table('{}', NULL)"], ids=["distributed", "reference", "single-shard"])
+def test_truncate_triggers(pair, kind):
+    """They fire once and in order, and see the rows of all nodes before and none after."""
+    pair.create("""CREATE TABLE t (k int PRIMARY KEY); CREATE TABLE child (k int REFERENCES t); CREATE TABLE log (n bigint, event text, remaining bigint);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            INSERT INTO log SELECT (SELECT count(*) FROM log), concat_ws(' ', TG_NAME, TG_TABLE_NAME), count(*) FROM t; RETURN NULL; END$$;
+        CREATE TRIGGER early BEFORE TRUNCATE ON t EXECUTE FUNCTION note(); CREATE TRIGGER late AFTER TRUNCATE ON t EXECUTE FUNCTION note()""",
+                log=REFERENCE, t=kind, child=kind)
+    pair.run("CREATE TRIGGER late AFTER TRUNCATE ON child EXECUTE FUNCTION note()", "CREATE TRIGGER off AFTER TRUNCATE ON t EXECUTE FUNCTION note()",
+             "ALTER TABLE t DISABLE TRIGGER off, ENABLE ALWAYS TRIGGER late")
+    for statement in ("TRUNCATE t CASCADE", "TRUNCATE child, t, child", "TRUNCATE ONLY t, ONLY child"):
+        pair.run("INSERT INTO t SELECT generate_series(1, 20)", statement)
+    assert pair.same("TRUNCATE t")[0] == "0A000"
+    assert len(pair.same("TABLE log ORDER BY n")) == 9
+    pair.same("SELECT tgname, tgenabled FROM pg_trigger WHERE tgrelid = 't'::regclass AND NOT tgisinternal ORDER BY 1")
+
+
 def test_errors_name_the_table(pair):
     """For the client and for exception handlers, on the node of the row and on the others."""
     pair.create("""CREATE TABLE p (k int PRIMARY KEY); CREATE TABLE t (k int REFERENCES p DEFERRABLE, v int NOT NULL CHECK (v > 0), w int,

@@ -5,12 +5,7 @@ use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
-const OBSTACLES: [Obstacle; 5] = [
-    Obstacle {
-        query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 >= 0 AND NOT tgisinternal AND tgparentid = 0 AND tgtype & 32 <> 0 ORDER BY 1",
-        problem: "is a trigger for TRUNCATE, which tables of a cluster cannot have",
-        hint: "Drop the trigger first.",
-    },
+const OBSTACLES: [Obstacle; 4] = [
     Obstacle {
         query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 ORDER BY 1",
         problem: "is a rule, which tables of a cluster cannot have",

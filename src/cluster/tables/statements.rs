@@ -13,11 +13,13 @@ use super::{
     adapt, added, database, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped, schema_sync,
     sequences, table_ddl, waiting,
 };
+use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::truncate::triggers::Suspended;
 use crate::pg::{OpenRel, error_fields, server};
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
@@ -30,6 +32,7 @@ pub struct Pending {
     task: Option<Task>,
     sequences: Vec<Effect>,
     may_drop_keys: bool,
+    truncate_triggers: Suspended,
 }
 
 enum Task {
@@ -115,10 +118,23 @@ pub unsafe extern "C-unwind" fn before(
         let node = (*statement).utilityStmt;
         let may_drop_keys = !is_subcommand && may_drop_keys(node) && matches!(map::current(), Ok(Some(_)));
         let pending = |task: Option<Task>, sequences: Vec<Effect>| {
-            if task.is_none() && sequences.is_empty() && !may_drop_keys {
+            // TRUNCATE triggers fire on the coordinator only, AFTER triggers once all nodes have truncated.
+            let truncate_triggers = match (&task, (*node).type_) {
+                (Some(_), NodeTag::T_TruncateStmt) => Suspended::begin(node.cast(), |_, is_before| !is_before),
+                (None, NodeTag::T_TruncateStmt) if ddl_propagation::is_for_user() => {
+                    Suspended::begin(node.cast(), |table, _| Distribution::of(table).is_some())
+                }
+                _ => Suspended::default(),
+            };
+            if task.is_none() && sequences.is_empty() && !may_drop_keys && truncate_triggers.is_empty() {
                 return std::ptr::null_mut();
             }
-            PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending { task, sequences, may_drop_keys })
+            PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending {
+                task,
+                sequences,
+                may_drop_keys,
+                truncate_triggers,
+            })
         };
         if !ddl_propagation::is_here() {
             error_fields::keep(|| partitions::before(node, is_subcommand).or_raise());
@@ -248,6 +264,10 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
     error_fields::keep(|| {
         pending.task.iter().for_each(finish);
         pending.sequences.iter().for_each(Effect::propagate);
+        pending.truncate_triggers.restore();
+        if pending.task.is_some() {
+            pending.truncate_triggers.fire();
+        }
         if pending.may_drop_keys {
             done(pending_keys::remove_obsolete());
         }
