@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 pub enum Level {
     /// What every processor of the architecture has. On x86-64 that includes SSE2.
     Baseline,
-    /// AVX2, with the bit manipulation that came with it and FMA.
+    /// AVX2, with the bit manipulation that came with it, FMA and F16C.
     Avx2,
     /// AVX-512: F, BW, CD, DQ and VL.
     Avx512,
@@ -39,7 +39,8 @@ fn detect() -> Level {
         && is_x86_feature_detected!("bmi2")
         && is_x86_feature_detected!("lzcnt")
         && is_x86_feature_detected!("popcnt")
-        && is_x86_feature_detected!("fma");
+        && is_x86_feature_detected!("fma")
+        && is_x86_feature_detected!("f16c");
     let avx512 = is_x86_feature_detected!("avx512f")
         && is_x86_feature_detected!("avx512bw")
         && is_x86_feature_detected!("avx512cd")
@@ -78,6 +79,25 @@ pub fn limit(most: Level) -> Level {
     let level = detect().min(most);
     CURRENT.store(level as u8, Ordering::Relaxed);
     level
+}
+
+/// Starts loading bytes into the CPU cache.
+#[inline(always)]
+#[allow(dead_code)]
+pub fn prefetch(bytes: &[u8]) {
+    bytes.chunks(64).for_each(|line| prefetch_line(line.as_ptr()));
+}
+
+/// Starts loading one cache line. Any address is allowed.
+#[inline(always)]
+#[cfg_attr(not(target_arch = "x86_64"), expect(unused_variables))]
+pub fn prefetch_line(address: *const u8) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: SSE is part of x86-64, and a prefetch never faults.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) };
+    }
 }
 
 /// The bits of 64 values' conditions, that of the first in the lowest. Compilers make vector instructions of this form.

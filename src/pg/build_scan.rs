@@ -1,45 +1,121 @@
-//! Going through a table's rows for an index that is made.
+//! Table scans and progress reports for index builds.
+
+#![allow(dead_code)]
+
+pub mod parallel;
 
 use super::Rel;
+use super::memory::ScratchContext;
 use pgrx::pg_sys::{self, Datum, IndexBuildResult, IndexInfo, ItemPointerData, Relation};
 use std::ffi::c_void;
+use std::slice::from_raw_parts;
 
-/// Calls `take` with the value of the first indexed column and the place of each row whose value is not null; returns the number of rows.
-///
-/// # Safety
-/// Must be called from `ambuild`, with its arguments. A value is valid until `take` returns.
-pub unsafe fn each<F: FnMut(Datum, ItemPointerData)>(table: Rel, index: Rel, info: *mut IndexInfo, mut take: F) -> f64 {
-    #[pgrx::pg_guard]
-    unsafe extern "C-unwind" fn row<F: FnMut(Datum, ItemPointerData)>(
-        _index: Relation,
+/// A row to index, with one value per index column. The first value is not null.
+pub struct Row<'a> {
+    pub tid: ItemPointerData,
+    pub values: &'a [Datum],
+    pub nulls: &'a [bool],
+}
+
+impl Row<'_> {
+    /// `None` if the key is null.
+    ///
+    /// # Safety
+    /// The arguments must be those of `aminsert` or of a build callback, and the row must not outlive that call.
+    pub unsafe fn new(
+        index: Relation,
         tid: pg_sys::ItemPointer,
-        values: *mut Datum,
-        nulls: *mut bool,
-        _is_alive: bool,
-        take: *mut c_void,
-    ) {
-        // SAFETY: core passes on what it was given, and a row with as many values as the index has columns.
+        values: *const Datum,
+        nulls: *const bool,
+    ) -> Option<Self> {
+        // SAFETY: both arrays have one element per index column.
         unsafe {
-            if !*nulls {
-                let _scratch = super::memory::ScratchContext::enter();
-                (*take.cast::<F>())(*values, *tid);
-            }
+            let columns = (*(*index).rd_att).natts as usize;
+            (!*nulls).then(|| Self {
+                tid: *tid,
+                values: from_raw_parts(values, columns),
+                nulls: from_raw_parts(nulls, columns),
+            })
         }
     }
-    // SAFETY: the caller's promise; `take` outlives the scan.
-    unsafe {
-        let state = (&raw mut take).cast::<c_void>();
-        pg_sys::table_index_build_scan(
-            table.raw(),
-            index.raw(),
-            info,
-            true,
-            true,
-            Some(row::<F>),
-            state,
-            std::ptr::null_mut(),
-        )
+}
+
+/// A running `ambuild`.
+#[derive(Clone, Copy)]
+pub struct Build {
+    pub table: Rel,
+    pub index: Rel,
+    info: *mut IndexInfo,
+}
+
+impl Build {
+    /// # Safety
+    /// The arguments must be those of `ambuild`, and the value must not outlive that call.
+    pub unsafe fn new(table: Rel, index: Rel, info: *mut IndexInfo) -> Self {
+        Self { table, index, info }
     }
+
+    /// Visits each row whose key is not null, in a memory context that is freed after the row. Returns the table's row count.
+    pub fn scan(&self, visit: impl FnMut(&Row)) -> f64 {
+        // SAFETY: with a null scan the table access method starts its own.
+        unsafe { self.scan_with(std::ptr::null_mut(), true, visit) }
+    }
+
+    /// # Safety
+    /// `scan` must be null or a new scan of the table, which this ends.
+    unsafe fn scan_with<F: FnMut(&Row)>(&self, scan: pg_sys::TableScanDesc, progress: bool, mut visit: F) -> f64 {
+        let (table, index, state) = (self.table.raw(), self.index.raw(), (&raw mut visit).cast());
+        // SAFETY: the relations are open, and `visit` outlives the scan.
+        unsafe {
+            pg_sys::table_index_build_scan(table, index, self.info, true, progress, Some(callback::<F>), state, scan)
+        }
+    }
+}
+
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn callback<F: FnMut(&Row)>(
+    index: Relation,
+    tid: pg_sys::ItemPointer,
+    values: *mut Datum,
+    nulls: *mut bool,
+    _is_alive: bool,
+    visit: *mut c_void,
+) {
+    // SAFETY: the scan passes back the pointer to `F` that it was given, and one value per index column.
+    unsafe {
+        if let Some(row) = Row::new(index, tid, values, nulls) {
+            let _scratch = ScratchContext::enter();
+            (*visit.cast::<F>())(&row);
+        }
+    }
+}
+
+/// [`Build::scan`] for an index with one column.
+///
+/// # Safety
+/// As for [`Build::new`].
+pub unsafe fn each<F: FnMut(Datum, ItemPointerData)>(table: Rel, index: Rel, info: *mut IndexInfo, mut take: F) -> f64 {
+    Build { table, index, info }.scan(|row| take(row.values[0], row.tid))
+}
+
+/// Sets the phase in `pg_stat_progress_create_index`, by its number in `ambuildphasename`. Phase 1 is "initializing".
+pub fn report_phase(phase: u64) {
+    report(pg_sys::PROGRESS_CREATEIDX_SUBPHASE, phase);
+}
+
+/// Sets `tuples_total`.
+pub fn report_total(tuples: u64) {
+    report(pg_sys::PROGRESS_CREATEIDX_TUPLES_TOTAL, tuples);
+}
+
+/// Sets `tuples_done`. Only the leader's reports are shown.
+pub fn report_done(tuples: u64) {
+    report(pg_sys::PROGRESS_CREATEIDX_TUPLES_DONE, tuples);
+}
+
+fn report(column: u32, value: u64) {
+    // SAFETY: writes a valid column of this backend's own progress entry.
+    unsafe { pg_sys::pgstat_progress_update_param(column as i32, value as i64) };
 }
 
 /// What `ambuild` returns: how many rows the table has, and how many of them the index.

@@ -117,6 +117,12 @@ impl Workers {
         }
     }
 
+    /// Waits until the workers have ended and raises their errors. The shared memory stays mapped.
+    pub fn join(&self) {
+        // SAFETY: the context lives until `finish`.
+        unsafe { pg_sys::WaitForParallelWorkersToFinish(self.0) };
+    }
+
     /// Waits until the workers have ended, raises their errors, and leaves parallel mode.
     pub fn finish(self) {
         // SAFETY: the context is valid, and not used after this.
