@@ -1,10 +1,8 @@
-"""Programs written for pgvector's Python package: only the name of the extension is another one."""
-
+"""Programs written for pgvector's Python package."""
 
 import pytest
 
 from harness import settings
-from harness.session import ok, perform
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.once]
 
@@ -82,45 +80,14 @@ def test_sqlalchemy(server, database):
     engine.dispose()
 
 
-@pytest.fixture(name="vector")
-def other_extension(installation):
-    """An extension with the names of pgvector's objects, and nothing behind them."""
-    directory = installation.sharedir / "extension"
-    files = {"vector.control": "default_version = '1'\nrelocatable = true\n",
-             "vector--1.sql": "CREATE TYPE vector AS (a int); CREATE TYPE halfvec AS (a int); CREATE ACCESS METHOD hnsw TYPE INDEX HANDLER bthandler;"}
-    if (directory / "vector.control").exists():
-        pytest.skip("pgvector is installed")
-    for name, text in files.items():
-        (directory / name).write_text(text)
-        (directory / name).chmod(0o644)
-    yield
-    for name in files:
-        (directory / name).unlink()
+def test_sparse_and_bit_parameters(server, database):
+    import psycopg
+    from pgvector import Bit, SparseVector
+    from pgvector.psycopg import register_vector
 
-
-def test_pgvector_comes_later(server, database, vector):
-    """It gets its names, unless an index needs them; what is stored stays."""
-    session = server.connect(database)
-    ok(session, "CREATE TABLE items (v vector(2))")
-    ok(session, "INSERT INTO items VALUES ('[1,2]')")
-    ok(session, "CREATE INDEX nearest ON items USING hnsw (v vector_l2_ops)")
-    refused = perform(session, "CREATE EXTENSION vector")
-    assert refused.error[0] == "55006" and "nearest" in refused.detail
-    ok(session, "DROP INDEX nearest")
-    ok(session, "CREATE EXTENSION vector")
-    assert ok(session, "SELECT v, pg_typeof(v), v OPERATOR(orochi.<->) '[1,3]' FROM items") == [("[1,2]", "orochi.vector", "1")]
-    assert ok(session, "SELECT (ROW(1)::vector).a") == [("1",)]
-    session.close()
-
-
-def test_pgvector_was_first(server, vector):
-    """Orochi's types are in its own schema then, and everything else works."""
-    server.query("CREATE DATABASE first TEMPLATE template0")
-    session = server.connect("first")
-    try:
-        ok(session, "CREATE EXTENSION vector")
-        ok(session, "CREATE EXTENSION orochi")
-        assert ok(session, "SELECT '[1,2]'::orochi.vector, (ROW(1)::vector).a") == [("[1,2]", "1")]
-    finally:
-        session.close()
-        server.query("DROP DATABASE first WITH (FORCE)")
+    with psycopg.connect(server.dsn(database)) as connection:
+        register_vector(connection)
+        sparse = SparseVector({0: 1.5, 99_999: -2}, 100_000)
+        for form in "tb":
+            query = f"SELECT %{form}::sparsevec, %{form} <~> B'110'"
+            assert connection.execute(query, (sparse, Bit("011")), binary=form == "b").fetchone() == (sparse, 2)

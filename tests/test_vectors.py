@@ -95,7 +95,7 @@ def test_binary_form(db, name, tmp_path):
 @TYPES
 @pytest.mark.parametrize("expression, state", [
     ("''", "22P02"), ("'[1,a]'", "22P02"), ("'[1'", "22P02"), ("'[]'", "22000"), ("'[NaN]'", "22000"), ("'[inf]'", "22000"), ("'[1e99]'", "22003"),
-    ("('[' || repeat('1,', 16000) || '1]')", "54000"), ("ARRAY[1, NULL]", "22000"), ("ARRAY[[1], [2]]", "22000"), ("'{}'::int[]", "22000")])
+    ("('[' || repeat('1,', 16000) || '1]')", "54000"), ("ARRAY[1, NULL]", "22004"), ("ARRAY[[1], [2]]", "22000"), ("'{}'::int[]", "22000")])
 def test_wrong_values(db, name, expression, state):
     assert perform(db, f"SELECT {expression}::{name}").error[0] == state
 

@@ -1,17 +1,16 @@
 //! `sum` and `avg` of vectors.
 
 use super::element::Element;
-use super::stored::{argument, raise, value_of};
-use super::text::Fault;
+use super::stored::{check_same_dimensions, elements, value_of};
 use crate::pg::aggregate_state::{datum, get, keep};
 use crate::pg::error::OrochiError;
-use crate::pg::frame;
+use crate::pg::{frame, varlena};
 use half::f16;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, FunctionCallInfo};
+use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 
-/// How many vectors there were, and the sums of their numbers.
+/// The row count and the element-wise sums.
 #[derive(Clone)]
 struct Sums {
     count: u64,
@@ -20,9 +19,7 @@ struct Sums {
 
 impl Sums {
     fn add(&mut self, count: u64, numbers: impl ExactSizeIterator<Item = f64>) {
-        if numbers.len() != self.sums.len() {
-            raise(Fault::Different(self.sums.len(), numbers.len()));
-        }
+        check_same_dimensions(self.sums.len(), numbers.len());
         self.count += count;
         self.sums.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
     }
@@ -33,13 +30,13 @@ impl Sums {
 /// # Safety
 /// Must be called with the frame of such a function, for vectors with such elements.
 unsafe fn add<E: Element>(info: FunctionCallInfo) -> Internal {
-    // SAFETY: the caller's promise.
+    // SAFETY: the state is NULL or what this function returned, and the vector is read only if it is not NULL.
     unsafe {
         let state = get::<Sums>(info, 0);
         if frame::argument(info, 1).isnull {
             return Internal::from(state.map(datum));
         }
-        let elements = argument::<E>(info, 1);
+        let elements = elements::<E>(varlena::argument(info, 1));
         let state = state.unwrap_or_else(|| keep(info, Sums { count: 0, sums: vec![0.0; elements.len()] }));
         state.add(1, elements.iter().map(|element| f64::from(element.get())));
         Internal::from(Some(datum(state)))
@@ -50,15 +47,15 @@ unsafe fn add<E: Element>(info: FunctionCallInfo) -> Internal {
 ///
 /// # Safety
 /// As for [`add`].
-unsafe fn result<E: Element>(info: FunctionCallInfo, average: bool) -> Option<Datum> {
-    // SAFETY: the caller's promise.
-    let state = unsafe { get::<Sums>(info, 0) }?;
+unsafe fn result<E: Element>(info: FunctionCallInfo, average: bool) -> Internal {
+    // SAFETY: the first argument is the state that `add` returned.
+    let Some(state) = (unsafe { get::<Sums>(info, 0) }) else { return Internal::from(None) };
     let by = if average { state.count as f64 } else { 1.0 };
     let numbers: Vec<f32> = state.sums.iter().map(|sum| (sum / by) as f32).collect();
     if numbers.iter().any(|number| !E::of(*number).get().is_finite()) {
         OrochiError::FloatOverflow.raise();
     }
-    Some(value_of::<E>(numbers.into_iter()))
+    value_of::<E>(numbers.into_iter(), -1)
 }
 
 #[pg_extern(sql = false)]
@@ -76,25 +73,25 @@ fn halfvec_accumulate(info: FunctionCallInfo) -> Internal {
 #[pg_extern(sql = false)]
 fn vector_sum_result(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { result::<f32>(info, false) })
+    unsafe { result::<f32>(info, false) }
 }
 
 #[pg_extern(sql = false)]
 fn halfvec_sum_result(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { result::<f16>(info, false) })
+    unsafe { result::<f16>(info, false) }
 }
 
 #[pg_extern(sql = false)]
 fn vector_avg_result(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { result::<f32>(info, true) })
+    unsafe { result::<f32>(info, true) }
 }
 
 #[pg_extern(sql = false)]
 fn halfvec_avg_result(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { result::<f16>(info, true) })
+    unsafe { result::<f16>(info, true) }
 }
 
 #[pg_extern(sql = false)]

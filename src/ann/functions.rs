@@ -1,61 +1,113 @@
-//! The functions of `vector` and `halfvec`, which differ in their elements only. `vector.sql` says what they are in SQL.
+//! The SQL functions of `vector` and `halfvec`, and the distances of `bit`.
 
-use super::distance::Op;
+use super::arguments::Value;
+use super::bits;
+use super::distance::{Op, cosine_similarity};
 use super::element::Element;
-use super::stored::{argument, checked, declared, pair, value, value_of};
+use super::stored::{check_same_dimensions, checked, raise, returned, value, value_of};
 use super::text::{self, Fault};
 use crate::pg::error::OrochiError;
 use crate::pg::{frame, varlena, wire};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, FunctionCallInfo};
+use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::cmp::Ordering;
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
-/// Elements by which values are compared: the first that differs decides, then the length.
+/// The btree order: by the first differing element, then by dimensions.
 fn compare<E: Element>(a: &[E], b: &[E]) -> Ordering {
-    let differs = a
-        .iter()
-        .zip(b)
-        .map(|(a, b)| a.get().partial_cmp(&b.get()).unwrap_or(Ordering::Equal))
-        .find(|order| order.is_ne());
-    differs.unwrap_or_else(|| a.len().cmp(&b.len()))
+    a.iter().map(|a| a.get()).partial_cmp(b.iter().map(|b| b.get())).unwrap_or(Ordering::Equal)
 }
 
-fn norm<E: Element>(a: &[E]) -> f64 {
-    f64::from(E::sum(Op::Product, a, a)).sqrt()
+/// The Euclidean norm, accumulated in 64 bits so that it cannot overflow.
+pub fn norm<E: Element>(a: &[E]) -> f64 {
+    a.iter().map(|element| f64::from(element.get())).fold(0.0, |sum, number| sum + number * number).sqrt()
 }
 
-/// The cosine of the angle between two vectors; NaN if one is all zeros.
-fn cosine<E: Element>(a: &[E], b: &[E]) -> f64 {
-    let lengths = f64::from(E::sum(Op::Product, a, a)) * f64::from(E::sum(Op::Product, b, b));
-    (f64::from(E::sum(Op::Product, a, b)) / lengths.sqrt()).clamp(-1.0, 1.0)
+/// The elements scaled to norm 1. A zero vector stays zero.
+pub fn normalized<E: Element>(a: &[E]) -> impl Iterator<Item = f32> {
+    let norm = norm(a);
+    a.iter().map(move |element| if norm > 0.0 { (f64::from(element.get()) / norm) as f32 } else { 0.0 })
 }
 
-/// One bit for each number: whether it is above 0.
-fn bits<E: Element>(a: &[E]) -> Datum {
-    let bytes: Vec<u8> = a
-        .chunks(8)
-        .map(|part| {
-            part.iter()
-                .enumerate()
-                .fold(0, |byte, (place, element)| byte | u8::from(element.get() > 0.0) << (7 - place))
-        })
-        .collect();
-    varlena::value(&[&(a.len() as i32).to_ne_bytes(), &bytes])
+fn pair<'a, E: Element>(a: Value<'a>, b: Value<'a>) -> (&'a [E], &'a [E]) {
+    let (a, b) = (a.dense(), b.dense());
+    check_same_dimensions(a.len(), b.len());
+    (a, b)
 }
 
-/// `count` numbers from place `start` on, counted from 1; what lies outside of the vector is left out.
-fn part<E: Element>(a: &[E], start: i32, count: i32) -> Datum {
-    let end = i64::from(start) + i64::from(count);
-    let clamp = |place: i64| usize::try_from(place - 1).unwrap_or(0).min(a.len());
-    match clamp(i64::from(start))..clamp(end) {
-        range if count >= 1 && !range.is_empty() => value(&a[range]),
-        _ => checked(Err(Fault::Empty { name: E::TYPE })),
+fn sum<E: Element>(op: Op, a: Value, b: Value) -> f64 {
+    let (a, b) = pair(a, b);
+    f64::from(E::sum(op, a, b))
+}
+
+fn binary_quantize<E: Element>(a: &[E]) -> Internal {
+    let pack = |part: &[E]| {
+        part.iter().enumerate().fold(0, |byte, (bit, element)| byte | u8::from(element.get() > 0.0) << (7 - bit))
+    };
+    let bytes: Vec<u8> = a.chunks(8).map(pack).collect();
+    returned(varlena::value(&[&(a.len() as i32).to_ne_bytes(), &bytes]))
+}
+
+/// Like `substring`: positions count from 1, and those outside the vector are omitted.
+fn subvector<E: Element>(a: &[E], start: i64, count: i64) -> Internal {
+    let clamp = |position: i64| usize::try_from(position - 1).unwrap_or(0).min(a.len());
+    value(a.get(clamp(start)..clamp(start + count)).unwrap_or_default(), -1)
+}
+
+fn elementwise<E: Element>(a: Value, b: Value, operator: impl Fn(f32, f32) -> f32) -> Internal {
+    let (a, b) = pair::<E>(a, b);
+    let results: Vec<E> = a.iter().zip(b).map(|(a, b)| E::of(operator(a.get(), b.get()))).collect();
+    if results.iter().any(|result| !result.get().is_finite()) {
+        OrochiError::FloatOverflow.raise();
     }
+    value(&results, -1)
 }
 
-/// Makes the functions of a type with such elements; the names are those in SQL.
+/// Raises an error on underflow, as the multiplication of `real` does.
+fn multiply<E: Element>(a: f32, b: f32) -> f32 {
+    if E::of(a * b).get() == 0.0 && a != 0.0 && b != 0.0 {
+        OrochiError::OutOfRange { what: "value out of range: underflow".into() }.raise();
+    }
+    a * b
+}
+
+/// The dimensions that a declaration such as `vector(3)` gives.
+pub fn parse_typmod(name: &str, limit: usize, modifiers: &Array<&CStr>) -> i32 {
+    let only = modifiers.iter().next().flatten().filter(|_| modifiers.len() == 1);
+    // SAFETY: a `CStr` is terminated.
+    let dimensions = only.map_or(0, |text| unsafe { pg_sys::pg_strtoint32(text.as_ptr()) });
+    if dimensions < 1 || dimensions as usize > limit {
+        OrochiError::InvalidOption {
+            what: format!("invalid type modifier for type {name}"),
+            hint: format!("Specify between 1 and {limit} dimensions, as in {name}(3), or omit the modifier."),
+        }
+        .raise();
+    }
+    dimensions
+}
+
+/// The message and the type modifier of a receive function.
+///
+/// # Safety
+/// `info` must be the frame of a STRICT function with the arguments `(internal, oid, integer)`.
+pub unsafe fn receive_arguments(info: FunctionCallInfo) -> (Vec<u8>, i32) {
+    // SAFETY: that signature has the message first and the type modifier third.
+    unsafe { (wire::rest_of_message(info), frame::argument(info, 2).value.value() as i32) }
+}
+
+/// Defines the comparison operators of a type from its btree support function.
+macro_rules! comparisons {
+    ($cmp:ident; $($name:ident $operator:tt),*) => {$(
+        #[pg_extern(sql = false)]
+        fn $name(a: Value<'_>, b: Value<'_>) -> bool {
+            $cmp(a, b) $operator 0
+        }
+    )*};
+}
+pub(super) use comparisons;
+
+/// Defines the functions of a dense type, which `vector.sql` declares.
 macro_rules! functions {
     ($element:ty; $input:ident $output:ident $receive:ident $send:ident $typmod:ident $sized:ident
         $l2:ident $l2_squared:ident $inner:ident $negative_inner:ident $cosine:ident $spherical:ident $l1:ident
@@ -63,205 +115,133 @@ macro_rules! functions {
         $add:ident $subtract:ident $multiply:ident $concat:ident
         $lt:ident $le:ident $eq:ident $ne:ident $ge:ident $gt:ident $cmp:ident) => {
         #[pg_extern(sql = false)]
-        fn $input(text: &CStr, _type: pg_sys::Oid, _typmod: i32, info: FunctionCallInfo) -> Internal {
-            let elements = checked(text::parse::<$element>(&text.to_string_lossy()));
-            // SAFETY: declared with the type modifier as third argument.
-            checked(text::check_dimensions::<$element>(elements.len(), unsafe { declared(info, 2) }));
-            Internal::from(Some(value(&elements)))
+        fn $input(text: &CStr, _type: pg_sys::Oid, typmod: i32) -> Internal {
+            value(&checked(text::parse::<$element>(&text.to_string_lossy())), typmod)
         }
 
         #[pg_extern(sql = false)]
-        fn $output(info: FunctionCallInfo) -> std::ffi::CString {
-            // SAFETY: declared with such an argument; strict, as all that follow.
-            std::ffi::CString::new(text::print(unsafe { argument::<$element>(info, 0) })).unwrap_or_default()
+        fn $output(a: Value<'_>) -> CString {
+            CString::new(text::print(a.dense::<$element>())).unwrap_or_default()
         }
 
         #[pg_extern(sql = false)]
         fn $receive(info: FunctionCallInfo) -> Internal {
-            // SAFETY: declared as a receive function with the type modifier as third argument.
-            let (message, declared) = unsafe { (wire::rest_of_message(info), declared(info, 2)) };
-            let wrong = || -> ! { OrochiError::InvalidData { what: format!("invalid binary value of type {}", <$element>::TYPE) }.raise() };
-            let Some(([high, low, 0, 0], rest)) = message.split_first_chunk::<4>() else { wrong() };
+            // SAFETY: declared as the type's receive function.
+            let (message, typmod) = unsafe { receive_arguments(info) };
+            let invalid = Fault::Binary { name: <$element>::TYPE };
+            let Some(([high, low, 0, 0], rest)) = message.split_first_chunk::<4>() else { raise(invalid) };
             let (parts, rest) = rest.as_chunks::<{ size_of::<$element>() }>();
             if parts.len() != usize::from(u16::from_be_bytes([*high, *low])) || !rest.is_empty() {
-                wrong();
+                raise(invalid);
             }
-            checked(text::check_dimensions::<$element>(parts.len(), declared));
-            Internal::from(Some(value_of::<$element>(parts.iter().map(|part| <$element>::from_be_bytes(*part).get()))))
+            value_of::<$element>(parts.iter().map(|part| <$element>::from_be_bytes(*part).get()), typmod)
         }
 
         #[pg_extern(sql = false)]
-        fn $send(info: FunctionCallInfo) -> Vec<u8> {
-            // SAFETY: declared with such an argument.
-            let elements = unsafe { argument::<$element>(info, 0) };
+        fn $send(a: Value<'_>) -> Vec<u8> {
+            let elements = a.dense::<$element>();
             let head = (elements.len() as u16).to_be_bytes();
             head.into_iter().chain([0, 0]).chain(elements.iter().flat_map(|element| element.to_be_bytes())).collect()
         }
 
         #[pg_extern(sql = false)]
         fn $typmod(modifiers: Array<&CStr>) -> i32 {
-            let only = (modifiers.len() == 1).then(|| modifiers.iter().next().flatten()).flatten();
-            let dimensions = only.and_then(|only| only.to_str().ok()?.trim().parse::<usize>().ok()).unwrap_or_else(|| {
-                OrochiError::InvalidOption { what: "invalid type modifier".into(), hint: format!("Write the number of dimensions, as in {}(3).", <$element>::TYPE) }.raise()
-            });
-            if !(1..=text::MAX_DIMENSIONS).contains(&dimensions) {
-                OrochiError::InvalidOption {
-                    what: format!("dimensions of type {} have to be between 1 and {}", <$element>::TYPE, text::MAX_DIMENSIONS),
-                    hint: "Leave them out for vectors of any length.".into(),
-                }
-                .raise();
-            }
-            dimensions as i32
+            parse_typmod(<$element>::TYPE, text::MAX_DIMENSIONS, &modifiers)
         }
 
         #[pg_extern(sql = false)]
-        fn $sized(info: FunctionCallInfo) -> Internal {
-            // SAFETY: declared with such an argument and a type modifier.
-            unsafe {
-                checked(text::check_dimensions::<$element>(argument::<$element>(info, 0).len(), declared(info, 1)));
-                Internal::from(Some(frame::argument(info, 0).value))
-            }
+        fn $sized(a: Value<'_>, typmod: i32) -> Internal {
+            value(a.dense::<$element>(), typmod)
         }
 
         #[pg_extern(sql = false)]
-        fn $l2(info: FunctionCallInfo) -> f64 {
-            // SAFETY: declared with two such arguments, as all that follow.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            f64::from(<$element>::sum(Op::Square, a, b)).sqrt()
+        fn $l2(a: Value<'_>, b: Value<'_>) -> f64 {
+            sum::<$element>(Op::Square, a, b).sqrt()
         }
 
         #[pg_extern(sql = false)]
-        fn $l2_squared(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            f64::from(<$element>::sum(Op::Square, a, b))
+        fn $l2_squared(a: Value<'_>, b: Value<'_>) -> f64 {
+            sum::<$element>(Op::Square, a, b)
         }
 
         #[pg_extern(sql = false)]
-        fn $inner(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            f64::from(<$element>::sum(Op::Product, a, b))
+        fn $inner(a: Value<'_>, b: Value<'_>) -> f64 {
+            sum::<$element>(Op::Product, a, b)
         }
 
         #[pg_extern(sql = false)]
-        fn $negative_inner(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            -f64::from(<$element>::sum(Op::Product, a, b))
+        fn $negative_inner(a: Value<'_>, b: Value<'_>) -> f64 {
+            -sum::<$element>(Op::Product, a, b)
         }
 
         #[pg_extern(sql = false)]
-        fn $cosine(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            1.0 - cosine(a, b)
+        fn $cosine(a: Value<'_>, b: Value<'_>) -> f64 {
+            let (a, b) = pair::<$element>(a, b);
+            1.0 - cosine_similarity(a, b)
         }
 
         #[pg_extern(sql = false)]
-        fn $spherical(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            f64::from(<$element>::sum(Op::Product, a, b)).clamp(-1.0, 1.0).acos() / std::f64::consts::PI
+        fn $spherical(a: Value<'_>, b: Value<'_>) -> f64 {
+            sum::<$element>(Op::Product, a, b).clamp(-1.0, 1.0).acos() / std::f64::consts::PI
         }
 
         #[pg_extern(sql = false)]
-        fn $l1(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            f64::from(<$element>::sum(Op::Absolute, a, b))
+        fn $l1(a: Value<'_>, b: Value<'_>) -> f64 {
+            sum::<$element>(Op::Absolute, a, b)
         }
 
         #[pg_extern(sql = false)]
-        fn $dims(info: FunctionCallInfo) -> i32 {
-            // SAFETY: declared with one such argument, as all that follow.
-            unsafe { argument::<$element>(info, 0) }.len() as i32
+        fn $dims(a: Value<'_>) -> i32 {
+            a.dense::<$element>().len() as i32
         }
 
         #[pg_extern(sql = false)]
-        fn $norm(info: FunctionCallInfo) -> f64 {
-            // SAFETY: as above.
-            norm(unsafe { argument::<$element>(info, 0) })
+        fn $norm(a: Value<'_>) -> f64 {
+            norm(a.dense::<$element>())
         }
 
         #[pg_extern(sql = false)]
-        fn $normalize(info: FunctionCallInfo) -> Internal {
-            // SAFETY: as above.
-            let a = unsafe { argument::<$element>(info, 0) };
-            let norm = norm(a);
-            let scaled = a.iter().map(|element| if norm > 0.0 { (f64::from(element.get()) / norm) as f32 } else { 0.0 });
-            Internal::from(Some(value_of::<$element>(scaled)))
+        fn $normalize(a: Value<'_>) -> Internal {
+            value_of::<$element>(normalized(a.dense::<$element>()), -1)
         }
 
         #[pg_extern(sql = false)]
-        fn $quantize(info: FunctionCallInfo) -> Internal {
-            // SAFETY: as above.
-            Internal::from(Some(bits(unsafe { argument::<$element>(info, 0) })))
+        fn $quantize(a: Value<'_>) -> Internal {
+            binary_quantize(a.dense::<$element>())
         }
 
         #[pg_extern(sql = false)]
-        fn $subvector(info: FunctionCallInfo) -> Internal {
-            // SAFETY: declared with such an argument and two integers.
-            unsafe {
-                let number = |place| frame::argument(info, place).value.value() as i32;
-                Internal::from(Some(part(argument::<$element>(info, 0), number(1), number(2))))
-            }
+        fn $subvector(a: Value<'_>, start: i32, count: i32) -> Internal {
+            subvector(a.dense::<$element>(), start.into(), count.into())
         }
 
         #[pg_extern(sql = false)]
-        fn $add(info: FunctionCallInfo) -> Internal {
-            // SAFETY: declared with two such arguments, as all that follow.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            Internal::from(Some(computed::<$element>(a, b, |a, b| a + b)))
+        fn $add(a: Value<'_>, b: Value<'_>) -> Internal {
+            elementwise::<$element>(a, b, |a, b| a + b)
         }
 
         #[pg_extern(sql = false)]
-        fn $subtract(info: FunctionCallInfo) -> Internal {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            Internal::from(Some(computed::<$element>(a, b, |a, b| a - b)))
+        fn $subtract(a: Value<'_>, b: Value<'_>) -> Internal {
+            elementwise::<$element>(a, b, |a, b| a - b)
         }
 
         #[pg_extern(sql = false)]
-        fn $multiply(info: FunctionCallInfo) -> Internal {
-            // SAFETY: as above.
-            let (a, b) = unsafe { pair::<$element>(info) };
-            Internal::from(Some(computed::<$element>(a, b, |a, b| a * b)))
+        fn $multiply(a: Value<'_>, b: Value<'_>) -> Internal {
+            elementwise::<$element>(a, b, multiply::<$element>)
         }
 
         #[pg_extern(sql = false)]
-        fn $concat(info: FunctionCallInfo) -> Internal {
-            // SAFETY: as above.
-            let (a, b) = unsafe { (argument::<$element>(info, 0), argument::<$element>(info, 1)) };
-            Internal::from(Some(value(&[a, b].concat())))
+        fn $concat(a: Value<'_>, b: Value<'_>) -> Internal {
+            value(&[a.dense::<$element>(), b.dense()].concat(), -1)
         }
-
-        functions!(@compare $element; $lt is_lt, $le is_le, $eq is_eq, $ne is_ne, $ge is_ge, $gt is_gt);
 
         #[pg_extern(sql = false)]
-        fn $cmp(info: FunctionCallInfo) -> i32 {
-            // SAFETY: as above.
-            unsafe { compare(argument::<$element>(info, 0), argument::<$element>(info, 1)) as i32 }
+        fn $cmp(a: Value<'_>, b: Value<'_>) -> i32 {
+            compare(a.dense::<$element>(), b.dense()) as i32
         }
+
+        comparisons!($cmp; $lt <, $le <=, $eq ==, $ne !=, $ge >=, $gt >);
     };
-    (@compare $element:ty; $($name:ident $holds:ident),*) => {
-        $(
-            #[pg_extern(sql = false)]
-            fn $name(info: FunctionCallInfo) -> bool {
-                // SAFETY: declared with two such arguments.
-                unsafe { compare(argument::<$element>(info, 0), argument::<$element>(info, 1)) }.$holds()
-            }
-        )*
-    };
-}
-
-/// The results for each place; one that is not finite is out of range.
-fn computed<E: Element>(a: &[E], b: &[E], result: impl Fn(f32, f32) -> f32) -> Datum {
-    let results: Vec<E> = a.iter().zip(b).map(|(a, b)| E::of(result(a.get(), b.get()))).collect();
-    if results.iter().any(|result| !result.get().is_finite()) {
-        OrochiError::FloatOverflow.raise();
-    }
-    value(&results)
 }
 
 functions! {
@@ -278,6 +258,24 @@ functions! {
     halfvec_add halfvec_sub halfvec_mul halfvec_concat halfvec_lt halfvec_le halfvec_eq halfvec_ne halfvec_ge halfvec_gt halfvec_cmp
 }
 
+fn bit_pair<'a>(a: Value<'a>, b: Value<'a>) -> (&'a [u8], &'a [u8]) {
+    let ((a_length, a), (b_length, b)) = (a.bits(), b.bits());
+    check_same_dimensions(a_length, b_length);
+    (a, b)
+}
+
+#[pg_extern(sql = false)]
+fn bit_hamming_distance(a: Value<'_>, b: Value<'_>) -> f64 {
+    let (a, b) = bit_pair(a, b);
+    f64::from(bits::hamming(a, b))
+}
+
+#[pg_extern(sql = false)]
+fn bit_jaccard_distance(a: Value<'_>, b: Value<'_>) -> f64 {
+    let (a, b) = bit_pair(a, b);
+    bits::jaccard(a, b)
+}
+
 #[cfg(test)]
 mod unit {
     use super::*;
@@ -287,6 +285,6 @@ mod unit {
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0, 3.0]), Ordering::Less);
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0]), Ordering::Greater);
         assert_eq!(compare(&[-0.0f32], &[0.0]), Ordering::Equal);
-        assert!(cosine(&[0.0f32], &[1.0]).is_nan());
+        assert!(cosine_similarity(&[0.0f32], &[1.0]).is_nan());
     }
 }

@@ -1,10 +1,13 @@
-//! Embeddings: the types `vector` and `halfvec`, distances between them, and what finds the nearest.
+//! Vector search: pgvector-compatible types, their distances, and approximate nearest-neighbour indexes.
 //!
-//! `element.rs`, `text.rs`, `distance.rs` and `space.rs` are free of PostgreSQL. The functions of both types are made once, by the macro in `functions.rs`; what they are
-//! in SQL says `vector.sql`.
+//! The SQL files create the objects in schema `orochi`; `place.sql` then moves them to where applications expect them.
 
 mod aggregates;
-mod arrays;
+pub mod alias;
+mod arguments;
+mod array_state;
+mod bits;
+mod casts;
 mod distance;
 mod element;
 mod functions;
@@ -12,11 +15,18 @@ mod hnsw;
 mod indexed;
 mod ivfflat;
 mod orders;
-pub mod room;
+mod recall;
 mod space;
+mod sparse;
+mod sparse_functions;
+mod sparse_io;
 mod stored;
 mod text;
 
 pgrx::extension_sql_file!("vector.sql", name = "vectors");
-pgrx::extension_sql_file!("indexes.sql", name = "vector_indexes", requires = ["vectors"]);
+pgrx::extension_sql_file!("sparsevec.sql", name = "sparsevec", requires = ["vectors"]);
+pgrx::extension_sql_file!("bit.sql", name = "bit_distances");
+pgrx::extension_sql_file!("support.sql", name = "vector_support", requires = ["sparsevec"]);
+pgrx::extension_sql_file!("recall.sql", name = "vector_recall");
+pgrx::extension_sql_file!("indexes.sql", name = "vector_indexes", requires = ["vector_support", "bit_distances"]);
 pgrx::extension_sql_file!("place.sql", name = "place_of_vectors", requires = ["vector_indexes"]);

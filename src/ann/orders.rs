@@ -1,9 +1,8 @@
-//! The support function of each operator class, for all access methods: by which distance it orders.
+//! Support function 1 of each operator class, which tells the access method its type and distance.
 
 use pgrx::prelude::*;
 
-/// Makes the support function of operator classes: which distance they order by.
-macro_rules! kinds {
+macro_rules! support_functions {
     ($($name:ident $code:literal),*) => {
         $(
             #[pg_extern(sql = false)]
@@ -14,8 +13,10 @@ macro_rules! kinds {
     };
 }
 
-// The numbers are those of `Space::of`.
-kinds! {
+// Index metapages store these codes.
+support_functions! {
     order_vector_l2 0, order_vector_ip 1, order_vector_cosine 2, order_vector_l1 3,
-    order_halfvec_l2 4, order_halfvec_ip 5, order_halfvec_cosine 6, order_halfvec_l1 7
+    order_halfvec_l2 4, order_halfvec_ip 5, order_halfvec_cosine 6, order_halfvec_l1 7,
+    order_sparsevec_l2 8, order_sparsevec_ip 9, order_sparsevec_cosine 10, order_sparsevec_l1 11,
+    order_bit_hamming 12, order_bit_jaccard 13
 }

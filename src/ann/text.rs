@@ -1,90 +1,109 @@
-//! The text form of vectors: `[1,2.5,-3]`.
+//! Validation of vector values, and the text format of dense vectors: `[1,2.5,-3]`. Free of PostgreSQL.
 
 use super::element::Element;
 
-/// Numbers that a vector has at most.
+/// Maximum dimensions of `vector` and `halfvec`.
 pub const MAX_DIMENSIONS: usize = 16_000;
 
-/// Why a value is no vector.
+/// Why a value is not a valid vector. `name` is the SQL type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("invalid input syntax for type {name}: \"{text}\"")]
     Syntax { name: &'static str, text: String, detail: &'static str },
+    #[error("invalid binary value of type {name}")]
+    Binary { name: &'static str },
     #[error("\"{text}\" is out of range for type {name}")]
     Range { name: &'static str, text: String },
     #[error("type {name} cannot hold {what}")]
     NotFinite { name: &'static str, what: &'static str },
-    #[error("a value of type {name} has at least 1 dimension")]
+    #[error("type {name} requires at least 1 dimension")]
     Empty { name: &'static str },
-    #[error("a value of type {name} has at most {MAX_DIMENSIONS} dimensions")]
-    TooLong { name: &'static str },
+    #[error("type {name} is limited to {limit} {what}")]
+    TooLong { name: &'static str, limit: usize, what: &'static str },
     #[error("expected {expected} dimensions, not {found}")]
     Dimensions { expected: usize, found: usize },
     #[error("different numbers of dimensions: {0} and {1}")]
     Different(usize, usize),
+    #[error("sparsevec index {index} is not between 1 and {dimensions}")]
+    IndexRange { index: i64, dimensions: usize },
+    #[error("sparsevec index {0} is repeated or out of order")]
+    IndexOrder(i64),
 }
 
-/// An element for a number, if it is one that vectors may have.
-pub fn element<E: Element>(value: f32) -> Result<E, Fault> {
-    let element = E::of(value);
-    match () {
-        () if value.is_nan() => Err(Fault::NotFinite { name: E::TYPE, what: "NaN" }),
-        () if value.is_infinite() => Err(Fault::NotFinite { name: E::TYPE, what: "an infinite number" }),
-        () if element.get().is_infinite() => Err(Fault::Range { name: E::TYPE, text: number(value) }),
-        () => Ok(element),
+/// Rejects NaN and infinity.
+pub fn finite(name: &'static str, value: f32) -> Result<f32, Fault> {
+    match value.is_finite() {
+        true => Ok(value),
+        false => Err(Fault::NotFinite { name, what: if value.is_nan() { "NaN" } else { "an infinite number" } }),
     }
 }
 
-/// Raises nothing if there may be so many dimensions, and as many as were declared.
-pub fn check_dimensions<E: Element>(found: usize, declared: Option<usize>) -> Result<(), Fault> {
-    match declared {
-        _ if found == 0 => Err(Fault::Empty { name: E::TYPE }),
-        _ if found > MAX_DIMENSIONS => Err(Fault::TooLong { name: E::TYPE }),
-        Some(expected) if expected != found => Err(Fault::Dimensions { expected, found }),
+/// Rounds a number to the element type.
+pub fn element<E: Element>(value: f32) -> Result<E, Fault> {
+    let element = E::of(finite(E::TYPE, value)?);
+    if element.get().is_finite() { Ok(element) } else { Err(Fault::Range { name: E::TYPE, text: number(value) }) }
+}
+
+/// Checks a number of dimensions against the limit of a type.
+pub fn check_dimensions(name: &'static str, limit: usize, found: usize) -> Result<(), Fault> {
+    match found {
+        0 => Err(Fault::Empty { name }),
+        _ if found > limit => Err(Fault::TooLong { name, limit, what: "dimensions" }),
         _ => Ok(()),
     }
 }
 
-/// The numbers of a text.
+/// Checks a number of dimensions against a type modifier, which is negative if none was declared.
+pub fn check_typmod(found: usize, typmod: i32) -> Result<(), Fault> {
+    match usize::try_from(typmod) {
+        Ok(expected) if expected != found => Err(Fault::Dimensions { expected, found }),
+        _ => Ok(()),
+    }
+}
+
+/// Removes what C's `isspace` accepts from both ends.
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_ascii_whitespace() || c == '\x0b')
+}
+
+/// Parses one element; `None` for a syntax error.
+pub fn parse_number(name: &'static str, text: &str) -> Result<Option<f32>, Fault> {
+    match text.parse::<f32>() {
+        Ok(value) if value.is_infinite() && text.bytes().any(|byte| byte.is_ascii_digit()) => {
+            Err(Fault::Range { name, text: text.to_owned() })
+        }
+        parsed => Ok(parsed.ok()),
+    }
+}
+
+/// Parses the text format.
 pub fn parse<E: Element>(text: &str) -> Result<Vec<E>, Fault> {
     let syntax = |detail| Fault::Syntax { name: E::TYPE, text: text.to_owned(), detail };
-    let space = |c: char| c.is_ascii_whitespace() || c == '\x0b';
-    let inner = text.trim_matches(space).strip_prefix('[').ok_or_else(|| syntax("It has to begin with \"[\"."))?;
-    let (inner, rest) = inner.split_once(']').ok_or_else(|| syntax("It has to end with \"]\"."))?;
-    if !rest.is_empty() {
-        return Err(syntax("There is more behind the \"]\"."));
-    }
-    if inner.trim_matches(space).is_empty() {
+    let inner = trim(text).strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let inner = inner.ok_or_else(|| syntax("The value must be enclosed in square brackets, as in [1,2,3]."))?;
+    if trim(inner).is_empty() {
         return Err(Fault::Empty { name: E::TYPE });
     }
     let mut elements = Vec::new();
     for part in inner.split(',') {
-        let part = part.trim_matches(space);
-        if elements.len() == MAX_DIMENSIONS {
-            return Err(Fault::TooLong { name: E::TYPE });
-        }
-        let value: f32 = part.parse().map_err(|_| syntax("Between the commas there have to be numbers."))?;
-        let written_as_number = part.bytes().any(|byte| byte.is_ascii_digit());
-        if value.is_infinite() && written_as_number {
-            return Err(Fault::Range { name: E::TYPE, text: part.to_owned() });
-        }
+        check_dimensions(E::TYPE, MAX_DIMENSIONS, elements.len() + 1)?;
+        let value = parse_number(E::TYPE, trim(part))?.ok_or_else(|| syntax("Each element must be a number."))?;
         elements.push(element(value)?);
     }
     Ok(elements)
 }
 
-/// A number as PostgreSQL writes a `real`: the fewest digits that give it back.
+/// Formats a number as PostgreSQL formats a `real`: with the fewest digits that round-trip.
 pub fn number(value: f32) -> String {
+    if value == 0.0 || (1e-4..1e6).contains(&value.abs()) {
+        return value.to_string();
+    }
     let scientific = format!("{value:e}");
     let Some((digits, exponent)) = scientific.split_once('e') else { return scientific };
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    match exponent {
-        -4..=5 => value.to_string(),
-        _ => format!("{digits}e{}{:02}", if exponent < 0 { '-' } else { '+' }, exponent.abs()),
-    }
+    format!("{digits}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
 }
 
-/// The text form.
+/// Produces the text format.
 pub fn print<E: Element>(elements: &[E]) -> String {
     let numbers: Vec<String> = elements.iter().map(|element| number(element.get())).collect();
     format!("[{}]", numbers.join(","))

@@ -1,4 +1,4 @@
--- Type vector and what belongs to it. Its functions are made by functions.rs, arrays.rs and aggregates.rs.
+-- Type vector, implemented in functions.rs, casts.rs and aggregates.rs.
 
 CREATE TYPE orochi.vector;
 CREATE FUNCTION orochi_internal.vector_in(cstring, oid, int) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_in_wrapper';
@@ -8,26 +8,26 @@ CREATE FUNCTION orochi_internal.vector_send(orochi.vector) RETURNS bytea LANGUAG
 CREATE FUNCTION orochi_internal.vector_typmod_in(cstring[]) RETURNS int LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_typmod_in_wrapper';
 CREATE TYPE orochi.vector (INPUT = orochi_internal.vector_in, OUTPUT = orochi_internal.vector_out, RECEIVE = orochi_internal.vector_recv, SEND = orochi_internal.vector_send,
     TYPMOD_IN = orochi_internal.vector_typmod_in, STORAGE = external);
-COMMENT ON TYPE orochi.vector IS 'numbers of 32 bits each, such as an embedding';
+COMMENT ON TYPE orochi.vector IS 'vector of 32-bit floats';
 
 CREATE FUNCTION orochi.l2_distance(orochi.vector, orochi.vector) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_l2_distance_wrapper';
-COMMENT ON FUNCTION orochi.l2_distance(orochi.vector, orochi.vector) IS 'length of the difference';
+COMMENT ON FUNCTION orochi.l2_distance(orochi.vector, orochi.vector) IS 'Euclidean distance';
 CREATE FUNCTION orochi.inner_product(orochi.vector, orochi.vector) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_inner_product_wrapper';
-COMMENT ON FUNCTION orochi.inner_product(orochi.vector, orochi.vector) IS 'sum of the products';
+COMMENT ON FUNCTION orochi.inner_product(orochi.vector, orochi.vector) IS 'inner product';
 CREATE FUNCTION orochi.cosine_distance(orochi.vector, orochi.vector) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_cosine_distance_wrapper';
-COMMENT ON FUNCTION orochi.cosine_distance(orochi.vector, orochi.vector) IS '1 less the cosine of the angle';
+COMMENT ON FUNCTION orochi.cosine_distance(orochi.vector, orochi.vector) IS 'cosine distance';
 CREATE FUNCTION orochi.l1_distance(orochi.vector, orochi.vector) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_l1_distance_wrapper';
-COMMENT ON FUNCTION orochi.l1_distance(orochi.vector, orochi.vector) IS 'sum of the absolute differences';
+COMMENT ON FUNCTION orochi.l1_distance(orochi.vector, orochi.vector) IS 'Manhattan distance';
 CREATE FUNCTION orochi.vector_dims(orochi.vector) RETURNS int LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_dims_wrapper';
 COMMENT ON FUNCTION orochi.vector_dims(orochi.vector) IS 'number of dimensions';
 CREATE FUNCTION orochi.vector_norm(orochi.vector) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_norm_wrapper';
-COMMENT ON FUNCTION orochi.vector_norm(orochi.vector) IS 'length';
+COMMENT ON FUNCTION orochi.vector_norm(orochi.vector) IS 'Euclidean norm';
 CREATE FUNCTION orochi.l2_normalize(orochi.vector) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_l2_normalize_wrapper';
-COMMENT ON FUNCTION orochi.l2_normalize(orochi.vector) IS 'the same direction with length 1';
+COMMENT ON FUNCTION orochi.l2_normalize(orochi.vector) IS 'scales to Euclidean norm 1';
 CREATE FUNCTION orochi.binary_quantize(orochi.vector) RETURNS bit LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_binary_quantize_wrapper';
-COMMENT ON FUNCTION orochi.binary_quantize(orochi.vector) IS 'whether each number is above 0';
+COMMENT ON FUNCTION orochi.binary_quantize(orochi.vector) IS 'one bit per element, set if it is positive';
 CREATE FUNCTION orochi.subvector(orochi.vector, int, int) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_subvector_wrapper';
-COMMENT ON FUNCTION orochi.subvector(orochi.vector, int, int) IS 'so many numbers from a place on, counted from 1';
+COMMENT ON FUNCTION orochi.subvector(orochi.vector, int, int) IS 'elements by start position and count';
 CREATE FUNCTION orochi_internal.vector_add(orochi.vector, orochi.vector) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_add_wrapper';
 CREATE FUNCTION orochi_internal.vector_sub(orochi.vector, orochi.vector) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_sub_wrapper';
 CREATE FUNCTION orochi_internal.vector_mul(orochi.vector, orochi.vector) RETURNS orochi.vector LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_mul_wrapper';
@@ -80,13 +80,13 @@ CREATE FUNCTION orochi_internal.vector_accumulate(internal, orochi.vector) RETUR
 CREATE FUNCTION orochi_internal.vector_sum_result(internal) RETURNS orochi.vector LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_sum_result_wrapper';
 CREATE AGGREGATE orochi.sum(orochi.vector) (SFUNC = orochi_internal.vector_accumulate, STYPE = internal, FINALFUNC = orochi_internal.vector_sum_result,
     COMBINEFUNC = orochi_internal.vector_sums_merge, SERIALFUNC = orochi_internal.vector_sums_serialize, DESERIALFUNC = orochi_internal.vector_sums_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.sum(orochi.vector) IS 'sum of each number';
+COMMENT ON AGGREGATE orochi.sum(orochi.vector) IS 'element-wise sum';
 CREATE FUNCTION orochi_internal.vector_avg_result(internal) RETURNS orochi.vector LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_avg_result_wrapper';
 CREATE AGGREGATE orochi.avg(orochi.vector) (SFUNC = orochi_internal.vector_accumulate, STYPE = internal, FINALFUNC = orochi_internal.vector_avg_result,
     COMBINEFUNC = orochi_internal.vector_sums_merge, SERIALFUNC = orochi_internal.vector_sums_serialize, DESERIALFUNC = orochi_internal.vector_sums_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.avg(orochi.vector) IS 'average of each number';
+COMMENT ON AGGREGATE orochi.avg(orochi.vector) IS 'element-wise average';
 
--- Type halfvec and what belongs to it. Its functions are made by functions.rs, arrays.rs and aggregates.rs.
+-- Type halfvec, implemented in functions.rs, casts.rs and aggregates.rs.
 
 CREATE TYPE orochi.halfvec;
 CREATE FUNCTION orochi_internal.halfvec_in(cstring, oid, int) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_in_wrapper';
@@ -96,26 +96,26 @@ CREATE FUNCTION orochi_internal.halfvec_send(orochi.halfvec) RETURNS bytea LANGU
 CREATE FUNCTION orochi_internal.halfvec_typmod_in(cstring[]) RETURNS int LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_typmod_in_wrapper';
 CREATE TYPE orochi.halfvec (INPUT = orochi_internal.halfvec_in, OUTPUT = orochi_internal.halfvec_out, RECEIVE = orochi_internal.halfvec_recv, SEND = orochi_internal.halfvec_send,
     TYPMOD_IN = orochi_internal.halfvec_typmod_in, STORAGE = external);
-COMMENT ON TYPE orochi.halfvec IS 'numbers of 16 bits each, such as an embedding';
+COMMENT ON TYPE orochi.halfvec IS 'vector of 16-bit floats';
 
 CREATE FUNCTION orochi.l2_distance(orochi.halfvec, orochi.halfvec) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_l2_distance_wrapper';
-COMMENT ON FUNCTION orochi.l2_distance(orochi.halfvec, orochi.halfvec) IS 'length of the difference';
+COMMENT ON FUNCTION orochi.l2_distance(orochi.halfvec, orochi.halfvec) IS 'Euclidean distance';
 CREATE FUNCTION orochi.inner_product(orochi.halfvec, orochi.halfvec) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_inner_product_wrapper';
-COMMENT ON FUNCTION orochi.inner_product(orochi.halfvec, orochi.halfvec) IS 'sum of the products';
+COMMENT ON FUNCTION orochi.inner_product(orochi.halfvec, orochi.halfvec) IS 'inner product';
 CREATE FUNCTION orochi.cosine_distance(orochi.halfvec, orochi.halfvec) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_cosine_distance_wrapper';
-COMMENT ON FUNCTION orochi.cosine_distance(orochi.halfvec, orochi.halfvec) IS '1 less the cosine of the angle';
+COMMENT ON FUNCTION orochi.cosine_distance(orochi.halfvec, orochi.halfvec) IS 'cosine distance';
 CREATE FUNCTION orochi.l1_distance(orochi.halfvec, orochi.halfvec) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_l1_distance_wrapper';
-COMMENT ON FUNCTION orochi.l1_distance(orochi.halfvec, orochi.halfvec) IS 'sum of the absolute differences';
+COMMENT ON FUNCTION orochi.l1_distance(orochi.halfvec, orochi.halfvec) IS 'Manhattan distance';
 CREATE FUNCTION orochi.vector_dims(orochi.halfvec) RETURNS int LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_dims_wrapper';
 COMMENT ON FUNCTION orochi.vector_dims(orochi.halfvec) IS 'number of dimensions';
 CREATE FUNCTION orochi.l2_norm(orochi.halfvec) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_norm_wrapper';
-COMMENT ON FUNCTION orochi.l2_norm(orochi.halfvec) IS 'length';
+COMMENT ON FUNCTION orochi.l2_norm(orochi.halfvec) IS 'Euclidean norm';
 CREATE FUNCTION orochi.l2_normalize(orochi.halfvec) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_l2_normalize_wrapper';
-COMMENT ON FUNCTION orochi.l2_normalize(orochi.halfvec) IS 'the same direction with length 1';
+COMMENT ON FUNCTION orochi.l2_normalize(orochi.halfvec) IS 'scales to Euclidean norm 1';
 CREATE FUNCTION orochi.binary_quantize(orochi.halfvec) RETURNS bit LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_binary_quantize_wrapper';
-COMMENT ON FUNCTION orochi.binary_quantize(orochi.halfvec) IS 'whether each number is above 0';
+COMMENT ON FUNCTION orochi.binary_quantize(orochi.halfvec) IS 'one bit per element, set if it is positive';
 CREATE FUNCTION orochi.subvector(orochi.halfvec, int, int) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_subvector_wrapper';
-COMMENT ON FUNCTION orochi.subvector(orochi.halfvec, int, int) IS 'so many numbers from a place on, counted from 1';
+COMMENT ON FUNCTION orochi.subvector(orochi.halfvec, int, int) IS 'elements by start position and count';
 CREATE FUNCTION orochi_internal.halfvec_add(orochi.halfvec, orochi.halfvec) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_add_wrapper';
 CREATE FUNCTION orochi_internal.halfvec_sub(orochi.halfvec, orochi.halfvec) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_sub_wrapper';
 CREATE FUNCTION orochi_internal.halfvec_mul(orochi.halfvec, orochi.halfvec) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_mul_wrapper';
@@ -165,11 +165,11 @@ CREATE FUNCTION orochi_internal.halfvec_accumulate(internal, orochi.halfvec) RET
 CREATE FUNCTION orochi_internal.halfvec_sum_result(internal) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_sum_result_wrapper';
 CREATE AGGREGATE orochi.sum(orochi.halfvec) (SFUNC = orochi_internal.halfvec_accumulate, STYPE = internal, FINALFUNC = orochi_internal.halfvec_sum_result,
     COMBINEFUNC = orochi_internal.vector_sums_merge, SERIALFUNC = orochi_internal.vector_sums_serialize, DESERIALFUNC = orochi_internal.vector_sums_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.sum(orochi.halfvec) IS 'sum of each number';
+COMMENT ON AGGREGATE orochi.sum(orochi.halfvec) IS 'element-wise sum';
 CREATE FUNCTION orochi_internal.halfvec_avg_result(internal) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'halfvec_avg_result_wrapper';
 CREATE AGGREGATE orochi.avg(orochi.halfvec) (SFUNC = orochi_internal.halfvec_accumulate, STYPE = internal, FINALFUNC = orochi_internal.halfvec_avg_result,
     COMBINEFUNC = orochi_internal.vector_sums_merge, SERIALFUNC = orochi_internal.vector_sums_serialize, DESERIALFUNC = orochi_internal.vector_sums_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.avg(orochi.halfvec) IS 'average of each number';
+COMMENT ON AGGREGATE orochi.avg(orochi.halfvec) IS 'element-wise average';
 
 CREATE FUNCTION orochi_internal.vector_to_halfvec(orochi.vector, int, boolean) RETURNS orochi.halfvec LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'vector_to_halfvec_wrapper';
 CREATE CAST (orochi.vector AS orochi.halfvec) WITH FUNCTION orochi_internal.vector_to_halfvec(orochi.vector, int, boolean) AS IMPLICIT;

@@ -40,6 +40,12 @@ pub unsafe extern "C-unwind" fn process_utility(
             reserve::require();
             write_pause::wait((*original).type_);
         }
+        if ann::alias::may_concern(original) {
+            reserve::require();
+            if ann::alias::intercept(original) {
+                return;
+            }
+        }
         if dump::may_concern(original) {
             reserve::require();
             if dump::intercept(original, text) {
@@ -293,9 +299,7 @@ fn concerns_us(tag: NodeTag) -> bool {
     use NodeTag::*;
     let publishes = matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt);
     let others = owners::concerns(tag) || workers::may_need_database_alone(tag);
-    publishes
-        || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_GrantStmt | T_DiscardStmt | T_CreateExtensionStmt)
-        || others
+    publishes || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_GrantStmt | T_DiscardStmt) || others
 }
 
 /// # Safety
@@ -312,7 +316,6 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
             NodeTag::T_VacuumStmt => compat::stop_prefetch(),
             NodeTag::T_GrantStmt => rights::before_grant(node.cast()),
             NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
-            NodeTag::T_CreateExtensionStmt => ann::room::before_extension(node.cast()),
             tag if owners::concerns(tag) => {
                 owners::before(node);
                 pipelines::owners::before(node);

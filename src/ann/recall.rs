@@ -1,0 +1,124 @@
+//! `orochi.vector_index_recall`: runs the measurement in `recall.sql` for each leaf index, as its owner.
+
+use crate::pg::compat::{list, pointers};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::regclass::RegClass;
+use crate::pg::{error_fields, select, server};
+use pgrx::pg_sys::Oid;
+use pgrx::prelude::*;
+use std::cell::Cell;
+use std::sync::OnceLock;
+
+/// Upper bound of `k` and of `samples`.
+const LIMIT: i32 = 1000;
+
+thread_local! {
+    /// The index being measured.
+    static MEASURED: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
+}
+static PREVIOUS_HOOK: OnceLock<pg_sys::get_relation_info_hook_type> = OnceLock::new();
+
+/// While it lives, the planner sees only one index of that index's table.
+struct OnlyIndex {
+    outer: Oid,
+}
+
+impl OnlyIndex {
+    fn new(index: Oid) -> Self {
+        // Installed on first use, so that other sessions do not pay for it.
+        // SAFETY: only the backend's main thread accesses the hook variable.
+        PREVIOUS_HOOK
+            .get_or_init(|| unsafe { (&raw mut pg_sys::get_relation_info_hook).replace(Some(get_relation_info)) });
+        Self { outer: MEASURED.replace(index) }
+    }
+}
+
+impl Drop for OnlyIndex {
+    fn drop(&mut self) {
+        MEASURED.set(self.outer);
+    }
+}
+
+unsafe extern "C-unwind" fn get_relation_info(
+    root: *mut pg_sys::PlannerInfo,
+    table: Oid,
+    is_parent: bool,
+    rel: *mut pg_sys::RelOptInfo,
+) {
+    // SAFETY: the planner's arguments are passed on unchanged, and this frame owns nothing that an ERROR could skip.
+    unsafe {
+        if let Some(Some(previous)) = PREVIOUS_HOOK.get() {
+            previous(root, table, is_parent, rel);
+        }
+        if MEASURED.get() != pg_sys::InvalidOid {
+            hide_other_indexes(rel);
+        }
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn hide_other_indexes(rel: *mut pg_sys::RelOptInfo) {
+    // SAFETY: `indexlist` holds IndexOptInfos, and this hook exists to edit it.
+    unsafe {
+        let indexes = pointers::<pg_sys::IndexOptInfo>((*rel).indexlist);
+        if let Some(measured) = indexes.into_iter().find(|index| (**index).indexoid == MEASURED.get()) {
+            (*rel).indexlist = list([measured]);
+        }
+    }
+}
+
+fn lookup<T: FromDatum + IntoDatum>(query: &str, index: Oid) -> Option<T> {
+    let found = server::with_system_names(|| select::one(query, &[index.into()]));
+    found.map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
+}
+
+/// The owner of a vector index, whose privileges the current user must have.
+fn checked_owner(index: Oid) -> Oid {
+    let name = lookup::<String>("SELECT relname::text FROM pg_class WHERE oid = $1", index);
+    let name = name.ok_or(OrochiError::NoSuchRelation { oid: index }).or_raise();
+    let query = "SELECT pg_has_role(relowner, 'USAGE') FROM pg_class c JOIN pg_am a ON a.oid = relam WHERE c.oid = $1 AND amname IN ('hnsw', 'ivfflat')";
+    match lookup(query, index) {
+        None => Err(OrochiError::WrongObject { what: format!("\"{name}\" is not an hnsw or ivfflat index") }),
+        Some(false) => Err(OrochiError::Forbidden { what: format!("must be owner of index {name}") }),
+        Some(true) => lookup("SELECT relowner FROM pg_class WHERE oid = $1", index)
+            .ok_or(OrochiError::NoSuchRelation { oid: index }),
+    }
+    .or_raise()
+}
+
+#[pg_extern(sql = false)]
+#[allow(clippy::type_complexity, reason = "pgrx reads the columns from the signature")]
+fn vector_index_recall(
+    index: RegClass,
+    k: i32,
+    samples: i32,
+) -> TableIterator<
+    'static,
+    (
+        name!(index_name, RegClass),
+        name!(queries, i32),
+        name!(recall, f64),
+        name!(min_recall, f64),
+        name!(index_ms, f64),
+        name!(exact_ms, f64),
+    ),
+> {
+    for (argument, value) in [("k", k), ("samples", samples)] {
+        if !(1..=LIMIT).contains(&value) {
+            let hint = format!("Use a value between 1 and {LIMIT}.");
+            OrochiError::InvalidOption { what: format!("{argument} is out of range: {value}"), hint }.raise();
+        }
+    }
+    checked_owner(index.0);
+    let leaves = "SELECT array_agg(oid ORDER BY oid) FROM pg_class WHERE relkind = 'i' AND oid IN (SELECT $1 UNION SELECT relid::oid FROM pg_partition_tree($1))";
+    let sample = format!("SELECT orochi_internal.sample_recall($1, {k}, {samples})");
+    let measure = |leaf: Oid| {
+        let _only = OnlyIndex::new(leaf);
+        // Index expressions are the owner's code, which must not run with a superuser's privileges.
+        let figures: Vec<f64> = server::as_user(checked_owner(leaf), || lookup(&sample, leaf))?;
+        let [queries, recall, min_recall, index_ms, exact_ms] = *figures.first_chunk()?;
+        Some((RegClass(leaf), queries as i32, recall, min_recall, index_ms, exact_ms))
+    };
+    let leaves: Vec<Oid> = lookup(leaves, index.0).unwrap_or_default();
+    TableIterator::new(error_fields::keep(|| leaves.into_iter().filter_map(measure).collect::<Vec<_>>()))
+}

@@ -1,0 +1,70 @@
+//! Layout of `sparsevec` values, and their distances and sort order. Free of PostgreSQL.
+//!
+//! The payload consists of 32-bit words: dimensions, number of non-zero elements, 0, the indices, the values.
+
+use super::distance::Op;
+use std::cmp::Ordering;
+
+/// A borrowed sparse vector.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Sparse<'a> {
+    pub dimensions: u32,
+    /// Zero-based and strictly ascending.
+    pub indices: &'a [u32],
+    /// One for each index; finite and not zero.
+    pub values: &'a [f32],
+}
+
+impl<'a> Sparse<'a> {
+    /// Borrows from a payload; `None` if it is not aligned to four bytes or has the wrong length.
+    pub fn from_bytes(payload: &'a [u8]) -> Option<Self> {
+        let (&[dimensions, count, _], rest) = bytemuck::try_cast_slice::<u8, u32>(payload).ok()?.split_first_chunk()?;
+        let (indices, values) = rest.split_at_checked(count as usize)?;
+        (indices.len() == values.len()).then(|| Self { dimensions, indices, values: bytemuck::cast_slice(values) })
+    }
+
+    /// The payload.
+    pub fn to_words(self) -> Vec<u32> {
+        [&[self.dimensions, self.indices.len() as u32, 0][..], self.indices, bytemuck::cast_slice(self.values)].concat()
+    }
+
+    /// Index and value of each non-zero element.
+    pub fn entries(self) -> impl Iterator<Item = (u32, f32)> {
+        self.indices.iter().copied().zip(self.values.iter().copied())
+    }
+
+    /// Index and both values, wherever either vector is not zero.
+    fn union(self, other: Self) -> impl Iterator<Item = (u32, f32, f32)> {
+        let (mut left, mut right) = (self.entries().peekable(), other.entries().peekable());
+        std::iter::from_fn(move || {
+            let index = left.peek().into_iter().chain(right.peek()).map(|entry| entry.0).min()?;
+            let a = left.next_if(|entry| entry.0 == index).map_or(0.0, |entry| entry.1);
+            let b = right.next_if(|entry| entry.0 == index).map_or(0.0, |entry| entry.1);
+            Some((index, a, b))
+        })
+    }
+
+    /// The sum that [`super::distance::sum`] computes for dense vectors.
+    pub fn sum(self, op: Op, other: Self) -> f32 {
+        let pairs = self.union(other);
+        match op {
+            Op::Product => pairs.fold(0.0, |sum, (_, a, b)| sum + a * b),
+            Op::Square => pairs.fold(0.0, |sum, (_, a, b)| sum + (a - b) * (a - b)),
+            Op::Absolute => pairs.fold(0.0, |sum, (_, a, b)| sum + (a - b).abs()),
+        }
+    }
+
+    /// The result of `<=>`; NaN if either vector is zero.
+    pub fn cosine_distance(self, other: Self) -> f64 {
+        let squares = |values: &[f32]| f64::from(values.iter().fold(0.0f32, |sum, value| sum + value * value));
+        let norms = (squares(self.values) * squares(other.values)).sqrt();
+        1.0 - (f64::from(self.sum(Op::Product, other)) / norms).clamp(-1.0, 1.0)
+    }
+
+    /// The order of the equivalent dense vectors: by the first differing element, then by dimensions.
+    pub fn compare(self, other: Self) -> Ordering {
+        let common = self.dimensions.min(other.dimensions);
+        let differing = self.union(other).take_while(|entry| entry.0 < common).find(|(_, a, b)| a != b);
+        differing.map_or_else(|| self.dimensions.cmp(&other.dimensions), |(_, a, b)| a.total_cmp(&b))
+    }
+}
