@@ -9,6 +9,7 @@ import pytest
 
 from harness import settings
 from harness.session import ok, perform, vacuum
+from harness.vector_search import FORCE_INDEX, GRAPH_ONLY
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.once]
 ROWS = settings.size(1500, 100_000)
@@ -18,7 +19,7 @@ DISTANCES = {"l2": "<->", "ip": "<#>", "cosine": "<=>", "l1": "<+>"}
 METHODS = {"hnsw": ("", ""), "ivfflat": ("WITH (lists = 20)", "SET ivfflat.probes = 14")}
 METHOD = pytest.mark.parametrize("kind", METHODS)
 #: Has a scan by the index go through all rows.
-BY_INDEX = "SET enable_seqscan = off; SET enable_sort = off; SET hnsw.max_scan_tuples = 1000000"
+BY_INDEX = f"{FORCE_INDEX}; {GRAPH_ONLY}"
 CLASSES = pytest.mark.parametrize("kind, name, distance", [(kind, name, distance) for kind in METHODS
                                                            for name in ("vector", "halfvec") for distance in DISTANCES if kind == "hnsw" or distance != "l1"])
 
@@ -153,8 +154,7 @@ def test_null_and_odd_values(db):
     assert perform(db, "SELECT id FROM items ORDER BY v <-> '[1,0,0]'").error[0] == "22000"
     ok(db, "SET hnsw.ef_search = 5")
     assert len(ok(db, "SELECT id FROM items ORDER BY v <-> '[1,0]'")) == 3
-    ok(db, "SET hnsw.ef_search = 'many'")
-    assert perform(db, "SELECT id FROM items ORDER BY v <-> '[1,0]'").error[0] == "22023"
+    assert perform(db, "SET hnsw.ef_search = 'many'").error[0] == "22023"
 
 
 @pytest.mark.parametrize("sql, state", [

@@ -1,34 +1,107 @@
-//! What the definition of an index says of its vectors.
+//! What `hnsw` and `ivfflat` share apart from scans: the indexed column, row identifiers and VACUUM callbacks.
 
 use super::space::Space;
-use super::text::MAX_DIMENSIONS;
 use crate::pg::error::OrochiError;
-use crate::pg::{Rel, index};
+use crate::pg::{Rel, index, vacuum};
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
 
-/// The code of the operator class, and what it stands for with the dimensions of the column.
-pub fn space_of(indexed: Rel) -> (u16, Space) {
-    let dimensions = u16::try_from(index::column_modifier(indexed, 0))
-        .ok()
-        .filter(|dimensions| (1..=MAX_DIMENSIONS).contains(&usize::from(*dimensions)));
-    let Some(dimensions) = dimensions else {
+/// Length of the longest bit string that can be indexed. The dense types have lower limits of their own.
+const MAX_BITS: u32 = 64_000;
+
+/// A tuple identifier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Tid {
+    pub block: u32,
+    pub offset: u16,
+}
+
+impl From<Tid> for ItemPointerData {
+    fn from(tid: Tid) -> Self {
+        let mut pointer = Self::default();
+        pgrx::itemptr::item_pointer_set_all(&mut pointer, tid.block, tid.offset);
+        pointer
+    }
+}
+
+pub fn tid_of(tid: ItemPointerData) -> Tid {
+    let (block, offset) = pgrx::itemptr::item_pointer_get_both(tid);
+    Tid { block, offset }
+}
+
+/// Whether VACUUM is removing a row.
+///
+/// # Safety
+/// The callback and its state must be those of `ambulkdelete`.
+pub unsafe fn is_gone(tid: Tid, callback: IndexBulkDeleteCallback, state: *mut std::ffi::c_void) -> bool {
+    // SAFETY: the callback gets its own state and only reads the TID. That of CREATE INDEX CONCURRENTLY can raise an error.
+    callback.is_some_and(|callback| unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| callback(&mut tid.into(), state)) })
+}
+
+/// `amvacuumcleanup`.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn cleanup(
+    info: *mut IndexVacuumInfo,
+    result: *mut IndexBulkDeleteResult,
+) -> *mut IndexBulkDeleteResult {
+    // SAFETY: these are the arguments of `amvacuumcleanup`.
+    unsafe { vacuum::finish(info, result) }
+}
+
+/// The code of the operator class, and the declared dimensions of the key.
+pub fn key_of(indexed: Rel) -> (u16, u32) {
+    super::search::settings::declare();
+    if indexed.column_type(1) == pg_sys::VARBITOID {
+        let what = format!("vector index \"{}\" does not support type bit varying", indexed.name());
+        OrochiError::Unsupported { what, hint: Some("Index a cast to a fixed length, such as (code::bit(64)).") }
+            .raise();
+    }
+    let Ok(dimensions @ 1..) = u32::try_from(index::column_modifier(indexed, 0)) else {
         OrochiError::InvalidOption {
-            what: "the column has no number of dimensions".into(),
-            hint: "Declare it, as in vector(3), or index the expression (embedding::vector(3)).".into(),
+            what: format!("the key of index \"{}\" does not have dimensions", indexed.name()),
+            hint: "Declare them, as in vector(3), or index the expression (embedding::vector(3)).".into(),
         }
         .raise();
     };
-    let code = index::support_code(indexed, 1);
-    let Some(space) = Space::of(code, dimensions) else {
-        OrochiError::InvalidData { what: "the operator class is not one of vectors".into() }.raise();
-    };
-    (code as u16, space)
+    (index::support_code(indexed, 1) as u16, dimensions)
 }
 
-/// Raises an error of an index whose metapage is none that this version knows.
+/// The code of the operator class and the space of an index on dense vectors or bit strings.
+pub fn space_of(indexed: Rel) -> (u16, Space) {
+    let (code, dimensions) = key_of(indexed);
+    if dimensions > MAX_BITS {
+        let what = format!("the key of index \"{}\" cannot have more than {MAX_BITS} dimensions", indexed.name());
+        OrochiError::TooMuch { what }.raise();
+    }
+    let Some(space) = Space::of(code.into(), dimensions as u16) else {
+        let what = format!("index \"{}\" has an unsupported operator class", indexed.name());
+        OrochiError::InvalidData { what }.raise();
+    };
+    (code, space)
+}
+
+/// Size of a key; 0 for sparse vectors, where it varies.
+pub fn vector_bytes(indexed: Rel) -> usize {
+    let (code, dimensions) = key_of(indexed);
+    Space::of(code.into(), dimensions as u16).map_or(0, Space::bytes)
+}
+
+/// Raises the error for an index whose metapage is not recognised.
 pub fn refuse_pages(index: Rel) -> ! {
-    let what =
-        format!("index \"{}\" was written by another version or is damaged; REINDEX makes it anew", index.name());
-    OrochiError::InvalidData { what }.raise()
+    OrochiError::NotDone {
+        what: format!("cannot read index \"{}\"", index.name()),
+        sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION,
+        detail: "It is corrupted, or was written by a later version of Orochi.".into(),
+        hint: Some("Rebuild it with REINDEX."),
+    }
+    .raise()
+}
+
+/// Raises an error unless a vector has the dimensions of the index.
+pub fn check_dimensions(expected: usize, found: usize) {
+    if expected != found {
+        OrochiError::InvalidData { what: format!("different vector dimensions {expected} and {found}") }.raise();
+    }
 }
 
 /// A whole number that sessions set under the name that pgvector has for it.
@@ -70,15 +143,13 @@ impl More {
     }
 }
 
-/// What a scan looks for, as the index has vectors; all zeros for NULL, from which everything is as far.
+/// The elements of a query vector in their stored form. NULL, passed as no bytes, becomes the zero vector.
 pub fn wanted(space: Space, mut vector: Vec<u8>) -> Vec<u8> {
     if vector.is_empty() {
         vector = vec![0; space.bytes()];
     }
     if vector.len() != space.bytes() {
-        let found = vector.len() * usize::from(space.dimensions) / space.bytes();
-        OrochiError::InvalidData { what: format!("different numbers of dimensions: {} and {found}", space.dimensions) }
-            .raise();
+        check_dimensions(space.dimensions.into(), vector.len() * 8 / space.element_bits());
     }
     space.stored(&vector).unwrap_or(vector)
 }

@@ -16,6 +16,7 @@ mod indexed;
 mod ivfflat;
 mod orders;
 mod recall;
+pub mod search;
 mod space;
 mod sparse;
 mod sparse_functions;

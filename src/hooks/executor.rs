@@ -52,6 +52,10 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             prepare_fetches(query);
         }
+        if crate::ann::search::is_in_use() {
+            reserve::require();
+            crate::ann::search::register_scans(query);
+        }
         if (*query).operation != CmdType::CMD_SELECT && !write::is_alone() {
             reserve::require();
             write::leave_out(query);

@@ -1,5 +1,11 @@
 //! What PostgreSQL knows of an index of ours: its columns, operator class, scans and cost.
 
+#[allow(dead_code)]
+pub mod include;
+pub mod path;
+pub mod recheck;
+pub mod scan_node;
+
 use super::Rel;
 use pgrx::pg_sys::{self, Datum, IndexScanDesc};
 use pgrx::{AllocatedByRust, PgBox, PgMemoryContexts};
@@ -8,6 +14,7 @@ use pgrx::{AllocatedByRust, PgBox, PgMemoryContexts};
 pub fn ordering_routine() -> PgBox<pg_sys::IndexAmRoutine, AllocatedByRust> {
     // SAFETY: a structure of this kind can be all zeros.
     let mut routine = unsafe { PgBox::<pg_sys::IndexAmRoutine>::alloc_node(pg_sys::NodeTag::T_IndexAmRoutine) };
+    scan_node::note_use();
     routine.amsupport = 1;
     routine.amcanorderbyop = true;
     routine.amoptionalkey = true;
@@ -103,4 +110,23 @@ pub fn foreign_setting(name: &std::ffi::CStr) -> Option<String> {
         let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
         (!value.is_null()).then(|| std::ffi::CStr::from_ptr(value).to_string_lossy().into_owned())
     }
+}
+
+/// Whether a library has declared a setting, as opposed to a session having set a placeholder.
+pub fn is_declared(name: &std::ffi::CStr) -> bool {
+    // SAFETY: the name is NUL-terminated; an unknown one has no flags.
+    let flags = unsafe { pg_sys::GetConfigOptionFlags(name.as_ptr(), true) };
+    flags & pg_sys::GUC_CUSTOM_PLACEHOLDER as i32 == 0 && foreign_setting(name).is_some()
+}
+
+/// False during a parallel operation, when a new setting could not take over its placeholder's value.
+pub fn can_declare_settings() -> bool {
+    // SAFETY: only reads the transaction state.
+    !unsafe { pg_sys::IsInParallelMode() }
+}
+
+/// `work_mem` in bytes.
+pub fn work_memory() -> usize {
+    // SAFETY: a setting of this process.
+    unsafe { pg_sys::work_mem as usize * 1024 }
 }

@@ -1,6 +1,14 @@
-//! Pages of an index of ours: what lies behind their headers, read under a lock and changed with a WAL record.
+//! Pages of the vector indexes: their content is read under a lock and changed with a WAL record.
 
-use super::Rel;
+#[allow(dead_code)]
+mod patch;
+mod recent;
+
+#[allow(unused_imports)]
+pub use patch::{Patch, patch, patch_pages};
+pub use recent::prefetch;
+
+use super::{Rel, infallible};
 use pgrx::pg_sys;
 
 /// Bytes of a page behind its header.
@@ -11,31 +19,50 @@ const HEADER: usize = 24;
 struct Locked(pg_sys::Buffer);
 
 impl Locked {
+    #[inline]
     fn new(index: Rel, block: u32, mode: u32) -> Self {
-        // SAFETY: the index is open; a block that is not there is an error.
+        let buffer = recent::pin(index, block);
+        // SAFETY: the buffer has just been pinned.
+        unsafe { infallible::LockBuffer(buffer, mode as i32) };
+        Self(buffer)
+    }
+
+    #[inline]
+    fn page(&self) -> pg_sys::Page {
+        // SAFETY: the buffer is pinned; positive numbers are shared buffers, counted from 1.
         unsafe {
-            let buffer = pg_sys::ReadBuffer(index.raw(), block);
-            pg_sys::LockBuffer(buffer, mode as i32);
-            Self(buffer)
+            match usize::try_from(self.0 - 1) {
+                Ok(shared) => pg_sys::BufferBlocks.add(shared * pg_sys::BLCKSZ as usize),
+                Err(_) => pg_sys::BufferGetPage(self.0),
+            }
         }
+    }
+
+    /// The bytes after the page header, aligned to 8.
+    #[inline]
+    fn content(&self) -> &[u8] {
+        // SAFETY: no other process changes the page while it is locked.
+        unsafe { std::slice::from_raw_parts(self.page().cast::<u8>().add(HEADER), CONTENT) }
     }
 }
 
 impl Drop for Locked {
+    #[inline]
     fn drop(&mut self) {
         if !super::unwinding() {
-            // SAFETY: pinned and locked when it was made.
-            unsafe { pg_sys::UnlockReleaseBuffer(self.0) }
+            // SAFETY: `new` pinned and locked the buffer.
+            unsafe {
+                infallible::LockBuffer(self.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+                infallible::ReleaseBuffer(self.0);
+            }
         }
     }
 }
 
-/// What `look` finds on a page.
+/// Calls `look` with a page's content, under a shared lock.
 #[inline]
 pub fn read<R>(index: Rel, block: u32, look: impl FnOnce(&[u8]) -> R) -> R {
-    let locked = Locked::new(index, block, pg_sys::BUFFER_LOCK_SHARE);
-    // SAFETY: the page stays as it is while it is locked, and is as long as all pages; its content begins at a multiple of 8.
-    look(unsafe { std::slice::from_raw_parts(pg_sys::BufferGetPage(locked.0).cast::<u8>().add(HEADER), CONTENT) })
+    look(Locked::new(index, block, pg_sys::BUFFER_LOCK_SHARE).content())
 }
 
 /// Changes some pages, at most four, together: all of it is there after a crash, or nothing. They are locked in the order in which they are given.
@@ -159,32 +186,35 @@ pub fn write_initial(index: Rel, contents: &[u8]) {
     }
 }
 
-/// Keeps [`settle`] waiting as long as it lives.
-pub struct Writing(Rel);
+/// A heavyweight lock that writers of an index hold for the duration of one insertion.
+pub struct WriterLock(Rel, pg_sys::LOCKMODE);
 
-impl Writing {
-    /// Notes that links of the index are being written.
-    pub fn begin(index: Rel) -> Self {
+impl WriterLock {
+    pub fn shared(index: Rel) -> Self {
+        Self::acquire(index, pg_sys::ShareLock as pg_sys::LOCKMODE)
+    }
+
+    pub fn exclusive(index: Rel) -> Self {
+        Self::acquire(index, pg_sys::ExclusiveLock as pg_sys::LOCKMODE)
+    }
+
+    fn acquire(index: Rel, mode: pg_sys::LOCKMODE) -> Self {
         // SAFETY: the index is open.
-        unsafe { pg_sys::LockPage(index.raw(), 0, pg_sys::ShareLock as pg_sys::LOCKMODE) };
-        Self(index)
+        unsafe { pg_sys::LockPage(index.raw(), 0, mode) };
+        Self(index, mode)
     }
 }
 
-impl Drop for Writing {
+impl Drop for WriterLock {
     fn drop(&mut self) {
         if !super::unwinding() {
-            // SAFETY: locked when it was made.
-            unsafe { pg_sys::UnlockPage(self.0.raw(), 0, pg_sys::ShareLock as pg_sys::LOCKMODE) };
+            // SAFETY: `acquire` took the lock in this mode.
+            unsafe { pg_sys::UnlockPage(self.0.raw(), 0, self.1) };
         }
     }
 }
 
-/// Waits until all who are writing links now have done so.
-pub fn settle(index: Rel) {
-    // SAFETY: the index is open.
-    unsafe {
-        pg_sys::LockPage(index.raw(), 0, pg_sys::ExclusiveLock as pg_sys::LOCKMODE);
-        pg_sys::UnlockPage(index.raw(), 0, pg_sys::ExclusiveLock as pg_sys::LOCKMODE);
-    }
+/// Waits for the insertions that are in progress.
+pub fn wait_for_writers(index: Rel) {
+    drop(WriterLock::exclusive(index));
 }

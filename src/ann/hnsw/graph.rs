@@ -1,216 +1,185 @@
-//! Searching a graph, and choosing links, wherever its nodes are.
+//! Resumable beam search, over a graph in memory or on pages.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::{BinaryHeap, HashSet};
-use std::hash::{BuildHasherDefault, Hasher};
+use super::codec::Codec;
+use super::node_set::NodeSet;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
-/// Number of a node.
+/// A node's number, below [`MAX_NODES`].
 pub type Id = u32;
-/// No node.
 pub const NONE: Id = Id::MAX;
-/// Layers above the lowest that there are at most.
+pub const MAX_NODES: u32 = 1 << 31;
 pub const MAX_LEVEL: u8 = 15;
 
-/// Nodes that are kept on the way down to the lowest layer. With few a search ends in the wrong one of several clusters, of which it finds no way out:
-/// with 8 one in 25 does so among 20,000 clustered rows, and 16 compare a tenth more vectors.
-const BEAM: usize = 16;
+/// The node at which searches start, and its layer.
+pub type Entry = (Id, u8);
 
-/// A node at some distance from what is looked for.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Found {
-    pub distance: f32,
-    pub id: Id,
-}
-
-impl Eq for Found {}
-impl PartialOrd for Found {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Found {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.distance.total_cmp(&other.distance).then(self.id.cmp(&other.id))
-    }
-}
-
-/// Where nodes are kept.
+/// Storage of nodes. Other processes may change it between any two calls.
 pub trait Graph {
-    /// The nodes that a node is linked to.
-    fn links(&self, id: Id) -> Vec<Id>;
-    /// The node of the same vector one layer further down.
-    fn below(&self, id: Id) -> Id;
-    /// Whether rows may be found by it, and links lead to it.
-    fn is_live(&self, id: Id) -> bool;
-    fn distance(&self, vector: &[u8], id: Id) -> f32;
-    fn vector(&self, id: Id) -> Vec<u8>;
-    /// Between two vectors that were taken out.
-    fn between(&self, a: &[u8], b: &[u8]) -> f32;
-    /// Called between steps of a search, so that it can be cancelled.
-    fn breathe(&self) {}
+    fn codec(&self) -> &Codec;
+    /// The index option `m`.
+    fn m(&self) -> usize;
+    /// Replaces the contents of `out` with a node's links.
+    fn read_links(&self, id: Id, out: &mut Vec<Id>);
+    /// Visits the codes of nodes in the given order. `visit` must not access the graph.
+    fn read_codes(&self, ids: &[Id], visit: impl FnMut(Id, &[u8]));
+    /// The node of the same vector in the next lower layer.
+    fn below(&self, id: Id) -> Option<Id>;
+    /// Whether a node belongs to a layer and is not being removed.
+    fn is_linkable(&self, id: Id, level: u8) -> bool;
+    /// Atomically replaces a node's links if they still are `expected`.
+    fn replace_links(&self, id: Id, expected: &[Id], links: &[Id]) -> bool;
+    /// Adds `id` to the chain of rows that have the code of `head`; false if that is being removed.
+    fn chain(&self, head: Id, id: Id) -> bool;
+    /// Announces that a node's links will probably be read soon.
+    fn prefetch_links(&self, id: Id);
+
+    fn links(&self, id: Id) -> Vec<Id> {
+        let mut links = Vec::with_capacity(self.max_links(0) + 1);
+        self.read_links(id, &mut links);
+        links
+    }
+
+    /// The concatenated codes of nodes.
+    fn codes(&self, ids: &[Id]) -> Vec<u8> {
+        let mut codes = Vec::with_capacity(ids.len() * self.codec().bytes());
+        self.read_codes(ids, |_, code| codes.extend_from_slice(code));
+        codes
+    }
+
+    fn max_links(&self, level: u8) -> usize {
+        if level == 0 { 2 * self.m() } else { self.m() }
+    }
+
+    /// The entry's node in layer 0, from which every other one is reachable.
+    fn root(&self, (entry, level): Entry) -> Option<Id> {
+        (0..level).try_fold(entry, |id, _| self.below(id))
+    }
 }
 
-/// Numbers of nodes are hashes that are good enough once they are spread.
-#[derive(Default)]
-struct Spread(u64);
+/// A node with its distance, packed so that integers compare by distance. The lowest bit marks expanded nodes in a [`Beam`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Found(i64);
 
-impl Hasher for Spread {
-    fn finish(&self) -> u64 {
-        self.0
+/// Maps between the bits of a float and an integer with the same order.
+#[inline]
+fn ordered(bits: i32) -> i32 {
+    bits ^ ((bits >> 31) as u32 >> 1) as i32
+}
+
+impl Found {
+    #[inline]
+    pub fn new(distance: f32, id: Id) -> Self {
+        Self(i64::from(ordered(distance.to_bits() as i32)) << 32 | i64::from(id << 1))
     }
-    fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u32(u32::from(*byte)));
+
+    #[inline]
+    pub fn id(self) -> Id {
+        self.0 as u32 >> 1
     }
-    fn write_u32(&mut self, id: u32) {
-        self.0 = (self.0 ^ u64::from(id)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+
+    #[inline]
+    pub fn distance(self) -> f32 {
+        f32::from_bits(ordered((self.0 >> 32) as i32) as u32)
+    }
+
+    #[inline]
+    fn is_expanded(self) -> bool {
+        self.0 & 1 == 1
     }
 }
 
-/// The `width` nearest nodes of a layer that lead on from `entries`, the nearest first.
-pub fn search(graph: &impl Graph, vector: &[u8], entries: &[Found], width: usize) -> Vec<Found> {
-    let mut seen: HashSet<Id, BuildHasherDefault<Spread>> = entries.iter().map(|entry| entry.id).collect();
-    let mut open: BinaryHeap<Reverse<Found>> = entries.iter().copied().map(Reverse).collect();
-    let mut best: BinaryHeap<Found> = entries.iter().copied().collect();
-    while let Some(Reverse(next)) = open.pop() {
-        if best.len() >= width && best.peek().is_some_and(|worst| next > *worst) {
-            break;
-        }
-        graph.breathe();
-        for id in graph.links(next.id) {
-            if !seen.insert(id) {
-                continue;
-            }
-            let found = Found { distance: graph.distance(vector, id), id };
-            if best.len() < width || best.peek().is_some_and(|worst| found < *worst) {
-                open.push(Reverse(found));
-                best.push(found);
-                if best.len() > width {
+/// A search of one layer. Each round returns the nearest nodes that earlier rounds have not returned.
+pub struct Beam {
+    seen: NodeSet,
+    /// Nodes whose distances have not been computed yet.
+    fresh: Vec<Id>,
+    /// Nodes that the last round found too far. Most searches never need them in order.
+    overflow: Vec<Reverse<Found>>,
+    /// Those of earlier rounds.
+    reserve: BinaryHeap<Reverse<Found>>,
+    /// Number of distances computed.
+    pub visited: usize,
+}
+
+impl Beam {
+    pub fn new(entries: impl IntoIterator<Item = Id>) -> Self {
+        let (mut seen, mut fresh) = (NodeSet::new(), Vec::with_capacity(64));
+        fresh.extend(entries.into_iter().filter(|id| seen.insert(*id)));
+        Self { seen, fresh, overflow: Vec::new(), reserve: BinaryHeap::new(), visited: 0 }
+    }
+
+    /// The next `width` of the nodes visited so far, nearest first.
+    pub fn drain(&mut self, width: usize) -> Vec<Found> {
+        self.reserve.extend(self.overflow.drain(..));
+        let mut nearest = Vec::with_capacity(width);
+        nearest.extend(std::iter::from_fn(|| self.reserve.pop()).take(width).map(|found| found.0));
+        nearest
+    }
+
+    /// The next `width` nodes, nearest first; fewer if no more are reachable.
+    pub fn next_round(&mut self, graph: &impl Graph, distance: &impl Fn(&[u8]) -> f32, width: usize) -> Vec<Found> {
+        let mut best = self.drain(width);
+        self.overflow.reserve(16 * width);
+        let mut measured = Vec::with_capacity(64);
+        // Everything before this position is expanded.
+        let mut cursor = 0;
+        loop {
+            self.visited += self.fresh.len();
+            graph.read_codes(&self.fresh, |id, code| measured.push(Found::new(distance(code), id)));
+            for found in measured.drain(..) {
+                if best.len() == width {
+                    let worst = best[width - 1];
+                    self.overflow.push(Reverse(found.max(worst)));
+                    if found > worst {
+                        continue;
+                    }
                     best.pop();
                 }
+                graph.prefetch_links(found.id());
+                let position = best.partition_point(|other| *other < found);
+                best.insert(position, found);
+                cursor = cursor.min(position);
             }
+            while cursor < best.len() && best[cursor].is_expanded() {
+                cursor += 1;
+            }
+            let Some(next) = best.get_mut(cursor) else { break };
+            next.0 |= 1;
+            graph.read_links(next.id(), &mut self.fresh);
+            self.seen.insert_all(&mut self.fresh);
         }
+        self.fresh.clear();
+        best
     }
-    best.into_sorted_vec()
 }
 
-/// Goes from the entry of the graph down to a layer, always on to the nearest nodes, and returns where it gets there.
-pub fn descend(graph: &impl Graph, vector: &[u8], (entry, level): (Id, u8), to: u8) -> Vec<Found> {
-    let mut at = vec![Found { distance: graph.distance(vector, entry), id: entry }];
-    for _ in to..level {
-        at = down(graph, vector, &search(graph, vector, &at, BEAM));
+/// Searches the upper layers on behalf of a search of the given width.
+pub fn descend(graph: &impl Graph, distance: &impl Fn(&[u8]) -> f32, entry: Entry, width: usize) -> Descent {
+    let mut descent = Descent { entry, layers: vec![Vec::new(); usize::from(entry.1) + 1] };
+    for level in (1..=entry.1).rev() {
+        // A purely greedy descent often ends in the wrong one of several clusters.
+        let width = (width / 8).clamp(4, 32);
+        descent.layers[usize::from(level)] = descent.beam(graph, level).next_round(graph, distance, width);
     }
-    at
+    descent
 }
 
-/// The same nodes one layer further down. What has gone from there meanwhile is left out, unless it is all.
-pub fn down(graph: &impl Graph, vector: &[u8], found: &[Found]) -> Vec<Found> {
-    let below = found.iter().map(|found| graph.below(found.id)).filter(|id| *id != NONE);
-    // A node above may lead to one whose vector is another one by now.
-    below.map(|id| Found { distance: graph.distance(vector, id), id }).collect()
+/// The nearest nodes of each upper layer.
+pub struct Descent {
+    entry: Entry,
+    layers: Vec<Vec<Found>>,
 }
 
-/// Chooses up to `most` of some nodes, the nearest first, to link a vector to: those that are nearer to it than to any that was chosen before, so that
-/// links lead in all directions; then the nearest of the others.
-pub fn choose(graph: &impl Graph, candidates: &[Found], most: usize) -> Vec<Id> {
-    if candidates.len() <= most {
-        return candidates.iter().map(|found| found.id).collect();
+impl Descent {
+    pub fn nearest(&self, level: u8) -> &[Found] {
+        self.layers.get(usize::from(level)).map_or(&[], Vec::as_slice)
     }
-    let (mut chosen, mut others): (Vec<(Id, Vec<u8>)>, Vec<Id>) = (Vec::with_capacity(most), Vec::new());
-    for candidate in candidates {
-        if chosen.len() == most {
-            break;
-        }
-        let vector = graph.vector(candidate.id);
-        if chosen.iter().all(|(_, other)| graph.between(&vector, other) > candidate.distance) {
-            chosen.push((candidate.id, vector));
-        } else {
-            others.push(candidate.id);
-        }
+
+    /// A search of a layer that starts where the descent entered it, and in layer 0 also at the root.
+    pub fn beam(&self, graph: &impl Graph, level: u8) -> Beam {
+        let from_above = self.nearest(level + 1).iter().filter_map(|found| graph.below(found.id()));
+        let start = if level == 0 { graph.root(self.entry) } else { (level == self.entry.1).then_some(self.entry.0) };
+        Beam::new(from_above.chain(start))
     }
-    let room = most - chosen.len();
-    chosen.into_iter().map(|(id, _)| id).chain(others.into_iter().take(room)).collect()
-}
-
-/// The links of a new vector in each of its layers, from the lowest, and its nearest neighbour.
-pub struct Links {
-    pub layers: Vec<Vec<Id>>,
-    pub nearest: Option<Found>,
-}
-
-/// Finds what a vector in the layers up to `level` is to be linked to.
-pub fn links_of(graph: &impl Graph, vector: &[u8], entry: (Id, u8), level: u8, m: usize, width: usize) -> Links {
-    let top = level.min(entry.1);
-    let mut at = descend(graph, vector, entry, top);
-    let mut layers = vec![Vec::new(); usize::from(level) + 1];
-    let mut nearest = None;
-    for layer in (0..=top).rev() {
-        let found = search(graph, vector, &at, width);
-        let live: Vec<Found> = found.iter().filter(|found| graph.is_live(found.id)).copied().collect();
-        layers[usize::from(layer)] = choose(graph, &live, m);
-        nearest = live.first().copied();
-        if layer > 0 {
-            at = down(graph, vector, &found);
-        }
-    }
-    Links { layers, nearest }
-}
-
-/// Links that a node may have.
-pub fn room(level: u8, m: usize) -> usize {
-    if level == 0 { 2 * m } else { m }
-}
-
-/// The links of a node when `new` ones come to those that it has.
-pub fn relinked(graph: &impl Graph, id: Id, links: &[Id], new: &[Id], most: usize) -> Vec<Id> {
-    let mut all: Vec<Id> = links.to_vec();
-    all.extend(new.iter().filter(|new| **new != id && !links.contains(new)));
-    if all.len() <= most {
-        return all;
-    }
-    let vector = graph.vector(id);
-    let mut candidates: Vec<Found> =
-        all.into_iter().map(|id| Found { distance: graph.distance(&vector, id), id }).collect();
-    candidates.sort_unstable();
-    choose(graph, &candidates, most)
-}
-
-/// What becomes of a node's links when another one asks to be among them.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Admission {
-    pub links: Vec<Id>,
-    /// A link that has made room, and that the newcomer has to take over.
-    pub handed_over: Option<Id>,
-}
-
-/// Lets `new` be among the links of a node; unless it `must`, only if it is better than one of them.
-///
-/// A link goes only if one that stays leads on to the same node, so that all that could be reached still can.
-pub fn admit(graph: &impl Graph, id: Id, links: &[Id], new: Id, most: usize, must: bool) -> Admission {
-    let mut ranked = relinked(graph, id, links, &[new], most);
-    let Some(worst) = links.iter().copied().chain([new]).find(|link| *link != id && !ranked.contains(link)) else {
-        return Admission { links: ranked, handed_over: None };
-    };
-    if worst == new && !must {
-        return Admission { links: ranked, handed_over: None };
-    }
-    ranked.push(worst);
-    let spare: Vec<Id> = ranked.iter().rev().copied().filter(|link| *link != new).take(most.div_ceil(4)).collect();
-    let mut with_detour = None;
-    for link in &ranked {
-        let behind = graph.links(*link);
-        let found = spare.iter().take(with_detour.unwrap_or(usize::MAX)).position(|spare| behind.contains(spare));
-        with_detour = found.filter(|_| graph.is_live(*link)).or(with_detour);
-        if with_detour == Some(0) {
-            break;
-        }
-    }
-    let going = spare.get(with_detour.unwrap_or(0)).copied();
-    ranked.retain(|link| Some(*link) != going);
-    Admission { links: ranked, handed_over: going.filter(|going| with_detour.is_none() && graph.is_live(*going)) }
-}
-
-/// The level of a new vector, for a random number between 0 and 1: each layer has one in `m` of the vectors of the one below.
-pub fn level(random: f64, m: usize) -> u8 {
-    let level = -random.max(f64::MIN_POSITIVE).ln() / (m as f64).ln();
-    (level as u8).min(MAX_LEVEL)
 }

@@ -1,56 +1,28 @@
-//! What PostgreSQL is told of the access method.
+//! The access method's handler function.
 
 use super::options::CHOICES;
-use super::{build, cost, insert as row, pages::Pages, scan, vacuum};
-use crate::ann::stored::element_bytes;
-use crate::pg::{Rel, index, reloptions};
+use super::{build, insert, scan, vacuum};
+use crate::ann::search;
+use crate::pg::reloptions;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation, bytea};
+use pgrx::pg_sys::{Datum, bytea};
 use pgrx::prelude::*;
 
 #[pg_extern(sql = false)]
 fn hnsw_handler() -> Internal {
-    let mut routine = index::ordering_routine();
+    let mut routine = search::routine::<scan::Scan>();
     routine.ambuild = Some(build::build);
     routine.ambuildempty = Some(build::build_empty);
-    routine.aminsert = Some(insert);
+    routine.ambuildphasename = Some(build::phase_name);
+    routine.aminsert = Some(insert::insert);
     routine.ambulkdelete = Some(vacuum::bulk_delete);
-    routine.amvacuumcleanup = Some(vacuum::cleanup);
-    routine.amcostestimate = Some(cost::estimate);
     routine.amoptions = Some(options);
-    routine.ambeginscan = Some(scan::begin);
-    routine.amrescan = Some(scan::restart);
-    routine.amgettuple = Some(scan::next);
-    routine.amendscan = Some(scan::end);
     Internal::from(Some(Datum::from(routine.into_pg())))
-}
-
-/// `aminsert`.
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn insert(
-    index: Relation,
-    values: *mut Datum,
-    nulls: *mut bool,
-    tid: ItemPointer,
-    _table: Relation,
-    _check: IndexUniqueCheck::Type,
-    _unchanged: bool,
-    _info: *mut IndexInfo,
-) -> bool {
-    // SAFETY: core's arguments: a row with as many values as the index has columns, which is one.
-    unsafe {
-        if !*nulls {
-            let _scratch = crate::pg::memory::ScratchContext::enter();
-            let pages = Pages::open(Rel::new(index));
-            row::insert(&pages, element_bytes(*values), build::tid_of(*tid));
-        }
-    }
-    false
 }
 
 /// `amoptions`.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn options(given: Datum, validate: bool) -> *mut bytea {
-    // SAFETY: core's arguments.
+    // SAFETY: these are the arguments of `amoptions`.
     unsafe { reloptions::parse(given, validate, &CHOICES) }
 }

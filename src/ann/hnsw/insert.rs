@@ -1,72 +1,83 @@
-//! A new row's vector.
+//! Insertion of a row into the graph on pages.
 
-use super::graph::{Found, Graph, Id, NONE, choose, descend, level, links_of, search};
-use super::memory::{Node, Tid};
+use super::codec::dimensions_of;
+use super::graph::{Graph, Id, NONE};
+use super::layout::Header;
+use super::linking;
 use super::options::Options;
 use super::pages::Pages;
-use crate::pg::index_pages::Writing;
-use crate::pg::random;
+use crate::ann::indexed::{Tid, check_dimensions, tid_of};
+use crate::ann::search::Include;
+use crate::pg::index_pages::WriterLock;
+use crate::pg::memory::ScratchContext;
+use crate::pg::{Rel, varlena};
+use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
+use std::slice::from_raw_parts;
 
-/// Adds a vector, as the type has it, to an index. One without a direction is left out where that is what counts.
-pub fn insert(pages: &Pages, vector: &[u8], tid: Tid) {
-    let Some(vector) = pages.space.stored(vector) else { return };
-    let _writing = Writing::begin(pages.index);
-    let top = level(random::fraction(), pages.m);
-    let mut layers = vec![Vec::new(); usize::from(top) + 1];
-    let entry = pages.meta().entry();
-    let had_entry = entry.is_some();
-    if let Some(entry) = entry {
-        let width = Options::of(pages.index).ef_construction;
-        let links = links_of(pages, &vector, entry, top, pages.m, width);
-        if let Some(nearest) = links.nearest.filter(|nearest| pages.vector(nearest.id) == vector) {
-            let same = pages.node(nearest.id).same;
-            let id = pages.add(&vector, &Node { tid, level: 0, below: NONE, same, links: Vec::new() });
-            join(pages, nearest.id, id, same);
-            return;
+/// The detoasted payload of a value, which must have the dimensions of the index.
+///
+/// # Safety
+/// `value` must be of the indexed type. The result lives as long as it and the current memory context.
+pub unsafe fn checked_key<'a>(value: Datum, dimensions: u32) -> &'a [u8] {
+    // SAFETY: all indexable types have variable length.
+    let key = unsafe { varlena::bytes(value) };
+    check_dimensions(dimensions as usize, dimensions_of(key) as usize);
+    key
+}
+
+/// `aminsert`.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn insert(
+    index: Relation,
+    values: *mut Datum,
+    nulls: *mut bool,
+    tid: ItemPointer,
+    _table: Relation,
+    _check: IndexUniqueCheck::Type,
+    _unchanged: bool,
+    _info: *mut IndexInfo,
+) -> bool {
+    // SAFETY: the executor passes an open index, and a value and a null flag for each of its columns.
+    unsafe {
+        if *nulls {
+            return false;
         }
-        layers = links.layers;
-    }
-    let ids = add_layers(pages, &vector, tid, layers);
-    let (Some(&highest), Some(&lowest)) = (ids.last(), ids.first()) else { return };
-    let mut is_alone = false;
-    pages.change_meta(|meta| {
-        is_alone = meta.entry == lowest || meta.entry().is_none();
-        if meta.entry().is_none_or(|(_, level)| top > level) {
-            (meta.entry, meta.level) = (highest, top.into());
+        let _scratch = ScratchContext::enter();
+        let (pages, columns) = (Pages::open(Rel::new(index)), (*(*index).rd_att).natts as usize);
+        let mut payload = vec![0; pages.layout.payload.len()];
+        Include::of(pages.index).encode(from_raw_parts(values, columns), from_raw_parts(nulls, columns), &mut payload);
+        if let Some(code) = pages.codec().encode(checked_key(*values, pages.dimensions)) {
+            add_row(&pages, tid_of(*tid), &payload, &code);
         }
-    });
-    if !had_entry && !is_alone {
-        link_late(pages, &vector, lowest);
     }
+    false
 }
 
-/// Adds the nodes of a vector, one for each layer from the lowest, with links both ways.
-fn add_layers(pages: &Pages, vector: &[u8], tid: Tid, layers: Vec<Vec<Id>>) -> Vec<Id> {
-    let mut ids: Vec<Id> = Vec::with_capacity(layers.len());
-    for (layer, links) in layers.into_iter().enumerate() {
-        let below = ids.last().copied().unwrap_or(NONE);
-        let id = pages.add(vector, &Node { tid, level: layer as u8, below, same: NONE, links: links.clone() });
-        pages.link_back(id, &links);
-        ids.push(id);
+pub fn add_row(pages: &Pages, tid: Tid, payload: &[u8], code: &[u8]) {
+    let level = linking::level_for(xxhash_rust::xxh3::xxh3_64(code), pages.m());
+    let width = Options::of(pages.index).ef_construction;
+    let create = |level, below, links: &[Id]| Some(pages.add(Header::new(tid, level, below), links, payload, code));
+    let link = || {
+        let entry = pages.meta().entry()?;
+        let top = linking::insert(pages, entry, code, level, width, create)?;
+        if top.1 > entry.1 {
+            pages.edit_meta(|meta| {
+                if meta.entry() == Some(entry) {
+                    meta.set_entry(Some(top));
+                }
+            });
+        }
+        Some(())
+    };
+    let shared = WriterLock::shared(pages.index);
+    if link().is_some() {
+        return;
     }
-    ids
-}
-
-/// Links a node that was to be the first of an index, when others were so, too.
-fn link_late(pages: &Pages, vector: &[u8], id: Id) {
-    let Some(entry) = pages.meta().entry() else { return };
-    let found = search(pages, vector, &descend(pages, vector, entry, 0), 2 * pages.m);
-    let others: Vec<Found> = found.into_iter().filter(|found| found.id != id).collect();
-    let links = choose(pages, &others, pages.m);
-    pages.link(id, &links);
-    pages.link_back(id, &links);
-}
-
-/// Puts a node behind the first one with the same vector. What others have put there since `expected` was, comes after it.
-fn join(pages: &Pages, first: Id, id: Id, expected: Id) {
-    let mut behind = expected;
-    pages.edit(first, |node| behind = std::mem::replace(&mut node.same, id));
-    if behind != expected {
-        pages.edit(id, |node| node.same = behind);
+    // The graph is empty, or VACUUM is removing all of it. Only one session may start a new one.
+    drop(shared);
+    let _exclusive = WriterLock::exclusive(pages.index);
+    if link().is_none() {
+        let first = create(0, NONE, &[]);
+        pages.edit_meta(|meta| meta.set_entry(first.map(|id| (id, 0))));
     }
 }

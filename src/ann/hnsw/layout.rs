@@ -1,218 +1,295 @@
-//! Where nodes and vectors are in an index's file.
+//! The stored format of an index.
 //!
-//! Block 0 is the metapage. Segments follow, all alike: a page of nodes, then the pages with their vectors. So a node's number says where it is, links take four
-//! bytes, and those of a node lie together, apart from the vectors. A vector that would leave more than a quarter of its page empty goes on on the next one.
+//! The file starts with [`Meta`] and, for quantized codes, the centre. Nodes have a fixed size, so a node's number gives its
+//! position. A node consists of a [`Header`], space for `2 * m` links, the INCLUDE payload and the code.
+//!
+//! In version 1, and if a node would not fit a page, codes are stored separately: each page of nodes is followed by the pages
+//! with their codes. Version 1 has only exact codes and no payload.
 
-use super::graph::{Id, NONE};
-use super::memory::{Node, Tid};
-use crate::ann::space::Space;
+use super::codec::Codec;
+use super::graph::{Entry, Id, NONE};
+use crate::ann::indexed::Tid;
+use std::ops::Range;
 
-/// Bytes of a page behind its header.
-pub const PAGE: usize = 8192 - 24;
-/// Bytes of a node before its links.
-const HEAD: usize = 20;
+pub use crate::pg::index_pages::CONTENT as PAGE;
 
-/// What a node is there for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// For nothing: its number was handed out and not used yet, or is free.
+    /// Unused, or on the free list.
     Free = 0,
     Live = 1,
-    /// Its row is gone; it leads on until nothing is linked to it.
+    /// Being removed: searches pass through it, but it gets no new links or twins.
     Dead = 2,
+    /// Its row is gone. It stays in the graph while it has twins.
+    Vacant = 3,
 }
 
-/// Sizes that follow from the vectors and from how many links there may be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Layout {
-    vector: usize,
-    node: usize,
-    /// Nodes of a segment.
-    nodes: usize,
-    /// Vectors that a page has whole; 0 if they lie one behind the other.
-    whole: usize,
-    /// Pages of a segment with vectors.
-    pages: usize,
+#[repr(C)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
+pub struct Header {
+    block: u32,
+    offset: u16,
+    state: u8,
+    pub level: u8,
+    /// The node of the same vector in the next lower layer. In a free node, the next free one.
+    pub below: Id,
+    /// The next node in the chain of rows with the same code.
+    pub next_twin: Id,
 }
 
-/// A part of a vector on a page: the page, where it begins behind the header, and which bytes of the vector it has.
-pub type Piece = (u32, usize, std::ops::Range<usize>);
+/// Position of a node's link count, which the links follow.
+pub const LINK_COUNT: usize = size_of::<Header>();
+const LINKS: usize = LINK_COUNT + 4;
 
-impl Layout {
-    pub fn new(space: Space, m: usize) -> Self {
-        let vector = space.bytes().next_multiple_of(8);
-        let node = HEAD + 8 * m;
-        let nodes = PAGE / node;
-        let whole = if PAGE % vector * 4 <= PAGE { PAGE / vector } else { 0 };
-        let pages = if whole > 0 { nodes.div_ceil(whole) } else { (nodes * vector).div_ceil(PAGE) };
-        Self { vector, node, nodes, whole, pages }
+impl Header {
+    pub fn new(tid: Tid, level: u8, below: Id) -> Self {
+        Self { block: tid.block, offset: tid.offset, state: State::Live as u8, level, below, next_twin: NONE }
     }
 
-    /// Blocks of an index that has so many nodes.
-    pub fn blocks(&self, nodes: u32) -> u32 {
-        1 + (nodes as usize).div_ceil(self.nodes) as u32 * (1 + self.pages as u32)
+    #[inline]
+    pub fn of(node: &[u8]) -> Self {
+        bytemuck::pod_read_unaligned(&node[..size_of::<Self>()])
     }
 
-    /// Numbers of nodes that a page of nodes has.
-    pub fn nodes(&self) -> u32 {
-        self.nodes as u32
+    pub fn tid(self) -> Tid {
+        Tid { block: self.block, offset: self.offset }
     }
 
-    /// The page of a node, and where on it the node begins.
-    pub fn node(&self, id: Id) -> (u32, usize) {
-        let (segment, place) = (id as usize / self.nodes, id as usize % self.nodes);
-        (1 + segment as u32 * (1 + self.pages as u32), place * self.node)
-    }
-
-    /// The parts of a node's vector.
-    pub fn vector(&self, id: Id, bytes: usize) -> impl Iterator<Item = Piece> {
-        let place = id as usize % self.nodes;
-        let first = self.node(id).0 + 1;
-        let start = match place.checked_div(self.whole) {
-            Some(page) => page * PAGE + place % self.whole * self.vector,
-            None => place * self.vector,
-        };
-        let mut done = 0;
-        std::iter::from_fn(move || {
-            let at = start + done;
-            let len = (PAGE - at % PAGE).min(bytes - done);
-            let piece = (first + (at / PAGE) as u32, at % PAGE, done..done + len);
-            done += len;
-            (len > 0).then_some(piece)
-        })
-    }
-
-    pub fn state(&self, page: &[u8], at: usize) -> State {
-        match page[at + 6] {
+    pub fn state(self) -> State {
+        match self.state {
             1 => State::Live,
             2 => State::Dead,
+            3 => State::Vacant,
             _ => State::Free,
         }
     }
 
-    pub fn set_state(&self, page: &mut [u8], at: usize, state: State) {
-        page[at + 6] = state as u8;
+    pub fn with_state(self, state: State) -> Self {
+        Self { state: state as u8, ..self }
     }
 
-    pub fn read(&self, page: &[u8], at: usize) -> Node {
-        let word = |at: usize| u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]);
-        let short = |at: usize| u16::from_le_bytes([page[at], page[at + 1]]);
-        let count = usize::from(short(at + 16)).min((self.node - HEAD) / 4);
-        Node {
-            tid: Tid { block: word(at), offset: short(at + 4) },
-            level: page[at + 7],
-            below: word(at + 8),
-            same: word(at + 12),
-            links: (0..count).map(|link| word(at + HEAD + 4 * link)).collect(),
-        }
+    pub fn with_next_twin(self, next_twin: Id) -> Self {
+        Self { next_twin, ..self }
     }
 
-    /// Writes a node, which is live then.
-    pub fn write(&self, page: &mut [u8], at: usize, node: &Node) {
-        let out = &mut page[at..at + self.node];
-        out.fill(0);
-        out[..4].copy_from_slice(&node.tid.block.to_le_bytes());
-        out[4..6].copy_from_slice(&node.tid.offset.to_le_bytes());
-        (out[6], out[7]) = (State::Live as u8, node.level);
-        out[8..12].copy_from_slice(&node.below.to_le_bytes());
-        out[12..16].copy_from_slice(&node.same.to_le_bytes());
-        let count = node.links.len().min((self.node - HEAD) / 4);
-        out[16..18].copy_from_slice(&(count as u16).to_le_bytes());
-        for (link, place) in node.links.iter().zip(out[HEAD..].as_chunks_mut::<4>().0) {
-            *place = link.to_le_bytes();
-        }
+    pub fn has_row(self) -> bool {
+        self.level == 0 && self.state() == State::Live
+    }
+
+    pub fn is_linkable(self) -> bool {
+        matches!(self.state(), State::Live | State::Vacant)
     }
 }
 
-/// What the metapage has behind its header.
+/// Part of a code: its block, its offset there, and which bytes of the code it holds.
+pub type Piece = (u32, usize, Range<usize>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Layout {
+    first_block: u32,
+    /// Position of the payload in a node.
+    pub payload: Range<usize>,
+    code_bytes: usize,
+    pub node_bytes: usize,
+    pub nodes_per_page: u32,
+    /// Pages of codes after each page of nodes; 0 if the nodes contain them.
+    code_pages: u32,
+    /// Codes on each of these; 0 if they continue across page boundaries.
+    codes_per_page: usize,
+}
+
+impl Layout {
+    pub fn new(meta: &Meta, code_bytes: usize) -> Self {
+        let links_end = LINKS + 8 * usize::from(meta.m);
+        let payload = links_end..links_end + usize::from(meta.payload_bytes);
+        let is_inline = meta.version > 1 && payload.end + code_bytes <= PAGE;
+        let node_bytes = payload.end + if is_inline { code_bytes.next_multiple_of(4) } else { 0 };
+        let (nodes, padded) = (PAGE / node_bytes, code_bytes.next_multiple_of(8));
+        let codes_per_page = if PAGE % padded * 4 <= PAGE { PAGE / padded } else { 0 };
+        let code_pages = match codes_per_page {
+            _ if is_inline => 0,
+            0 => (nodes * padded).div_ceil(PAGE),
+            _ => nodes.div_ceil(codes_per_page),
+        };
+        Self {
+            first_block: meta.center().end.div_ceil(PAGE) as u32,
+            payload,
+            code_bytes,
+            node_bytes,
+            nodes_per_page: nodes as u32,
+            code_pages: code_pages as u32,
+            codes_per_page,
+        }
+    }
+
+    /// Size of an index with this many nodes.
+    pub fn blocks(&self, nodes: u32) -> u32 {
+        self.first_block + nodes.div_ceil(self.nodes_per_page) * (1 + self.code_pages)
+    }
+
+    /// The block of a node, and its offset there.
+    #[inline]
+    pub fn node(&self, id: Id) -> (u32, usize) {
+        let (page, slot) = (id / self.nodes_per_page, id % self.nodes_per_page);
+        (self.first_block + page * (1 + self.code_pages), slot as usize * self.node_bytes)
+    }
+
+    /// Position of the code in a node; `None` if codes are stored separately.
+    #[inline]
+    pub fn inline_code(&self) -> Option<Range<usize>> {
+        (self.code_pages == 0).then_some(self.payload.end..self.payload.end + self.code_bytes)
+    }
+
+    /// The pieces of a separately stored code; none if it is inline.
+    pub fn code_pieces(&self, id: Id) -> impl Iterator<Item = Piece> {
+        let (slot, padded) = ((id % self.nodes_per_page) as usize, self.code_bytes.next_multiple_of(8));
+        let first = self.node(id).0 + 1;
+        let start = match slot.checked_div(self.codes_per_page) {
+            Some(page) => page * PAGE + slot % self.codes_per_page * padded,
+            None => slot * padded,
+        };
+        let mut done = 0;
+        std::iter::from_fn(move || {
+            let at = start + done;
+            let len = (PAGE - at % PAGE).min(self.code_bytes - done);
+            let piece = (first + (at / PAGE) as u32, at % PAGE, done..done + len);
+            done += len;
+            (len > 0 && self.code_pages > 0).then_some(piece)
+        })
+    }
+
+    #[inline]
+    pub fn links<'a>(&self, node: &'a [u8]) -> &'a [Id] {
+        let words: &[u32] = bytemuck::cast_slice(&node[LINK_COUNT..self.payload.start]);
+        &words[1..words.len().min(1 + words[0] as usize)]
+    }
+
+    /// The bytes of a node.
+    pub fn encode(&self, header: Header, links: &[Id], payload: &[u8], code: &[u8]) -> Vec<u8> {
+        let mut node = [bytemuck::bytes_of(&header), &encode_links(links)].concat();
+        node.resize(self.node_bytes, 0);
+        node[self.payload.clone()].copy_from_slice(payload);
+        if let Some(range) = self.inline_code() {
+            node[range].copy_from_slice(code);
+        }
+        node
+    }
+}
+
+/// The bytes from [`LINK_COUNT`] on. Links are sorted, so that a search reads those on one page together.
+pub fn encode_links(links: &[Id]) -> Vec<u8> {
+    let mut words = [&[links.len() as u32], links].concat();
+    words[1..].sort_unstable();
+    bytemuck::cast_slice(&words).to_vec()
+}
+
+/// The start of block 0. The fields after `level` are zero in version 1.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
 pub struct Meta {
-    pub magic: u32,
-    pub version: u16,
-    pub dimensions: u16,
-    /// As the operator class says it ([`Space::of`]).
-    pub space: u16,
+    magic: u32,
+    version: u16,
+    dimensions_low: u16,
+    /// The code of the operator class.
+    pub class: u16,
     pub m: u16,
-    /// Numbers of nodes that have been handed out.
+    /// Node numbers allocated. After a crash the file may end before the last ones.
     pub nodes: u32,
-    /// The first free node; its `below` is the next one.
+    /// Head of the free list.
     pub free: Id,
-    /// A node of the highest layer.
-    pub entry: Id,
-    pub level: u32,
+    entry: Id,
+    level: u32,
+    dimensions_high: u16,
+    payload_bytes: u16,
+    is_quantized: u16,
+    pub sparse_capacity: u16,
 }
 
 impl Meta {
-    pub const MAGIC: u32 = 0x4f52_484e;
-    pub const VERSION: u16 = 1;
+    const MAGIC: u32 = 0x4f52_484e;
+    const VERSION: u16 = 2;
 
-    pub fn new(space: u16, dimensions: u16, m: u16) -> Self {
+    pub fn new(class: u16, dimensions: u32, m: usize, codec: &Codec, payload_bytes: usize) -> Self {
         Self {
             magic: Self::MAGIC,
             version: Self::VERSION,
-            dimensions,
-            space,
-            m,
+            dimensions_low: dimensions as u16,
+            class,
+            m: m as u16,
             nodes: 0,
             free: NONE,
             entry: NONE,
             level: 0,
+            dimensions_high: (dimensions >> 16) as u16,
+            payload_bytes: payload_bytes as u16,
+            is_quantized: matches!(codec, Codec::Quantized { .. }).into(),
+            sparse_capacity: if let Codec::Sparse { capacity, .. } = codec { *capacity as u16 } else { 0 },
         }
     }
 
-    pub fn entry(&self) -> Option<(Id, u8)> {
+    pub fn of(page: &[u8]) -> Self {
+        bytemuck::pod_read_unaligned(&page[..size_of::<Self>()])
+    }
+
+    pub fn is_supported(&self) -> bool {
+        self.magic == Self::MAGIC && (1..=Self::VERSION).contains(&self.version)
+    }
+
+    pub fn dimensions(&self) -> u32 {
+        u32::from(self.dimensions_high) << 16 | u32::from(self.dimensions_low)
+    }
+
+    /// Position of the centre in the concatenated contents of the first blocks; empty unless codes are quantized.
+    pub fn center(&self) -> Range<usize> {
+        size_of::<Self>()
+            ..size_of::<Self>() + if self.is_quantized == 0 { 0 } else { 4 * usize::from(self.dimensions_low) }
+    }
+
+    pub fn entry(&self) -> Option<Entry> {
         (self.entry != NONE).then_some((self.entry, self.level as u8))
+    }
+
+    pub fn set_entry(&mut self, entry: Option<Entry>) {
+        (self.entry, self.level) = entry.map_or((NONE, 0), |(id, level)| (id, level.into()));
     }
 }
 
 #[cfg(test)]
 mod unit {
     use super::*;
-    use crate::ann::space::Metric;
     use std::collections::HashSet;
 
+    fn layout(version: u16, m: u16, code_bytes: usize) -> Layout {
+        Layout::new(&Meta { version, m, ..bytemuck::Zeroable::zeroed() }, code_bytes)
+    }
+
     #[test]
-    fn vectors_lie_apart_and_whole() {
-        for dimensions in [1, 3, 128, 768, 1024, 1536, 2048, 5000, 16_000] {
-            for m in [2, 16, 100] {
-                let space = Space { metric: Metric::L2, half: false, dimensions };
-                let layout = Layout::new(space, m);
+    fn codes_are_whole_and_do_not_overlap() {
+        for bytes in [1, 3, 128, 768, 1024, 1536, 2048, 5000, 16_000].map(|dimensions| 4 * dimensions) {
+            for (version, m) in [(1, 2), (1, 16), (1, 100), (2, 2), (2, 16), (2, 100)] {
+                let layout = layout(version, m, bytes);
                 let mut taken = HashSet::new();
-                for id in 0..3 * layout.nodes() {
+                for id in 0..3 * layout.nodes_per_page {
                     let (page, at) = layout.node(id);
-                    assert!(at + layout.node <= PAGE && page < layout.blocks(id + 1));
-                    let mut next = 0;
-                    for (page, at, bytes) in layout.vector(id, space.bytes()) {
-                        assert!(
-                            bytes.start == next
-                                && at % 4 == 0
-                                && at + bytes.len() <= PAGE
-                                && page < layout.blocks(id + 1)
-                        );
-                        assert!(taken.insert((page, at)) && page != layout.node(id).0);
-                        next = bytes.end;
+                    assert!(at + layout.node_bytes <= PAGE && page < layout.blocks(id + 1));
+                    let mut next = layout.inline_code().map_or(0, |code| code.len());
+                    for (page, at, part) in layout.code_pieces(id) {
+                        assert!(part.start == next && at % 4 == 0 && at + part.len() <= PAGE);
+                        assert!(taken.insert((page, at)) && page != layout.node(id).0 && page < layout.blocks(id + 1));
+                        next = part.end;
                     }
-                    assert_eq!(next, space.bytes());
+                    assert_eq!(next, bytes);
                 }
             }
         }
     }
 
     #[test]
-    fn nodes_come_back() {
-        let layout = Layout::new(Space { metric: Metric::L2, half: false, dimensions: 3 }, 4);
-        let node = Node {
-            tid: Tid { block: 7, offset: 9 },
-            level: 2,
-            below: 5,
-            same: NONE,
-            links: vec![1, 2, 3, 4, 5, 6, 7, 8],
-        };
-        let mut page = vec![0; PAGE];
-        layout.write(&mut page, layout.node(5).1, &node);
-        let read = layout.read(&page, layout.node(5).1);
-        assert_eq!((read.tid, read.level, read.below, read.same, read.links), (node.tid, 2, 5, NONE, node.links));
-        assert_eq!(layout.state(&page, layout.node(4).1), State::Free);
+    fn nodes_round_trip() {
+        let (layout, header) = (layout(2, 4, 3), Header::new(Tid { block: 7, offset: 9 }, 2, 5));
+        let node = layout.encode(header, &[8, 2, 3, 4, 5, 6, 7, 1], &[], b"abc");
+        assert_eq!((Header::of(&node), layout.links(&node)), (header, &[1, 2, 3, 4, 5, 6, 7, 8][..]));
+        assert_eq!(&node[layout.inline_code().unwrap()], b"abc");
+        assert_eq!(Header::of(&[0; 16]).state(), State::Free);
     }
 }

@@ -1,208 +1,188 @@
-//! A graph in memory: what an index is built as, as long as it fits.
+//! The graph during a build, in memory that parallel workers may share.
+//!
+//! The rows are loaded first and do not change; node `n` is row `n` in layer 0, and the nodes of higher layers follow. Links are
+//! read without a lock, and replaced under a spinlock per node.
 
-use super::graph::{Graph, Id, NONE, admit, level, links_of, room};
-use crate::ann::space::Space;
+use super::codec::Codec;
+use super::graph::{Entry, Graph, Id, MAX_NODES, NONE};
+use super::linking;
+use crate::simd::prefetch;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
-/// A row's place, as its table's access method knows it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Tid {
-    pub block: u32,
-    pub offset: u16,
+/// Words before the nodes, a cache line: rows claimed, upper nodes allocated, and the entry.
+const HEADER: usize = 16;
+const CLAIMED: usize = 0;
+const UPPER_NODES: usize = 1;
+const ENTRY: usize = 2;
+
+/// Words of a node. `NEXT_TWIN` holds the complement, so that zeroed memory means none.
+const LOCK: usize = 0;
+const LEVEL: usize = 1;
+const ROW: usize = 2;
+const BELOW: usize = 3;
+const NEXT_TWIN: usize = 4;
+const COUNT: usize = 5;
+const LINKS: usize = 6;
+
+/// A prime above [`MAX_NODES`]. Multiplying by it shuffles the rows, since sorted input yields a poor graph.
+const SHUFFLE: u64 = 2_654_435_761;
+/// Memory per node for placing the nodes on pages.
+const PLACEMENT_BYTES: usize = 12;
+
+/// The sizes of a graph in memory.
+#[repr(C)]
+#[derive(Debug, Clone, Copy, bytemuck::Pod, bytemuck::Zeroable)]
+pub struct Shape {
+    pub rows: usize,
+    /// Size of a row, which starts with its code; a multiple of 4.
+    pub row_bytes: usize,
+    pub m: usize,
 }
 
-/// What is known of a vector in one layer.
-#[derive(Debug, Clone)]
-pub struct Node {
-    pub tid: Tid,
-    pub level: u8,
-    /// The node of the same vector in the layer below.
-    pub below: Id,
-    /// In the lowest layer: the next one of those with the same vector, which have no links of their own.
-    pub same: Id,
-    pub links: Vec<Id>,
-}
-
-/// Nodes and their vectors.
-#[derive(Debug)]
-pub struct Memory {
-    pub space: Space,
-    m: usize,
-    width: usize,
-    pub nodes: Vec<Node>,
-    /// Words, so that elements lie where they can.
-    vectors: Vec<u32>,
-    /// A node of the highest layer.
-    pub entry: Option<(Id, u8)>,
-}
-
-impl Memory {
-    pub fn new(space: Space, m: usize, width: usize) -> Self {
-        Self { space, m, width, nodes: Vec::new(), vectors: Vec::new(), entry: None }
+impl Shape {
+    /// Allows for the expected upper nodes and for promoted ones.
+    fn max_nodes(self) -> usize {
+        self.rows + self.rows / (self.m - 1) + self.rows / 8 + 64
     }
 
-    /// Words that a vector takes.
-    fn words(&self) -> usize {
-        self.space.bytes().div_ceil(4)
+    /// Size of the part that changes.
+    pub fn words(self) -> usize {
+        HEADER + self.max_nodes() * (LINKS + 2 * self.m)
     }
 
-    pub fn bytes_of(&self, id: Id) -> &[u8] {
-        let start = id as usize * self.words();
-        &bytemuck::cast_slice(&self.vectors[start..start + self.words()])[..self.space.bytes()]
+    pub fn bytes(self) -> usize {
+        self.rows * self.row_bytes + 4 * self.words()
     }
 
-    /// Bytes that all of it takes, and those of one more vector.
-    pub fn size(&self) -> usize {
-        (self.nodes.len() + 2) * (self.words() * 4 + size_of::<Node>() + 8 * self.m)
-    }
-
-    fn push(&mut self, vector: &[u8], node: Node) -> Id {
-        let id = self.nodes.len() as Id;
-        let mut bytes = vector.to_vec();
-        bytes.resize(4 * self.words(), 0);
-        self.vectors.extend(bytes.as_chunks::<4>().0.iter().map(|word| u32::from_ne_bytes(*word)));
-        self.nodes.push(node);
-        id
-    }
-
-    /// Adds a vector, which has to be as [`Space::stored`] gives it.
-    pub fn add(&mut self, vector: &[u8], tid: Tid, random: f64) {
-        let top = level(random, self.m);
-        let empty = Node { tid, level: 0, below: NONE, same: NONE, links: Vec::new() };
-        let mut layers = vec![Vec::new(); usize::from(top) + 1];
-        if let Some(entry) = self.entry {
-            let links = links_of(self, vector, entry, top, self.m, self.width);
-            if let Some(nearest) = links.nearest.filter(|nearest| self.bytes_of(nearest.id) == vector) {
-                let next = self.nodes.len() as Id;
-                let same = std::mem::replace(&mut self.nodes[nearest.id as usize].same, next);
-                self.push(vector, Node { same, ..empty });
-                return;
-            }
-            layers = links.layers;
+    /// Reduces the rows to what fits into a number of bytes.
+    pub fn within(mut self, limit: usize) -> Self {
+        while self.rows > 1
+            && (self.bytes() + PLACEMENT_BYTES * self.max_nodes() > limit || self.max_nodes() > MAX_NODES as usize)
+        {
+            self.rows -= self.rows.div_ceil(100);
         }
-        let mut below = NONE;
-        for (layer, links) in layers.into_iter().enumerate() {
-            let id = self.push(vector, Node { level: layer as u8, below, links: links.clone(), ..empty.clone() });
-            self.link_back(id, &links, room(layer as u8, self.m));
-            below = id;
-        }
-        if self.entry.is_none_or(|(_, level)| top > level) {
-            self.entry = Some((below, top));
-        }
-    }
-
-    /// Has the neighbours of a new node lead to it: the nearest, which is the first, if no other does.
-    fn link_back(&mut self, id: Id, neighbours: &[Id], most: usize) {
-        let mut is_linked = false;
-        for (rank, neighbour) in neighbours.iter().enumerate().rev() {
-            let links = &self.nodes[*neighbour as usize].links;
-            let admission = admit(self, *neighbour, links, id, most, rank == 0 && !is_linked);
-            is_linked |= admission.links.contains(&id);
-            let own = &mut self.nodes[id as usize].links;
-            own.extend(admission.handed_over.filter(|_| own.len() < most));
-            self.nodes[*neighbour as usize].links = admission.links;
-        }
+        self
     }
 }
 
-impl Graph for Memory {
-    fn links(&self, id: Id) -> Vec<Id> {
-        self.nodes[id as usize].links.clone()
+pub struct Memory<'a> {
+    pub shape: Shape,
+    pub codec: &'a Codec,
+    pub rows: &'a [u8],
+    /// Initially zero, which is the graph of row 0 alone.
+    pub words: &'a [AtomicU32],
+}
+
+impl Memory<'_> {
+    #[inline]
+    fn node(&self, id: Id) -> &[AtomicU32] {
+        let words = LINKS + 2 * self.shape.m;
+        &self.words[HEADER + id as usize * words..][..words]
     }
-    fn below(&self, id: Id) -> Id {
-        self.nodes[id as usize].below
+
+    #[inline]
+    pub fn row(&self, id: Id) -> &[u8] {
+        let row = if (id as usize) < self.shape.rows { id } else { self.node(id)[ROW].load(Relaxed) };
+        &self.rows[row as usize * self.shape.row_bytes..][..self.shape.row_bytes]
     }
-    fn is_live(&self, _: Id) -> bool {
+
+    pub fn nodes(&self) -> u32 {
+        self.shape.max_nodes().min(self.shape.rows + self.words[UPPER_NODES].load(Relaxed) as usize) as u32
+    }
+
+    pub fn level(&self, id: Id) -> u8 {
+        self.node(id)[LEVEL].load(Relaxed) as u8
+    }
+
+    pub fn next_twin(&self, id: Id) -> Option<Id> {
+        Some(!self.node(id)[NEXT_TWIN].load(Relaxed)).filter(|twin| *twin != NONE)
+    }
+
+    pub fn entry(&self) -> Entry {
+        let id = self.words[ENTRY].load(Acquire);
+        (id, self.level(id))
+    }
+
+    /// Links a row that no other worker has claimed. Returns how many rows are claimed, or `None` if none was left.
+    pub fn link_next_row(&self, width: usize) -> Option<u64> {
+        let (turn, rows) = (u64::from(self.words[CLAIMED].fetch_add(1, Relaxed)) + 1, self.shape.rows as u64);
+        let row = (turn < rows).then(|| (turn * SHUFFLE % rows) as Id)?;
+        let (code, level) = (&self.row(row)[..self.codec.bytes()], linking::level_for(turn, self.shape.m));
+        let create = |level, below, links: &[Id]| self.create(row, level, below, links);
+        if let Some((top, level)) = linking::insert(self, self.entry(), code, level, width, create) {
+            let _ = self.words[ENTRY].fetch_update(AcqRel, Acquire, |entry| (level > self.level(entry)).then_some(top));
+        }
+        Some(turn + 1)
+    }
+
+    fn create(&self, row: Id, level: u8, below: Id, links: &[Id]) -> Option<Id> {
+        let id = if level == 0 { row } else { self.shape.rows as Id + self.words[UPPER_NODES].fetch_add(1, Relaxed) };
+        if id as usize >= self.shape.max_nodes() {
+            return None;
+        }
+        for (word, value) in [(LEVEL, level.into()), (ROW, row), (BELOW, below)] {
+            self.node(id)[word].store(value, Relaxed);
+        }
+        self.replace_links(id, &[], links);
+        Some(id)
+    }
+}
+
+impl Graph for Memory<'_> {
+    fn codec(&self) -> &Codec {
+        self.codec
+    }
+
+    fn m(&self) -> usize {
+        self.shape.m
+    }
+
+    #[inline]
+    fn read_links(&self, id: Id, out: &mut Vec<Id>) {
+        let node = self.node(id);
+        out.clear();
+        out.extend(node[LINKS..][..node[COUNT].load(Acquire) as usize].iter().map(|link| link.load(Acquire)));
+    }
+
+    #[inline]
+    fn read_codes(&self, ids: &[Id], mut visit: impl FnMut(Id, &[u8])) {
+        let bytes = self.codec.bytes();
+        ids.iter().for_each(|id| prefetch(&self.row(*id)[..bytes.min(512)]));
+        ids.iter().for_each(|id| visit(*id, &self.row(*id)[..bytes]));
+    }
+
+    fn below(&self, id: Id) -> Option<Id> {
+        (self.level(id) > 0).then(|| self.node(id)[BELOW].load(Relaxed))
+    }
+
+    fn is_linkable(&self, _: Id, _: u8) -> bool {
         true
     }
-    fn distance(&self, vector: &[u8], id: Id) -> f32 {
-        self.space.part(vector, self.bytes_of(id))
-    }
-    fn vector(&self, id: Id) -> Vec<u8> {
-        self.bytes_of(id).to_vec()
-    }
-    fn between(&self, a: &[u8], b: &[u8]) -> f32 {
-        self.space.part(a, b)
-    }
-}
 
-#[cfg(test)]
-mod unit {
-    use super::super::graph::{Found, descend, search};
-    use super::*;
-    use crate::ann::space::Metric;
-
-    /// The places of rows by some nodes of the lowest layer, the nearest first.
-    fn rows(memory: &Memory, found: &[Found]) -> Vec<Tid> {
-        let chain = |found: &Found| {
-            std::iter::successors(Some(found.id), |id| {
-                Some(memory.nodes[*id as usize].same).filter(|same| *same != NONE)
-            })
-        };
-        found.iter().flat_map(chain).map(|id| memory.nodes[id as usize].tid).collect()
-    }
-
-    struct Random(u64);
-    impl Random {
-        fn next(&mut self) -> f64 {
-            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (self.0 >> 11) as f64 / (1u64 << 53) as f64
+    fn replace_links(&self, id: Id, expected: &[Id], links: &[Id]) -> bool {
+        let node = self.node(id);
+        // The holder neither waits nor handles interrupts.
+        while node[LOCK].swap(1, Acquire) == 1 {
+            std::thread::yield_now();
         }
+        let current = node[LINKS..][..node[COUNT].load(Relaxed) as usize].iter().map(|link| link.load(Relaxed));
+        let is_unchanged = current.eq(expected.iter().copied());
+        if is_unchanged {
+            node[LINKS..].iter().zip(links).for_each(|(word, link)| word.store(*link, Release));
+            node[COUNT].store(links.len() as u32, Release);
+        }
+        node[LOCK].store(0, Release);
+        is_unchanged
     }
 
-    fn vector(random: &mut Random, dimensions: usize) -> Vec<u8> {
-        (0..dimensions).flat_map(|_| (random.next() as f32).to_ne_bytes()).collect()
+    fn chain(&self, head: Id, id: Id) -> bool {
+        self.node(id)[NEXT_TWIN].store(self.node(head)[NEXT_TWIN].swap(!id, Relaxed), Relaxed);
+        true
     }
 
-    fn recall(metric: Metric, dimensions: u16, clusters: bool) -> f64 {
-        let space = Space { metric, half: false, dimensions };
-        let (mut random, mut memory) = (Random(7), Memory::new(space, 16, 64));
-        let mut stored = Vec::new();
-        for number in 0..3000u32 {
-            let mut one = vector(&mut random, dimensions.into());
-            if clusters && number % 3 == 0 {
-                one = vector(&mut Random(u64::from(number % 30)), dimensions.into());
-            }
-            let one = space.stored(&one).unwrap();
-            memory.add(&one, Tid { block: number, offset: 1 }, random.next());
-            stored.push(one);
-        }
-        let mut hits = 0;
-        for _ in 0..50 {
-            let query = space.stored(&vector(&mut random, dimensions.into())).unwrap();
-            let mut exact: Vec<f32> = stored.iter().map(|one| space.part(&query, one)).collect();
-            exact.sort_by(f32::total_cmp);
-            let found = search(&memory, &query, &descend(&memory, &query, memory.entry.unwrap(), 0), 64);
-            let rows = rows(&memory, &found);
-            hits +=
-                rows.iter().take(10).filter(|tid| space.part(&query, &stored[tid.block as usize]) <= exact[9]).count();
-        }
-        hits as f64 / 500.0
-    }
-
-    /// With few links and vectors of very different lengths, most nodes would be nobody's choice.
-    #[test]
-    fn every_node_leads_to_all() {
-        let space = Space { metric: Metric::L2, half: false, dimensions: 24 };
-        let (mut random, mut memory) = (Random(3), Memory::new(space, 3, 16));
-        for number in 0..2000u32 {
-            let length = (1 + number % 7 * (number % 5)) as f32;
-            let one: Vec<u8> = (0..24).flat_map(|_| ((random.next() as f32 - 0.5) * length).to_ne_bytes()).collect();
-            memory.add(&one, Tid { block: number, offset: 1 }, random.next());
-        }
-        for id in (0..memory.nodes.len() as Id).filter(|id| memory.nodes[*id as usize].level == 0).step_by(97) {
-            let found = search(&memory, memory.bytes_of(id), &[Found { distance: 0.0, id }], 4000);
-            assert_eq!(found.len(), 2000, "from {id}");
-        }
-    }
-
-    #[test]
-    fn the_nearest_are_found() {
-        for (metric, least) in
-            [(Metric::L2, 0.95), (Metric::Cosine, 0.95), (Metric::L1, 0.95), (Metric::InnerProduct, 0.9)]
-        {
-            let found = recall(metric, 16, false);
-            assert!(found >= least, "{metric:?}: {found}");
-        }
-        assert!(recall(Metric::L2, 8, true) >= 0.95, "with a third of all vectors among ten places");
+    #[inline]
+    fn prefetch_links(&self, id: Id) {
+        self.node(id).iter().step_by(16).for_each(|word| crate::simd::prefetch_line(word.as_ptr().cast()));
     }
 }

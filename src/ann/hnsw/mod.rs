@@ -1,26 +1,27 @@
-//! The index access method `hnsw`: a graph in which each vector is linked to near ones, in layers that get sparser.
+//! The index access method `hnsw`: a layered proximity graph over quantized vectors.
 //!
-//! - [`graph`]: searching, and choosing links. [`memory`]: a graph in memory. Both free of PostgreSQL.
-//! - [`layout`]: where on which page a node is. [`pages`]: a graph on pages.
-//! - [`build`], [`insert`], [`vacuum`], [`scan`]: what PostgreSQL asks of an index; [`handler`] hands it out, [`options`] and [`cost`] belong to it.
-//! - [`reach`]: what VACUUM does so that links lead to every node.
+//! A node is a vector in one layer: its code, and links to other nodes of that layer. A vector that is also in a higher layer
+//! has another node there, which points to the one below. Rows with equal codes form a chain behind one linked node.
 //!
-//! A node is a vector in one layer, with links to nodes of the same layer; who is in a higher layer as well has another node there, with a copy of the vector,
-//! that leads to the one below. So links, and all that changes them, are the same everywhere.
+//! - Free of PostgreSQL: [`codec`] (codes and distances), [`graph`] (search), [`linking`] (insertion), [`memory`] (the graph
+//!   during a build), [`placement`] (which nodes share a page) and [`node_set`].
+//! - Storage: [`layout`] and [`pages`], for both format versions.
+//! - Callbacks: [`handler`], [`options`], [`build`], [`insert`], [`scan`], and [`vacuum`] with [`repair`].
 
 mod build;
-mod cost;
+mod codec;
 mod graph;
 mod handler;
 mod insert;
 mod layout;
+mod linking;
 mod memory;
+mod node_set;
 mod options;
 mod pages;
-mod reach;
+mod placement;
+mod repair;
 mod scan;
 mod vacuum;
 
-pub use build::tid_of;
-pub use memory::Tid;
-pub use vacuum::{cleanup, is_gone};
+pub use super::indexed::{Tid, cleanup, is_gone, tid_of};

@@ -4,34 +4,39 @@ use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::reloptions::{self, Choice};
 
-/// Links of a vector in each layer above the lowest, which has twice as many.
-const M: Choice = Choice { name: c"m", description: c"links of each vector", default: 16, least: 2, most: 100 };
-/// Vectors that are looked at for the links of a new one.
+const M: Choice =
+    Choice { name: c"m", description: c"links per node; twice as many in layer 0", default: 16, least: 2, most: 100 };
 const EF_CONSTRUCTION: Choice = Choice {
     name: c"ef_construction",
-    description: c"vectors looked at for the links of a new one",
+    description: c"candidates considered for the links of a new node",
     default: 64,
     least: 4,
     most: 1000,
 };
 pub const CHOICES: [Choice; 2] = [M, EF_CONSTRUCTION];
 
-/// Options of an index.
 pub struct Options {
+    /// For the next build; an existing index has its own value in the metapage.
     pub m: usize,
     pub ef_construction: usize,
 }
 
 impl Options {
-    pub fn of(of: Rel) -> Self {
-        let [m, ef_construction] = reloptions::values(of, &CHOICES);
-        if ef_construction < 2 * m {
+    pub fn of(index: Rel) -> Self {
+        let [m, ef_construction] = reloptions::values(index, &CHOICES);
+        Self { m: m as usize, ef_construction: ef_construction as usize }
+    }
+
+    /// Only a build checks the options against each other, so that ALTER INDEX can change them one at a time.
+    pub fn for_build(index: Rel) -> Self {
+        let options = Self::of(index);
+        if options.ef_construction < 2 * options.m {
             OrochiError::InvalidOption {
-                what: "ef_construction must be at least twice m".into(),
-                hint: "Leave both out for the usual values.".into(),
+                what: format!("ef_construction of index \"{}\" must be at least twice m", index.name()),
+                hint: format!("Set ef_construction to {} or more.", 2 * options.m),
             }
             .raise();
         }
-        Self { m: m as usize, ef_construction: ef_construction as usize }
+        options
     }
 }

@@ -1,65 +1,108 @@
-//! A graph on the pages of an index.
+//! The graph on the pages of an index. Where two pages are locked at once, the lower block is locked first.
 
-use super::graph::{Graph, Id, NONE, admit, relinked, room};
-use super::layout::{Layout, Meta, State};
-use super::memory::{Node, Tid};
-use super::options::Options;
-use crate::ann::indexed::{refuse_pages, space_of};
-use crate::ann::space::Space;
+use super::codec::Codec;
+use super::graph::{Graph, Id, MAX_NODES, NONE};
+use super::layout::{Header, LINK_COUNT, Layout, Meta, PAGE, State, encode_links};
+use crate::ann::indexed::{Tid, refuse_pages};
+use crate::ann::space::{Metric, Space, is_sparse};
 use crate::pg::Rel;
-use crate::pg::index_pages::{change, extend, read};
+use crate::pg::error::OrochiError;
+use crate::pg::index_pages::{Patch, extend, patch_pages, prefetch, read};
+use bytemuck::bytes_of;
+use std::ops::Range;
+
+/// The CPU's own prefetcher follows longer codes.
+const PREFETCH_BYTES: usize = 512;
 
 /// An open index.
 pub struct Pages {
     pub index: Rel,
-    pub space: Space,
     pub layout: Layout,
-    pub m: usize,
+    pub dimensions: u32,
+    codec: Codec,
+    m: usize,
+    is_logged: bool,
 }
 
 impl Pages {
-    /// Opens an index whose metapage is there.
     pub fn open(index: Rel) -> Self {
-        let meta = Self::meta_of(index);
-        let space = Space::of(meta.space.into(), meta.dimensions)
-            .filter(|_| meta.magic == Meta::MAGIC && meta.version == Meta::VERSION);
-        let space = space.unwrap_or_else(|| refuse_pages(index));
-        let m = usize::from(meta.m);
-        Self { index, space, layout: Layout::new(space, m), m }
+        let meta = read(index, 0, Meta::of);
+        let codec =
+            meta.is_supported().then(|| read_codec(index, &meta)).flatten().unwrap_or_else(|| refuse_pages(index));
+        let layout = Layout::new(&meta, codec.bytes());
+        Self { index, layout, dimensions: meta.dimensions(), codec, m: meta.m.into(), is_logged: index.needs_wal() }
     }
 
-    fn meta_of(index: Rel) -> Meta {
-        read(index, 0, |page| bytemuck::pod_read_unaligned(&page[..size_of::<Meta>()]))
+    /// Opens an index whose build will log all pages at its end.
+    pub fn open_for_build(index: Rel) -> Self {
+        Self { is_logged: false, ..Self::open(index) }
     }
 
     pub fn meta(&self) -> Meta {
-        Self::meta_of(self.index)
+        read(self.index, 0, Meta::of)
     }
 
-    /// Changes the metapage.
-    pub fn change_meta(&self, edit: impl FnOnce(&mut Meta)) {
-        change(self.index, [0], |[page]| with_meta(page, edit));
+    fn patch<R>(&self, block: u32, edit: impl FnOnce(&[u8], &mut Patch) -> R) -> R {
+        patch_pages(self.index, self.is_logged, [block], |[page], [patch]| edit(page, patch))
     }
 
-    pub fn node(&self, id: Id) -> Node {
-        let (page, at) = self.layout.node(id);
-        read(self.index, page, |page| self.layout.read(page, at))
+    pub fn edit_meta<R>(&self, edit: impl FnOnce(&mut Meta) -> R) -> R {
+        self.patch(0, |page, patch| {
+            let mut meta = Meta::of(page);
+            let result = edit(&mut meta);
+            patch.write(0, bytes_of(&meta));
+            result
+        })
     }
 
-    /// A number for a new node, and room for it in the file.
-    fn take_number(&self) -> Id {
-        // A free node's page is locked after the metapage, as by VACUUM.
-        let id = change(self.index, [0], |[page]| {
-            with_meta(page, |meta| match meta.free {
-                NONE => {
-                    meta.nodes += 1;
-                    meta.nodes - 1
-                }
-                free => {
-                    meta.free = self.node(free).below;
-                    free
-                }
-            })
+    #[inline]
+    pub fn read_node<R>(&self, id: Id, look: impl FnOnce(&[u8]) -> R) -> R {
+        let (block, at) = self.layout.node(id);
+        read(self.index, block, |page| look(&page[at..]))
+    }
+
+    pub fn header(&self, id: Id) -> Header {
+        self.read_node(id, Header::of)
+    }
+
+    /// Atomically changes a node's header, and returns the new one.
+    pub fn edit_header(&self, id: Id, edit: impl FnOnce(Header) -> Header) -> Header {
+        let (block, at) = self.layout.node(id);
+        self.patch(block, |page, patch| {
+            let before = Header::of(&page[at..]);
+            let header = edit(before);
+            if header != before {
+                patch.write(at, bytes_of(&header));
+            }
+            header
+        })
+    }
+
+    /// The nodes of each page that exists now.
+    pub fn node_pages(&self) -> impl Iterator<Item = Range<Id>> {
+        let (nodes, step, blocks) = (self.meta().nodes, self.layout.nodes_per_page, self.index.physical_blocks());
+        let firsts = (0..nodes).step_by(step as usize).take_while(move |first| self.layout.node(*first).0 < blocks);
+        firsts.map(move |first| first..(first + step).min(nodes))
+    }
+
+    /// Maps the nodes of one of [`Self::node_pages`], under its lock.
+    pub fn read_page<T>(&self, ids: Range<Id>, mut look: impl FnMut(Id, &[u8]) -> Option<T>) -> Vec<T> {
+        read(self.index, self.layout.node(ids.start).0, |page| {
+            ids.zip(page.chunks_exact(self.layout.node_bytes)).filter_map(|(id, node)| look(id, node)).collect()
+        })
+    }
+
+    fn allocate(&self) -> Id {
+        let id = self.edit_meta(|meta| match meta.free {
+            NONE if meta.nodes >= MAX_NODES => {
+                let what = format!("index \"{}\" cannot have more than {MAX_NODES} nodes", self.index.name());
+                OrochiError::TooMuch { what }.raise()
+            }
+            NONE => {
+                meta.nodes += 1;
+                meta.nodes - 1
+            }
+            free => std::mem::replace(&mut meta.free, self.header(free).below),
         });
         let blocks = self.layout.blocks(id + 1);
         if self.index.physical_blocks() < blocks {
@@ -68,138 +111,139 @@ impl Pages {
         id
     }
 
-    /// Writes a new node, of which nobody knows yet.
-    pub fn add(&self, vector: &[u8], node: &Node) -> Id {
-        let id = self.take_number();
-        for (page, at, bytes) in self.layout.vector(id, self.space.bytes()) {
-            change(self.index, [page], |[page]| page[at..at + bytes.len()].copy_from_slice(&vector[bytes]));
+    /// Stores a new node, to which nothing links yet.
+    pub fn add(&self, header: Header, links: &[Id], payload: &[u8], code: &[u8]) -> Id {
+        let id = self.allocate();
+        for (block, at, part) in self.layout.code_pieces(id) {
+            self.patch(block, |_, patch| patch.write(at, &code[part]));
         }
-        let (page, at) = self.layout.node(id);
-        change(self.index, [page], |[page]| self.layout.write(page, at, node));
+        let ((block, at), node) = (self.layout.node(id), self.layout.encode(header, links, payload, code));
+        self.patch(block, |_, patch| patch.write(at, &node));
         id
     }
 
-    /// Links a node to others as well.
-    pub fn link(&self, id: Id, new: &[Id]) {
-        let before = self.node(id);
-        let most = room(before.level, self.m);
-        let links = relinked(self, id, &before.links, new, most);
-        self.set_links(id, &before, links);
+    /// Puts a node on the free list. It keeps its links and its twin for scans that are just passing through.
+    pub fn free(&self, id: Id) {
+        let (block, at) = self.layout.node(id);
+        patch_pages(self.index, self.is_logged, [0, block], |[meta, page], [meta_patch, patch]| {
+            let mut meta = Meta::of(meta);
+            let header = Header::new(Tid::default(), 0, std::mem::replace(&mut meta.free, id)).with_state(State::Free);
+            patch.write(at, bytes_of(&header.with_next_twin(Header::of(&page[at..]).next_twin)));
+            meta_patch.write(0, bytes_of(&meta));
+        });
     }
 
-    /// Has the neighbours of a node lead to it: the nearest, which is the first, if no other does.
-    pub fn link_back(&self, id: Id, neighbours: &[Id]) {
-        let mut is_linked = false;
-        for (rank, neighbour) in neighbours.iter().enumerate().rev() {
-            let before = self.node(*neighbour);
-            let most = room(before.level, self.m);
-            let admission = admit(self, *neighbour, &before.links, id, most, rank == 0 && !is_linked);
-            is_linked |= admission.links.contains(&id);
-            // First, for a crash may come between the two.
-            if let Some(link) = admission.handed_over {
-                self.edit(id, |node| node.links.extend((node.links.len() < most).then_some(link)));
+    fn read_separate_codes(&self, ids: &[Id], mut visit: impl FnMut(Id, &[u8])) {
+        let (mut code, bytes) = (Vec::new(), self.codec.bytes());
+        for &id in ids {
+            code.clear();
+            for (block, at, part) in self.layout.code_pieces(id) {
+                read(self.index, block, |page| match &page[at..at + part.len()] {
+                    whole if whole.len() == bytes => visit(id, whole),
+                    piece => code.extend_from_slice(piece),
+                });
             }
-            if admission.links.iter().any(|link| !before.links.contains(link)) {
-                self.set_links(*neighbour, &before, admission.links);
+            if !code.is_empty() {
+                visit(id, &code);
             }
         }
-    }
-
-    /// The node of the lowest layer that has the vector of the entry. VACUUM sees to it that it leads to all.
-    pub fn root(&self) -> Option<Id> {
-        let (entry, level) = self.meta().entry()?;
-        (0..level).try_fold(entry, |id, _| Some(self.below(id)).filter(|below| *below != NONE))
-    }
-
-    /// Gives a node other links than it had `before`. What others have linked it to since then stays, if there is room, and what they have taken away stays away.
-    pub fn set_links(&self, id: Id, before: &Node, mut links: Vec<Id>) {
-        self.edit(id, |node| {
-            let is_new = |link: &Id| !before.links.contains(link) && !links.contains(link);
-            let since: Vec<Id> = node.links.iter().copied().filter(is_new).collect();
-            links.retain(|link| node.links.contains(link) || !before.links.contains(link));
-            links.extend(since);
-            links.truncate(room(before.level, self.m));
-            node.links = links;
-        });
-    }
-
-    /// Gives the row of a node to another one, and marks the first. In one step, or a crash would leave the row there twice.
-    pub fn hand_over(&self, from: Id, to: Id, tid: Tid) {
-        let ((from_page, from_at), (to_page, to_at)) = (self.layout.node(from), self.layout.node(to));
-        let mark = |page: &mut [u8]| self.layout.set_state(page, from_at, State::Dead);
-        let give = |page: &mut [u8]| {
-            let node = Node { tid, ..self.layout.read(page, to_at) };
-            self.layout.write(page, to_at, &node);
-        };
-        if from_page == to_page {
-            return change(self.index, [to_page], |[page]| {
-                give(page);
-                mark(page);
-            });
-        }
-        change(self.index, [from_page.min(to_page), from_page.max(to_page)], |[first, second]| {
-            let (from, to) = if from_page < to_page { (first, second) } else { (second, first) };
-            give(to);
-            mark(from);
-        });
-    }
-
-    /// Changes a node.
-    pub fn edit(&self, id: Id, edit: impl FnOnce(&mut Node)) {
-        let (page, at) = self.layout.node(id);
-        change(self.index, [page], |[page]| {
-            let (mut node, state) = (self.layout.read(page, at), self.layout.state(page, at));
-            edit(&mut node);
-            self.layout.write(page, at, &node);
-            self.layout.set_state(page, at, state);
-        });
     }
 }
 
-pub fn with_meta<R>(page: &mut [u8], edit: impl FnOnce(&mut Meta) -> R) -> R {
-    let place = &mut page[..size_of::<Meta>()];
-    let mut meta: Meta = bytemuck::pod_read_unaligned(place);
-    let result = edit(&mut meta);
-    place.copy_from_slice(bytemuck::bytes_of(&meta));
-    result
+fn read_codec(index: Rel, meta: &Meta) -> Option<Codec> {
+    let (class, center) = (meta.class.into(), meta.center());
+    if is_sparse(class) {
+        return Some(Codec::Sparse { metric: Metric::of(class)?, capacity: meta.sparse_capacity.into() });
+    }
+    let space = Space::of(class, meta.dimensions().try_into().ok()?)?;
+    if center.is_empty() {
+        return Some(Codec::Exact(space));
+    }
+    let mut elements = Vec::with_capacity(center.len() / 4);
+    for (block, start) in (0..).zip((0..center.end).step_by(PAGE)) {
+        let part = center.start.saturating_sub(start)..PAGE.min(center.end - start);
+        read(index, block, |page| elements.extend_from_slice(bytemuck::cast_slice(&page[part])));
+    }
+    Some(Codec::quantized(space, elements))
 }
 
 impl Graph for Pages {
-    fn links(&self, id: Id) -> Vec<Id> {
-        self.node(id).links
+    fn codec(&self) -> &Codec {
+        &self.codec
     }
-    fn below(&self, id: Id) -> Id {
-        self.node(id).below
-    }
-    fn is_live(&self, id: Id) -> bool {
-        let (page, at) = self.layout.node(id);
-        read(self.index, page, |page| self.layout.state(page, at) == State::Live)
-    }
-    fn distance(&self, vector: &[u8], id: Id) -> f32 {
-        let pieces = self.layout.vector(id, self.space.bytes());
-        pieces
-            .map(|(page, at, bytes)| {
-                read(self.index, page, |page| self.space.part(&vector[bytes.clone()], &page[at..at + bytes.len()]))
-            })
-            .sum()
-    }
-    fn vector(&self, id: Id) -> Vec<u8> {
-        let mut vector = vec![0; self.space.bytes()];
-        for (page, at, bytes) in self.layout.vector(id, self.space.bytes()) {
-            read(self.index, page, |page| vector[bytes.clone()].copy_from_slice(&page[at..at + bytes.len()]));
-        }
-        vector
-    }
-    fn between(&self, a: &[u8], b: &[u8]) -> f32 {
-        self.space.part(a, b)
-    }
-    fn breathe(&self) {
-        pgrx::check_for_interrupts!();
-    }
-}
 
-/// The metapage of an index that is to be made, by its definition.
-pub fn new_meta(index: Rel) -> Meta {
-    let (code, space) = space_of(index);
-    Meta::new(code, space.dimensions, Options::of(index).m as u16)
+    fn m(&self) -> usize {
+        self.m
+    }
+
+    fn read_links(&self, id: Id, out: &mut Vec<Id>) {
+        pgrx::check_for_interrupts!();
+        out.clear();
+        self.read_node(id, |node| out.extend_from_slice(self.layout.links(node)));
+    }
+
+    #[inline]
+    fn read_codes(&self, mut ids: &[Id], mut visit: impl FnMut(Id, &[u8])) {
+        let Some(code) = self.layout.inline_code() else { return self.read_separate_codes(ids, visit) };
+        for &id in ids {
+            let (block, at) = self.layout.node(id);
+            prefetch(self.index, block, at + code.start..at + code.end.min(code.start + PREFETCH_BYTES));
+        }
+        while let [first, ..] = *ids {
+            let (block, base) = (self.layout.node(first).0, first - first % self.layout.nodes_per_page);
+            read(self.index, block, |page| {
+                while let [id, ref rest @ ..] = *ids
+                    && id.wrapping_sub(base) < self.layout.nodes_per_page
+                {
+                    visit(id, &page[(id - base) as usize * self.layout.node_bytes..][code.clone()]);
+                    ids = rest;
+                }
+            });
+        }
+    }
+
+    fn below(&self, id: Id) -> Option<Id> {
+        Some(self.header(id)).filter(|header| header.level > 0).map(|header| header.below)
+    }
+
+    fn is_linkable(&self, id: Id, level: u8) -> bool {
+        let header = self.header(id);
+        header.is_linkable() && header.level == level
+    }
+
+    fn replace_links(&self, id: Id, expected: &[Id], links: &[Id]) -> bool {
+        assert!(links.len() <= self.max_links(0), "too many links for a node");
+        let ((block, at), bytes) = (self.layout.node(id), encode_links(links));
+        self.patch(block, |page, patch| {
+            let is_unchanged = self.layout.links(&page[at..]) == expected;
+            if is_unchanged {
+                patch.write(at + LINK_COUNT, &bytes);
+            }
+            is_unchanged
+        })
+    }
+
+    fn chain(&self, head: Id, id: Id) -> bool {
+        let ((head_block, head_at), (block, at)) = (self.layout.node(head), self.layout.node(id));
+        let edit = |pages: &[&[u8]], patches: &mut [Patch]| {
+            let (head_page, page) = (usize::from(head_block > block), usize::from(block > head_block));
+            let (first, twin) = (Header::of(&pages[head_page][head_at..]), Header::of(&pages[page][at..]));
+            if first.is_linkable() {
+                patches[page].write(at, bytes_of(&twin.with_next_twin(first.next_twin)));
+                patches[head_page].write(head_at, bytes_of(&first.with_next_twin(id)));
+            }
+            first.is_linkable()
+        };
+        if block == head_block {
+            return patch_pages(self.index, self.is_logged, [block], |pages, patches| edit(&pages, patches));
+        }
+        let blocks = [block.min(head_block), block.max(head_block)];
+        patch_pages(self.index, self.is_logged, blocks, |pages, patches| edit(&pages, patches))
+    }
+
+    #[inline]
+    fn prefetch_links(&self, id: Id) {
+        let (block, at) = self.layout.node(id);
+        prefetch(self.index, block, at..at + self.layout.payload.end);
+    }
 }

@@ -1,124 +1,143 @@
-//! The nearest rows, one after the other.
+//! The candidates of a scan: from the graph, and from a sequential pass over the nodes if a complete scan needs most of them.
 
-use super::graph::{Found, Graph, Id, NONE, descend, search};
-use super::layout::State;
-use super::memory::Tid;
+use super::codec::Query;
+use super::graph::{Beam, Found, Graph, Id, NONE, descend};
+use super::insert::checked_key;
+use super::layout::Header;
+use super::node_set::NodeSet;
+use super::options::Options;
 use super::pages::Pages;
-use crate::ann::indexed::{More, setting, wanted};
-use crate::ann::stored::element_bytes;
+use crate::ann::indexed::vector_bytes;
+use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::pg::Rel;
-use crate::pg::index;
-use crate::pg::index_pages::read;
-use pgrx::pg_sys::{IndexScanDesc, Relation, ScanDirection, ScanKey};
-use std::collections::HashSet;
+use pgrx::pg_sys::Datum;
+use std::collections::BinaryHeap;
 
-/// A scan: what it looks for, and what it has found.
-#[derive(Default)]
-struct Scan {
-    vector: Vec<u8>,
-    /// Rows that come next, the nearest last, and how far the last one was that came.
-    rows: Vec<(f32, Tid)>,
-    last: f32,
-    /// Nodes whose rows have come.
-    given: HashSet<Id>,
-    /// How many nodes the last search kept; 0 before the first.
-    width: usize,
-    is_finished: bool,
+/// Rounds grow with the number of candidates so far, up to this size.
+const MAX_WIDTH: usize = 1000;
+/// A complete scan follows the graph until it has visited at least one in this many nodes.
+const GRAPH_SHARE: usize = 3;
+/// Most sequential passes of a scan, even if that takes more than its memory limit.
+const MAX_PASSES: usize = 16;
+
+/// Where further nodes come from.
+enum Stage {
+    Graph(Beam),
+    /// The rest of the last sequential pass, and whether it left nodes out.
+    Sequential(std::vec::IntoIter<Found>, bool),
+    Finished,
 }
 
-/// `ambeginscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn begin(index: Relation, keys: i32, orders: i32) -> IndexScanDesc {
-    // SAFETY: core's arguments.
-    unsafe { index::begin_scan(index, keys, orders, Scan::default()) }
+pub struct Scan {
+    pages: Pages,
+    query: Query,
+    stage: Stage,
+    nodes: usize,
+    ef_search: usize,
+    /// Nodes that have been considered as candidates. Rows never move between nodes, so none is returned twice.
+    taken: NodeSet,
+    taken_count: usize,
 }
 
-/// `amrescan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn restart(
-    scan: IndexScanDesc,
-    _keys: ScanKey,
-    _key_count: i32,
-    orders: ScanKey,
-    order_count: i32,
-) {
-    // SAFETY: core's arguments, of a scan that `begin` has begun.
-    unsafe {
-        let value = index::set_order(scan, orders, order_count);
-        let vector = value.map_or_else(Vec::new, |value| element_bytes(value).to_vec());
-        *index::scan_state::<Scan>(scan) = Scan { vector, ..Scan::default() };
+impl Search for Scan {
+    unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
+        let (pages, ef_search) = (Pages::open(index), settings::ef_search());
+        // SAFETY: the operators take two values of the indexed type, and the key is only used to prepare the query.
+        let query = pages.codec().query(query.map(|value| unsafe { checked_key(value, pages.dimensions) }));
+        let meta = pages.meta();
+        let beam = match meta.entry() {
+            Some(entry) => descend(&pages, &|code| query.distance(code), entry, ef_search).beam(&pages, 0),
+            None => Beam::new([]),
+        };
+        let (stage, nodes) = (Stage::Graph(beam), meta.nodes as usize);
+        Self { pages, query, stage, nodes, ef_search, taken: NodeSet::new(), taken_count: 0 }
     }
-}
 
-/// `amgettuple`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn next(scan: IndexScanDesc, _direction: ScanDirection::Type) -> bool {
-    // SAFETY: core's argument, of a scan that `begin` has begun.
-    unsafe {
-        let state = index::scan_state::<Scan>(scan);
-        if state.rows.is_empty() && !state.is_finished {
-            state.look(&Pages::open(Rel::new((*scan).indexRelation)));
+    fn mode() -> Mode {
+        settings::hnsw_mode()
+    }
+
+    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+        let width = self.ef_search.max(self.taken_count / 8).min(MAX_WIDTH);
+        let mut payload = vec![0; self.pages.layout.payload.len()];
+        for found in self.next_nodes(width) {
+            self.take(found.id(), filter, &mut payload, out);
         }
-        let Some((distance, row)) = state.rows.pop() else { return false };
-        state.last = distance;
-        index::found(scan, row.block, row.offset);
-        true
+        !matches!(self.stage, Stage::Finished)
     }
-}
 
-/// `amendscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn end(scan: IndexScanDesc) {
-    // SAFETY: as above; the state itself goes with its memory context.
-    unsafe { *index::scan_state::<Scan>(scan) = Scan::default() };
+    fn effort(index: Rel, tuples: f64) -> Effort {
+        let (m, rows) = (Options::of(index).m as f64, settings::ef_search() as f64);
+        let code_bytes = vector_bytes(index) as f64 / 4.0;
+        let visit = |nodes: f64| Work { pages: nodes, bytes: nodes * code_bytes };
+        Effort { first: visit((m * (tuples.ln() + rows / 2.0)).min(tuples)), rows, per_row: visit(m / 2.0) }
+    }
 }
 
 impl Scan {
-    /// Searches, each time with four times as many nodes, until there are rows that have not come yet, or no more.
-    fn look(&mut self, pages: &Pages) {
-        let most = setting(c"hnsw.max_scan_tuples", 20_000, i32::MAX as usize);
-        let Some(entry) = pages.meta().entry() else {
-            self.is_finished = true;
-            return;
-        };
-        let more = if self.width == 0 { More::Relaxed } else { More::wanted(c"hnsw.iterative_scan") };
-        self.is_finished |= more == More::Off;
-        if self.width == 0 {
-            self.vector = wanted(pages.space, std::mem::take(&mut self.vector));
-        }
-        while self.rows.is_empty() && !self.is_finished {
-            self.width = if self.width == 0 { setting(c"hnsw.ef_search", 40, 1000) } else { 4 * self.width };
-            let mut found = search(pages, &self.vector, &descend(pages, &self.vector, entry, 0), self.width);
-            // Deletions may have left a part of the graph without a way out.
-            if found.len() < self.width
-                && let Some(id) = pages.root().filter(|root| found.iter().all(|found| found.id != *root))
-            {
-                found.push(Found { distance: pages.distance(&self.vector, id), id });
-                found = search(pages, &self.vector, &found, self.width);
+    fn next_nodes(&mut self, width: usize) -> Vec<Found> {
+        if let Stage::Graph(beam) = &mut self.stage {
+            let is_complete = || Self::mode() == Mode::Complete;
+            let max_visited = || {
+                let share = if is_complete() { self.nodes / GRAPH_SHARE } else { 0 };
+                settings::max_scan_tuples().max(share).min(settings::scan_memory() / size_of::<Found>())
+            };
+            let found = if beam.visited == 0 || beam.visited < max_visited() {
+                beam.next_round(&self.pages, &|code| self.query.distance(code), width)
+            } else if is_complete() {
+                Vec::new()
+            } else {
+                beam.drain(width)
+            };
+            if !found.is_empty() {
+                return found;
             }
-            self.is_finished = found.len() < self.width || self.width >= most;
-            for found in found {
-                if self.given.insert(found.id) && (more != More::Strict || found.distance >= self.last) {
-                    self.rows.extend(rows_of(pages, found.id).into_iter().map(|row| (found.distance, row)));
-                }
+            self.stage = if is_complete() { Stage::Sequential(Vec::new().into_iter(), true) } else { Stage::Finished };
+        }
+        if matches!(&self.stage, Stage::Sequential(rest, true) if rest.as_slice().is_empty()) {
+            self.stage = self.sequential_pass();
+        }
+        match &mut self.stage {
+            Stage::Sequential(rest, _) if !rest.as_slice().is_empty() => rest.take(width).collect(),
+            stage => {
+                *stage = Stage::Finished;
+                Vec::new()
             }
         }
-        self.rows.reverse();
     }
-}
 
-/// The places of the rows that have the vector of a node.
-fn rows_of(pages: &Pages, first: Id) -> Vec<Tid> {
-    let mut rows = Vec::new();
-    let mut next = first;
-    while next != NONE {
-        pages.breathe();
-        let (page, at) = pages.layout.node(next);
-        let (node, state) = read(pages.index, page, |page| (pages.layout.read(page, at), pages.layout.state(page, at)));
-        if state == State::Live {
-            rows.push(node.tid);
+    /// Finds the nearest nodes that have not been taken, as many as memory allows.
+    fn sequential_pass(&self) -> Stage {
+        let capacity = (settings::scan_memory() / size_of::<Found>()).max(self.nodes / MAX_PASSES);
+        let (mut nearest, mut has_more) = (BinaryHeap::new(), false);
+        for ids in self.pages.node_pages() {
+            pgrx::check_for_interrupts!();
+            let is_wanted = |id, node: &[u8]| (!self.taken.contains(id) && Header::of(node).has_row()).then_some(id);
+            self.pages.read_codes(&self.pages.read_page(ids, is_wanted), |id, code| {
+                nearest.push(Found::new(self.query.distance(code), id));
+                has_more |= nearest.len() > capacity && nearest.pop().is_some();
+            });
         }
-        next = node.same;
+        let mut nearest = nearest.into_vec();
+        nearest.sort_unstable();
+        Stage::Sequential(nearest.into_iter(), has_more)
     }
-    rows
+
+    /// Appends the rows of a node and its twins that pass the filter.
+    fn take(&mut self, mut id: Id, filter: &mut Filter, payload: &mut [u8], out: &mut Vec<Candidate>) {
+        self.taken_count += 1;
+        while id != NONE && self.taken.insert(id) {
+            pgrx::check_for_interrupts!();
+            let header = self.pages.read_node(id, |node| {
+                payload.copy_from_slice(&node[self.pages.layout.payload.clone()]);
+                Header::of(node)
+            });
+            if header.has_row() && filter.passes(payload) {
+                let tid = header.tid();
+                self.pages
+                    .read_codes(&[id], |_, code| out.push(Candidate { bound: self.query.lower_bound(code), tid }));
+            }
+            id = header.next_twin;
+        }
+    }
 }

@@ -1,31 +1,22 @@
-//! Taking rows out that are gone.
+//! Removal of deleted rows.
 //!
-//! Their nodes are marked first, so that nothing is linked to them any more, but still lead on. What only they lead to gets other links, and who was linked
-//! to them is linked to their neighbours instead. Then nobody leads there, and their numbers are free.
+//! 1. Their nodes become vacant, which hides the rows from scans.
+//! 2. Vacant nodes become dead, unless they head a chain of twins. Insertions no longer link to them.
+//! 3. The graph is [repaired](super::repair) so that it does not depend on dead nodes.
+//! 4. They are put on the free list.
+//!
+//! Every step leaves a valid index, and the next VACUUM completes an interrupted one. It needs at most 6 bytes per node.
 
-use super::graph::{Graph, Id, MAX_LEVEL, NONE, relinked, room};
-use super::layout::State;
-use super::memory::{Node, Tid};
+use super::graph::{Graph, Id, NONE};
+use super::layout::{Header, State};
+use super::node_set::NodeSet;
 use super::pages::Pages;
-use super::reach::{self, Nodes};
+use super::repair::{headers, repair};
+use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
-use crate::pg::index_pages::{change, read, settle};
+use crate::pg::index_pages::wait_for_writers;
 use crate::pg::vacuum::{self, Removed};
-use pgrx::itemptr::item_pointer_set_all;
-use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
-use std::collections::HashSet;
-use std::ffi::c_void;
-
-/// Whether VACUUM has found the row at a place dead.
-///
-/// # Safety
-/// The callback and its state must be those of `ambulkdelete`.
-pub unsafe fn is_gone(tid: Tid, callback: IndexBulkDeleteCallback, state: *mut c_void) -> bool {
-    let mut place = ItemPointerData::default();
-    item_pointer_set_all(&mut place, tid.block, tid.offset);
-    // SAFETY: the caller's promise; the callback only looks at the place.
-    callback.is_some_and(|callback| unsafe { callback(&mut place, state) })
-}
+use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 
 /// `ambulkdelete`.
 #[pgrx::pg_guard]
@@ -33,214 +24,93 @@ pub unsafe extern "C-unwind" fn bulk_delete(
     info: *mut IndexVacuumInfo,
     result: *mut IndexBulkDeleteResult,
     callback: IndexBulkDeleteCallback,
-    state: *mut c_void,
+    state: *mut std::ffi::c_void,
 ) -> *mut IndexBulkDeleteResult {
-    // SAFETY: core's arguments.
+    // SAFETY: these are the arguments of `ambulkdelete`, whose index is open for the duration of the call.
     unsafe {
         let pages = Pages::open(Rel::new((*info).index));
-        let is_gone = |node: &Node| is_gone(node.tid, callback, state);
-        let vacuum = Vacuum {
-            pages: &pages,
-            gone: HashSet::new(),
-            above: Vec::new(),
-            lowest: Nodes::default(),
-            chained: Nodes::default(),
-            live: 0,
-        };
-        let removed = vacuum.run(is_gone);
-        vacuum::report(result, pages.index, removed)
+        vacuum::report(result, pages.index, remove(&pages, |tid| is_gone(tid, callback, state)))
     }
 }
 
-/// `amvacuumcleanup`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn cleanup(
-    info: *mut IndexVacuumInfo,
-    result: *mut IndexBulkDeleteResult,
-) -> *mut IndexBulkDeleteResult {
-    // SAFETY: core's arguments.
-    unsafe { vacuum::finish(info, result) }
-}
-
-struct Vacuum<'a> {
-    pages: &'a Pages,
-    gone: HashSet<Id>,
-    /// Nodes above the lowest layer: their layer, number, and the node below.
-    above: Vec<(u8, Id, Id)>,
-    /// The nodes of the lowest layer that there were at first.
-    lowest: Nodes,
-    /// Those of them that stood behind another one with the same vector.
-    chained: Nodes,
-    live: u64,
-}
-
-impl Vacuum<'_> {
-    fn run(mut self, is_gone: impl Fn(&Node) -> bool) -> Removed {
-        let nodes = self.pages.meta().nodes;
-        let rows = self.mark(nodes, is_gone);
-        if !self.gone.is_empty() {
-            // Who has begun to link a node before it was marked may still link to it.
-            settle(self.pages.index);
-            let nodes = self.pages.meta().nodes;
-            self.move_entry(nodes);
-            let is_own = |id: &Id| self.lowest.contains(*id) && !self.chained.contains(*id);
-            reach::mend(self.pages, (0..nodes).filter(is_own), &self.gone);
-            self.relink(nodes);
-            self.free();
+fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
+    let mut removed = Removed { rows: 0, live: 0 };
+    let [mut vacant, mut dead, mut upper, mut has_twin, mut is_twin] = std::array::from_fn(|_| NodeSet::new());
+    for (id, mut header) in headers(pages) {
+        if header.has_row() && is_gone(header.tid()) {
+            header = pages.edit_header(id, |header| header.with_state(State::Vacant));
+            removed.rows += 1;
         }
-        Removed { rows, live: self.live }
+        removed.live += u64::from(header.has_row());
+        match header.state() {
+            State::Vacant => _ = vacant.insert(id),
+            State::Dead => _ = dead.insert(id),
+            State::Live if header.level > 0 => _ = upper.insert(id),
+            State::Live | State::Free => {}
+        }
+        if header.is_linkable() && header.next_twin != NONE {
+            has_twin.insert(id);
+            is_twin.insert(header.next_twin);
+        }
     }
-
-    /// Numbers of the nodes on each page, by its first.
-    fn each(&self, nodes: u32) -> impl Iterator<Item = std::ops::Range<Id>> + use<> {
-        let step = self.pages.layout.nodes();
-        (0..nodes).step_by(step as usize).map(move |first| first..(first + step).min(nodes))
-    }
-
-    /// The nodes of a page that are not free.
-    fn on_page(&self, ids: std::ops::Range<Id>) -> Vec<(Id, State, Node)> {
+    let mut kept = NodeSet::new();
+    has_twin.iter().filter(|id| !is_twin.contains(*id)).for_each(|head| prune_chain(pages, head, &mut kept, &mut dead));
+    for id in vacant.iter() {
         vacuum::breathe();
-        let layout = &self.pages.layout;
-        read(self.pages.index, layout.node(ids.start).0, |page| {
-            let found = ids.map(|id| (id, layout.state(page, layout.node(id).1), layout.read(page, layout.node(id).1)));
-            found.filter(|(_, state, _)| *state != State::Free).collect()
-        })
+        // Decided under the page lock, because an insertion may just be adding a twin.
+        let retire = |header: Header| if header.next_twin == NONE { header.with_state(State::Dead) } else { header };
+        if pages.edit_header(id, retire).state() == State::Dead {
+            dead.insert(id);
+        }
     }
-
-    /// Marks the nodes of rows that are gone, and those above them; returns how many rows these were.
-    fn mark(&mut self, nodes: u32, is_gone: impl Fn(&Node) -> bool) -> u64 {
-        let mut rows = 0;
-        for ids in self.each(nodes) {
-            for (id, state, node) in self.on_page(ids) {
-                if node.level == 0 {
-                    self.lowest.insert(id);
-                }
-                if node.same != NONE {
-                    self.chained.insert(node.same);
-                }
-                if node.level > 0 && state == State::Dead {
-                    // Left behind by a VACUUM that did not come to its end.
-                    self.gone.insert(id);
-                } else if node.level > 0 {
-                    self.above.push((node.level, id, node.below));
-                } else if self.gone.contains(&id) {
-                    // Its row has been given to an earlier node, and stays.
-                    self.live += 1;
-                } else if state == State::Dead || is_gone(&node) {
-                    rows += 1;
-                    // What an earlier VACUUM has marked stays so: a row that was given to it would be lost.
-                    if state == State::Dead || !self.inherit(id, &node, &is_gone) {
-                        self.gone.insert(id);
-                    }
-                } else {
-                    self.live += 1;
-                }
-            }
-        }
-        self.above.sort_unstable();
-        for (_, id, below) in &self.above {
-            if self.gone.contains(below) {
-                self.gone.insert(*id);
-            }
-        }
-        for id in &self.gone {
-            let (page, at) = self.pages.layout.node(*id);
-            change(self.pages.index, [page], |[page]| self.pages.layout.set_state(page, at, State::Dead));
-        }
-        rows
+    if dead.is_empty() {
+        return removed;
     }
-
-    /// Gives the node of a row that is gone to another row with the same vector, whose own node goes instead. False if there is none.
-    fn inherit(&mut self, id: Id, node: &Node, is_gone: &impl Fn(&Node) -> bool) -> bool {
-        let mut next = node.same;
-        // A node that others have the same vector as is linked; those behind it have no links of their own.
-        while next != NONE {
-            let heir = self.pages.node(next);
-            if !self.gone.contains(&next) && self.pages.is_live(next) && !is_gone(&heir) {
-                self.pages.hand_over(next, id, heir.tid);
-                self.gone.insert(next);
-                return true;
-            }
-            next = heir.same;
-        }
-        false
+    retire_upper_nodes(pages, &upper, &mut dead);
+    repair(pages, &dead);
+    // An insertion that came across a dead node must not see its number reused.
+    wait_for_writers(pages.index);
+    for id in dead.iter().rev() {
+        vacuum::breathe();
+        pages.free(id);
     }
+    removed
+}
 
-    /// Lets searches begin at a node that stays, in the highest layer that has one.
-    fn move_entry(&self, nodes: u32) {
-        if !self.gone.contains(&self.pages.meta().entry) {
+/// Unlinks the twins behind `previous` that have no row. `kept` holds those from which on a chain is already pruned.
+fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut NodeSet) {
+    loop {
+        vacuum::breathe();
+        let id = pages.header(previous).next_twin;
+        if id == NONE || kept.contains(id) {
             return;
         }
-        let highest =
-            self.above.iter().rev().find(|(_, id, _)| !self.gone.contains(id)).map(|(level, id, _)| (*id, *level));
-        let lowest = || {
-            let live = |(id, _, node): &(Id, State, Node)| {
-                node.level == 0 && !node.links.is_empty() && !self.gone.contains(id)
-            };
-            let any = |(id, _, node): &(Id, State, Node)| node.level == 0 && !self.gone.contains(id);
-            let find = |fits: &dyn Fn(&(Id, State, Node)) -> bool| {
-                self.each(nodes).find_map(|ids| self.on_page(ids).into_iter().find(fits)).map(|(id, ..)| (id, 0))
-            };
-            find(&live).or_else(|| find(&any))
+        let successor = match pages.header(id).state() {
+            State::Live => {
+                kept.insert(id);
+                previous = id;
+                continue;
+            }
+            State::Free => NONE,
+            State::Vacant | State::Dead => {
+                dead.insert(id);
+                pages.edit_header(id, |header| header.with_state(State::Dead)).next_twin
+            }
         };
-        let (entry, level) = highest.or_else(lowest).unwrap_or((NONE, 0));
-        self.pages.change_meta(|meta| {
-            if self.gone.contains(&meta.entry) {
-                (meta.entry, meta.level) = (entry, level.min(MAX_LEVEL).into());
-            }
-        });
+        pages.edit_header(
+            previous,
+            |header| if header.next_twin == id { header.with_next_twin(successor) } else { header },
+        );
     }
+}
 
-    /// Links those who were linked to nodes that go to the neighbours of these.
-    fn relink(&self, nodes: u32) {
-        for ids in self.each(nodes) {
-            for (id, _, node) in self.on_page(ids) {
-                if self.gone.contains(&id) {
-                    continue;
-                }
-                if self.gone.contains(&node.same) {
-                    let next = self.staying(node.same);
-                    self.pages.edit(id, |node| node.same = next);
-                }
-                if !node.links.iter().any(|link| self.gone.contains(link)) {
-                    continue;
-                }
-                let (lost, kept): (Vec<Id>, Vec<Id>) = node.links.iter().partition(|link| self.gone.contains(link));
-                let behind: HashSet<Id> = lost
-                    .iter()
-                    .flat_map(|link| self.pages.links(*link))
-                    .filter(|link| !self.gone.contains(link))
-                    .collect();
-                let most = room(node.level, self.pages.m);
-                let best = relinked(self.pages, id, &kept, &behind.into_iter().collect::<Vec<_>>(), most);
-                // A link that stays may be the only one that leads to its node.
-                let links = kept.iter().chain(best.iter().filter(|link| !kept.contains(link)));
-                self.pages.set_links(id, &node, links.copied().take(most).collect());
-            }
-        }
-    }
-
-    /// The next one with the same vector that stays.
-    fn staying(&self, mut id: Id) -> Id {
-        while self.gone.contains(&id) {
-            id = self.pages.node(id).same;
-        }
-        id
-    }
-
-    /// Makes the numbers free for new nodes.
-    fn free(&self) {
-        for id in &self.gone {
-            vacuum::breathe();
-            let (page, at) = self.pages.layout.node(*id);
-            let mut behind = NONE;
-            // The metapage is locked first, as by who takes a number.
-            change(self.pages.index, [0, page], |[meta, page]| {
-                super::pages::with_meta(meta, |meta| behind = std::mem::replace(&mut meta.free, *id));
-                let node = Node { tid: Default::default(), level: 0, below: behind, same: NONE, links: Vec::new() };
-                self.pages.layout.write(page, at, &node);
-                self.pages.layout.set_state(page, at, State::Free);
-            });
+/// Marks the nodes above dead ones as dead.
+fn retire_upper_nodes(pages: &Pages, upper: &NodeSet, dead: &mut NodeSet) {
+    for id in upper.iter() {
+        vacuum::breathe();
+        if pages.root((id, pages.header(id).level)).is_none_or(|lowest| dead.contains(lowest)) {
+            pages.edit_header(id, |header| header.with_state(State::Dead));
+            dead.insert(id);
         }
     }
 }

@@ -1,0 +1,50 @@
+//! The part of a nearest-neighbour index scan that `hnsw` and `ivfflat` share.
+//!
+//! An access method implements [`Search`], which produces candidates in rounds. [`ranking`] turns them into rows sorted by
+//! exact distance, [`scan`] connects that to the executor, and [`cost`] describes it to the planner.
+
+mod cost;
+mod radius;
+mod ranking;
+mod scan;
+#[allow(dead_code)]
+pub mod settings;
+
+pub use crate::pg::index::include::{Filter, Include};
+pub use crate::pg::index::scan_node::{is_in_use, register_scans};
+pub use cost::{Effort, Work};
+pub use ranking::Candidate;
+pub use settings::Mode;
+
+use crate::pg::{Rel, index};
+use pgrx::pg_sys::{Datum, IndexAmRoutine};
+use pgrx::{AllocatedByRust, PgBox};
+
+/// A resumable search of one index for one query vector.
+pub trait Search: Sized {
+    /// # Safety
+    /// `query` must be a value of the indexed type, or `None` for NULL. The index must stay open while the search is used.
+    unsafe fn start(index: Rel, query: Option<Datum>) -> Self;
+
+    /// The access method's `iterative_scan` setting.
+    fn mode() -> Mode;
+
+    /// Appends the next round's candidates that pass `filter`; no row may appear twice. False if this was the last round.
+    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool;
+
+    /// The expected work with the current settings, for an index of `tuples` rows.
+    fn effort(index: Rel, tuples: f64) -> Effort;
+}
+
+/// An access method routine with the scan and cost callbacks filled in.
+pub fn routine<S: Search>() -> PgBox<IndexAmRoutine, AllocatedByRust> {
+    let mut routine = index::ordering_routine();
+    routine.amcaninclude = true;
+    routine.amvacuumcleanup = Some(super::indexed::cleanup);
+    routine.amcostestimate = Some(cost::estimate::<S>);
+    routine.ambeginscan = Some(scan::begin::<S>);
+    routine.amrescan = Some(scan::rescan::<S>);
+    routine.amgettuple = Some(scan::next::<S>);
+    routine.amendscan = Some(scan::end::<S>);
+    routine
+}

@@ -1,0 +1,174 @@
+//! Exact reranking: turns rounds of candidates into batches of sorted rows.
+//!
+//! The first batch is as large as the query's LIMIT, and no row is returned before its batch is full. A near row that
+//! turns up in a late round therefore still takes its proper place.
+
+use super::Mode;
+use crate::ann::indexed::Tid;
+use std::cmp::{Ordering, Reverse};
+use std::collections::BinaryHeap;
+
+/// Size of the first batch of a scan without LIMIT that need not be complete.
+const DEFAULT_BATCH: usize = 16;
+
+/// A row, with a lower bound of the distance operator's result.
+#[derive(Debug, Clone, Copy)]
+pub struct Candidate {
+    pub bound: f64,
+    pub tid: Tid,
+}
+
+impl Ord for Candidate {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.bound.total_cmp(&other.bound).then_with(|| self.tid.cmp(&other.tid))
+    }
+}
+
+impl PartialOrd for Candidate {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Candidate {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Candidate {}
+
+/// The index and its table.
+pub trait Source {
+    /// See [`super::Search::advance`].
+    fn advance(&mut self, out: &mut Vec<Candidate>) -> bool;
+    /// The exact distance; `None` if the row is invisible or fails the scan's quals.
+    fn distance(&mut self, tid: Tid) -> Option<f64>;
+}
+
+pub struct Ranking {
+    mode: Mode,
+    /// Rows beyond this distance fail the scan's quals.
+    radius: f64,
+    batch_size: usize,
+    pending: BinaryHeap<Reverse<Candidate>>,
+    /// The rest of the current batch, with exact distances.
+    batch: std::vec::IntoIter<Candidate>,
+    last_distance: f64,
+    has_more_rounds: bool,
+}
+
+impl Ranking {
+    pub fn new(mode: Mode, limit: Option<usize>, radius: f64) -> Self {
+        Self {
+            mode,
+            radius,
+            batch_size: limit.unwrap_or(if mode == Mode::Complete { usize::MAX } else { DEFAULT_BATCH }).max(1),
+            pending: BinaryHeap::new(),
+            batch: Vec::new().into_iter(),
+            last_distance: f64::NEG_INFINITY,
+            has_more_rounds: true,
+        }
+    }
+
+    pub fn next(&mut self, source: &mut impl Source) -> Option<Tid> {
+        if self.batch.as_slice().is_empty() {
+            self.batch = self.next_batch(source).into_iter();
+            self.batch_size = self.batch_size.saturating_mul(2);
+        }
+        let row = self.batch.next()?;
+        self.last_distance = row.bound;
+        Some(row.tid)
+    }
+
+    fn next_batch(&mut self, source: &mut impl Source) -> Vec<Candidate> {
+        let mut best = BinaryHeap::<Candidate>::new();
+        let mut displaced = Vec::new();
+        let mut has_improved = false;
+        loop {
+            let cutoff = best.peek().filter(|_| best.len() == self.batch_size).map(|worst| worst.bound);
+            let is_within = |distance: f64| cutoff.is_none_or(|cutoff| distance.total_cmp(&cutoff).is_lt());
+            let Some(&Reverse(Candidate { bound, tid })) = self.pending.peek() else {
+                // No candidate was too far to matter, so the next round may have better ones.
+                if !self.has_more_rounds || (cutoff.is_some() && !has_improved) {
+                    break;
+                }
+                self.next_round(source);
+                has_improved = false;
+                continue;
+            };
+            if !is_within(bound) {
+                break;
+            }
+            self.pending.pop();
+            let Some(distance) = source.distance(tid) else { continue };
+            // PostgreSQL sorts every NaN last, and -0 with 0.
+            let distance = if distance.is_nan() { f64::NAN.abs() } else { distance + 0.0 };
+            if self.mode != Mode::RelaxedOrder && distance.total_cmp(&self.last_distance).is_lt() {
+                continue;
+            }
+            has_improved |= is_within(distance);
+            best.push(Candidate { bound: distance, tid });
+            if best.len() > self.batch_size {
+                displaced.extend(best.pop().map(Reverse));
+            }
+        }
+        self.pending.extend(displaced);
+        best.into_sorted_vec()
+    }
+
+    fn next_round(&mut self, source: &mut impl Source) {
+        let mut round = Vec::new();
+        self.has_more_rounds = source.advance(&mut round) && self.mode != Mode::Off;
+        let found = round.len();
+        round.retain_mut(|candidate| {
+            // An estimate that overflowed bounds nothing.
+            if !candidate.bound.is_finite() {
+                candidate.bound = f64::NEG_INFINITY;
+            }
+            candidate.bound <= self.radius
+        });
+        self.has_more_rounds &= found == 0 || !round.is_empty() || self.batch_size == usize::MAX;
+        self.pending = round.into_iter().map(Reverse).collect();
+    }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    /// Rounds of rows whose block number is their distance. Odd rows fail the quals.
+    struct Rounds(Vec<Vec<u32>>);
+
+    impl Source for Rounds {
+        fn advance(&mut self, out: &mut Vec<Candidate>) -> bool {
+            let candidate = |block| Candidate { bound: f64::from(block) - 0.5, tid: Tid { block, offset: 1 } };
+            out.extend(self.0.remove(0).into_iter().map(candidate));
+            !self.0.is_empty()
+        }
+
+        fn distance(&mut self, tid: Tid) -> Option<f64> {
+            tid.block.is_multiple_of(2).then_some(tid.block.into())
+        }
+    }
+
+    fn rows(mode: Mode, limit: Option<usize>, radius: f64) -> Vec<u32> {
+        let mut source = Rounds(vec![vec![8, 4, 5], vec![21, 20], vec![2, 30]]);
+        let mut ranking = Ranking::new(mode, limit, radius);
+        std::iter::from_fn(|| ranking.next(&mut source)).map(|tid| tid.block).collect()
+    }
+
+    #[test]
+    fn late_rows_follow_the_mode() {
+        assert_eq!(rows(Mode::Complete, None, f64::INFINITY), [2, 4, 8, 20, 30]);
+        assert_eq!(rows(Mode::Complete, Some(4), f64::INFINITY), [2, 4, 8, 20, 30]);
+        assert_eq!(rows(Mode::StrictOrder, Some(1), f64::INFINITY), [4, 8, 20, 30]);
+        assert_eq!(rows(Mode::RelaxedOrder, Some(1), f64::INFINITY), [4, 8, 20, 2, 30]);
+        assert_eq!(rows(Mode::Off, Some(4), f64::INFINITY), [4, 8]);
+    }
+
+    #[test]
+    fn a_round_outside_the_radius_ends_the_scan() {
+        assert_eq!(rows(Mode::Complete, Some(4), 10.0), [4, 8]);
+    }
+}

@@ -1,0 +1,217 @@
+//! Gives an ordered index scan access to its executor node, and so to the query's quals and LIMIT.
+//!
+//! The index access method API passes neither. Nodes are registered after `ExecutorStart`, under the address of the ORDER BY
+//! keys that they later pass to `amrescan`.
+
+use crate::pg::memory::ContextOwned;
+use crate::pg::node::NodeRef;
+use crate::pg::{Rel, compat};
+use pgrx::pg_sys::{
+    self, ExprContext, ExprState, IndexScanState, LimitState, NodeTag, PlanState, ScanKey, TupleTableSlot,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
+use std::ptr::null_mut;
+
+thread_local! {
+    static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
+    /// Without a destructor, because memory contexts may be reset while the process exits.
+    static NODES: RefCell<ManuallyDrop<BTreeMap<ScanKey, ScanNode>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
+}
+
+pub(super) fn note_use() {
+    IS_IN_USE.set(true);
+}
+
+/// Whether this process has opened a vector index.
+#[inline]
+pub fn is_in_use() -> bool {
+    IS_IN_USE.get()
+}
+
+/// Removes a node from the registry when its query's memory is freed.
+struct Registration(ScanKey);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        NODES.with_borrow_mut(|nodes| nodes.remove(&self.0));
+    }
+}
+
+/// Registers the ordered index scans of a query.
+///
+/// # Safety
+/// `ExecutorStart` must have completed for `query`.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
+    // SAFETY: the walk passes initialised nodes, whose tags give their types.
+    unsafe {
+        compat::visit_plan_states((*query).planstate, |node| match (*node).type_ {
+            NodeTag::T_LimitState => register((*node).lefttree, node.cast()),
+            NodeTag::T_IndexScanState => register(node, null_mut()),
+            _ => {}
+        });
+    }
+}
+
+/// Registers the scans whose rows are streamed through `node`.
+///
+/// # Safety
+/// Both arguments must be null or initialised nodes of one query.
+unsafe fn register(node: *mut PlanState, limit: *mut LimitState) {
+    crate::pg::stack::check_depth();
+    // SAFETY: the tag gives the node's type, and its arrays of children have the stated lengths.
+    unsafe {
+        let Some(state) = node.as_ref() else { return };
+        let each =
+            |nodes: *mut *mut PlanState, count: i32| (0..count as usize).for_each(|n| register(*nodes.add(n), limit));
+        match state.type_ {
+            NodeTag::T_IndexScanState if (*node.cast::<IndexScanState>()).iss_NumOrderByKeys > 0 => {
+                let keys = (*node.cast::<IndexScanState>()).iss_OrderByKeys;
+                if ScanNode::find(keys).is_none_or(|known| known.limit.is_null()) {
+                    ContextOwned::bind_to((*state.state).es_query_cxt, Registration(keys));
+                    NODES.with_borrow_mut(|nodes| nodes.insert(keys, ScanNode { state: node.cast(), limit }));
+                }
+            }
+            NodeTag::T_SortState | NodeTag::T_LimitState => {}
+            NodeTag::T_AggState
+                if (*node.cast::<pg_sys::AggState>()).aggstrategy != pg_sys::AggStrategy::AGG_SORTED => {}
+            NodeTag::T_AppendState => {
+                let append = &*node.cast::<pg_sys::AppendState>();
+                each(append.appendplans, append.as_nplans);
+            }
+            NodeTag::T_MergeAppendState => {
+                let append = &*node.cast::<pg_sys::MergeAppendState>();
+                each(append.mergeplans, append.ms_nplans);
+            }
+            NodeTag::T_SubqueryScanState => register((*node.cast::<pg_sys::SubqueryScanState>()).subplan, limit),
+            NodeTag::T_CustomScanState => {
+                let children = compat::pointers((*node.cast::<pg_sys::CustomScanState>()).custom_ps);
+                children.into_iter().chain([state.lefttree]).for_each(|child| register(child, limit));
+            }
+            _ => register(state.lefttree, limit),
+        }
+    }
+}
+
+/// Whether evaluating an expression more often than the executor would has no effect.
+pub(super) fn is_repeatable(expression: NodeRef) -> bool {
+    !expression.is_volatile() && !expression.contains(&mut |node| node.tag() == NodeTag::T_SubPlan)
+}
+
+/// An Index Scan node, and the Limit node that consumes its rows, if any.
+///
+/// Invariant: both belong to a running query that outlives this handle and everything created from it.
+#[derive(Clone, Copy)]
+pub struct ScanNode {
+    state: *mut IndexScanState,
+    limit: *mut LimitState,
+}
+
+impl ScanNode {
+    /// The node that owns these ORDER BY keys.
+    ///
+    /// # Safety
+    /// The result must not be used after that node has ended.
+    pub unsafe fn find(orders: ScanKey) -> Option<Self> {
+        NODES.with_borrow(|nodes| nodes.get(&orders).copied())
+    }
+
+    pub(super) fn scan(&self) -> &pg_sys::ScanState {
+        // SAFETY: the query is running, and the executor does not change the node during a call to the index.
+        unsafe { &(*self.state).ss }
+    }
+
+    pub(super) fn index(self) -> Rel {
+        // SAFETY: a running node keeps its index open.
+        unsafe { Rel::new((*self.state).iss_RelationDesc) }
+    }
+
+    /// LIMIT plus OFFSET. Valid once the node has been asked for a row.
+    pub fn limit(self) -> Option<usize> {
+        // SAFETY: null, or a node of the running query.
+        let limit = unsafe { self.limit.as_ref() }.filter(|limit| !limit.noCount)?;
+        usize::try_from(limit.count.saturating_add(limit.offset)).ok()
+    }
+
+    /// The filter conditions, in evaluation order.
+    pub fn quals(self) -> Vec<NodeRef> {
+        // SAFETY: the plan outlives the query.
+        unsafe { NodeRef::members((*self.scan().ps.plan).qual) }
+    }
+
+    /// The distance expression.
+    pub fn order_by(self) -> Option<NodeRef> {
+        // SAFETY: the plan of an `IndexScanState` is an `IndexScan`, and outlives the query.
+        unsafe { NodeRef::members((*self.scan().ps.plan.cast::<pg_sys::IndexScan>()).indexorderbyorig) }
+            .first()
+            .copied()
+    }
+
+    /// Compiles part of the quals, if its value cannot change between rescans.
+    pub fn constant(self, expression: NodeRef) -> Option<Expression> {
+        (!expression.has_columns() && is_repeatable(expression)).then(|| self.compile(expression))
+    }
+
+    /// Compiles part of the quals that has no subplans.
+    pub(super) fn compile(self, expression: NodeRef) -> Expression {
+        let context = self.scan().ps.ps_ExprContext;
+        // SAFETY: allocates in the query's memory. Without a parent node, the result accepts any kind of slot.
+        let state = unsafe {
+            pgrx::PgMemoryContexts::For((*context).ecxt_per_query_memory)
+                .switch_to(|_| pg_sys::ExecInitExpr(expression.raw(), null_mut()))
+        };
+        Expression { state, context, result_type: expression.result_type() }
+    }
+
+    /// Adds to "Rows Removed by Filter" in EXPLAIN ANALYZE.
+    pub(super) fn count_filtered(self) {
+        // SAFETY: null, or the counters of the running node.
+        if let Some(counters) = unsafe { self.scan().ps.instrument.as_mut() } {
+            counters.nfiltered1 += 1.0;
+        }
+    }
+}
+
+/// A compiled expression of a [`ScanNode`], whose invariant it shares.
+pub struct Expression {
+    state: *mut ExprState,
+    context: *mut ExprContext,
+    result_type: pg_sys::Oid,
+}
+
+impl Expression {
+    /// The value of a floating-point expression from [`ScanNode::constant`].
+    pub fn float(&self) -> Option<f64> {
+        // SAFETY: the expression refers to no column.
+        let bits = unsafe { self.evaluate(null_mut()) }?.value();
+        match self.result_type {
+            pg_sys::FLOAT8OID => Some(f64::from_bits(bits as u64)),
+            pg_sys::FLOAT4OID => Some(f32::from_bits(bits as u32).into()),
+            _ => None,
+        }
+    }
+
+    /// # Safety
+    /// `row` must hold the columns that the condition refers to.
+    pub(super) unsafe fn holds(&self, row: *mut TupleTableSlot) -> bool {
+        // SAFETY: `evaluate` has the same requirement.
+        unsafe { self.evaluate(row) }.is_some_and(|result| result.value() != 0)
+    }
+
+    /// # Safety
+    /// `row` must hold the columns that the expression refers to.
+    unsafe fn evaluate(&self, row: *mut TupleTableSlot) -> Option<pg_sys::Datum> {
+        // SAFETY: while the node waits for the index, its per-tuple memory is unused; it sets the scan tuple for every row.
+        unsafe {
+            if !(*(*self.context).ecxt_per_tuple_memory).isReset {
+                pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory);
+            }
+            (*self.context).ecxt_scantuple = row;
+            let mut is_null = false;
+            let value = pg_sys::ExecEvalExprSwitchContext(self.state, self.context, &mut is_null);
+            (!is_null).then_some(value)
+        }
+    }
+}
