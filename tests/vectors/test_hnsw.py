@@ -83,7 +83,8 @@ def test_parallel_build_beyond_maintenance_work_mem(db, option):
     names = [f"c{number}" for number in range(12)]
     # Wide INCLUDE columns fill the memory with few rows.
     create(db, "".join(f"''::name AS {name}, " for name in names) + vector(f"id % {rows - 100}", 6), rows)
-    ok(db, "ALTER TABLE items SET (parallel_workers = 2); SET max_parallel_maintenance_workers = 2; SET maintenance_work_mem = '1MB'; SET client_min_messages = debug1")
+    ok(db, "ALTER TABLE items SET (parallel_workers = 2); SET max_parallel_maintenance_workers = 2")
+    ok(db, "SET maintenance_work_mem = '1MB'; SET client_min_messages = debug1")
     outcome = perform(db, f"CREATE INDEX {option} ON items USING hnsw (v vector_l2_ops) INCLUDE ({', '.join(names)}) {SMALL}")
     assert outcome.error is None, outcome
     assert any("does not fit into maintenance_work_mem" in notice for notice in outcome.notices), outcome

@@ -48,8 +48,8 @@ def test_include_filters(db, kind, method):
     create(db, kind, """, nullif(id % 7 - 3, 0)::int2 AS small, repeat('x', id % 60) AS name, (id % 9)::numeric AS price, md5((id % 5)::text)::uuid AS tenant,
         id % 2 = 0 AS even, (enum_range(NULL::mood))[id % 2 + 1] AS mood""", "INCLUDE (tag, small, name, price, tenant, even, mood)", rows=600, method=method)
     ok(db, f"{FORCE_INDEX}; UPDATE items SET tag = 7, name = repeat('y', 5000) WHERE id % 97 = 0; DELETE FROM items WHERE tag = 0")
-    for condition in ("tag = 7", "tag IN (1, 2) OR small IS NULL", "small < 0 AND id > 100", "name = 'xxx'", "name > repeat('x', 38)", "price <= 1.5", "NOT even",
-                      "tenant = md5('3')::uuid", "mood = 'glad'", "tag = (SELECT 8)", "100 / tag = 4", "tag = 3 OR id = 4"):
+    for condition in ("tag = 7", "tag IN (1, 2) OR small IS NULL", "small < 0 AND id > 100", "name = 'xxx'", "name > repeat('x', 38)", "price <= 1.5",
+                      "NOT even", "tenant = md5('3')::uuid", "mood = 'glad'", "tag = (SELECT 8)", "100 / tag = 4", "tag = 3 OR id = 4"):
         assert compare(db, DISTANCE, condition, "ALL") == 1, condition
     assert ok(db, f"""SELECT count(*) FILTER (WHERE tag = t) FROM generate_series(1, 5) t,
         LATERAL (SELECT tag FROM items WHERE tag = t ORDER BY {DISTANCE} LIMIT 3) s""") == [("15",)]
@@ -112,7 +112,8 @@ def test_toasted_vectors_use_the_index(db, kind):
 def test_partitions_and_joins_stop_early(db, kind):
     ok(db, f"""CREATE TABLE items (id int, v vector(6)) PARTITION BY RANGE (id); CREATE TABLE empty PARTITION OF items FOR VALUES FROM (-9) TO (0);
         CREATE TABLE low PARTITION OF items FOR VALUES FROM (0) TO (700); CREATE TABLE high PARTITION OF items DEFAULT;
-        INSERT INTO items SELECT id, {vector('id', 6)} FROM generate_series(1, {ROWS}) id; CREATE TABLE names AS SELECT id FROM items; CREATE INDEX ON names (id);
+        INSERT INTO items SELECT id, {vector('id', 6)} FROM generate_series(1, {ROWS}) id;
+        CREATE TABLE names AS SELECT id FROM items; CREATE INDEX ON names (id);
         CREATE INDEX ON items USING {kind} (v vector_l2_ops) WITH ({OPTIONS[kind]}); ANALYZE; {FORCE_INDEX}""")
     everything = blocks(db, f"SELECT id FROM items ORDER BY {DISTANCE}")
     for table in ("items", "items JOIN names USING (id)"):

@@ -115,7 +115,7 @@ impl Codec {
     }
 
     /// The estimated distance between two codes.
-    #[inline]
+    #[inline(always)]
     pub fn between(&self, a: &[u8], b: &[u8]) -> f32 {
         match self {
             Self::Exact(space) => exact_distance(*space, a, b),
@@ -131,7 +131,7 @@ impl Codec {
 
 impl Query {
     /// The estimated distance, on the scale of [`Codec::between`].
-    #[inline]
+    #[inline(always)]
     pub fn distance(&self, code: &[u8]) -> f32 {
         match self {
             Self::Exact(space, query) => exact_distance(*space, query, code),
@@ -166,7 +166,6 @@ impl Query {
     }
 }
 
-#[inline]
 fn exact_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
     if space.metric == Metric::Cosine { Space { metric: Metric::L2, ..space } } else { space }.part(a, b)
 }

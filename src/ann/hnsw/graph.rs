@@ -10,6 +10,8 @@ pub type Id = u32;
 pub const NONE: Id = Id::MAX;
 pub const MAX_NODES: u32 = 1 << 31;
 pub const MAX_LEVEL: u8 = 15;
+/// The CPU's own prefetcher follows longer codes.
+pub const PREFETCH_BYTES: usize = 512;
 
 /// The node at which searches start, and its layer.
 pub type Entry = (Id, u8);

@@ -4,7 +4,7 @@
 //! read without a lock, and replaced under a spinlock per node.
 
 use super::codec::Codec;
-use super::graph::{Entry, Graph, Id, MAX_NODES, NONE};
+use super::graph::{Entry, Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
 use super::linking;
 use crate::simd::prefetch;
 use std::sync::atomic::AtomicU32;
@@ -148,7 +148,11 @@ impl Graph for Memory<'_> {
     #[inline]
     fn read_codes(&self, ids: &[Id], mut visit: impl FnMut(Id, &[u8])) {
         let bytes = self.codec.bytes();
-        ids.iter().for_each(|id| prefetch(&self.row(*id)[..bytes.min(512)]));
+        ids.iter().for_each(|id| {
+            let code = &self.row(*id)[..bytes.min(PREFETCH_BYTES)];
+            prefetch(code);
+            prefetch(&code[code.len() - 1..]);
+        });
         ids.iter().for_each(|id| visit(*id, &self.row(*id)[..bytes]));
     }
 

@@ -1,7 +1,7 @@
 //! The graph on the pages of an index. Where two pages are locked at once, the lower block is locked first.
 
 use super::codec::Codec;
-use super::graph::{Graph, Id, MAX_NODES, NONE};
+use super::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
 use super::layout::{Header, LINK_COUNT, Layout, Meta, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
 use crate::ann::space::{Metric, Space, is_sparse};
@@ -10,9 +10,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::index_pages::{Patch, extend, patch_pages, prefetch, read};
 use bytemuck::bytes_of;
 use std::ops::Range;
-
-/// The CPU's own prefetcher follows longer codes.
-const PREFETCH_BYTES: usize = 512;
 
 /// An open index.
 pub struct Pages {
