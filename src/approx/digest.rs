@@ -1,177 +1,234 @@
-//! A sketch of a distribution: a t-digest, of which `tdigest` does the work, with stored bytes of our own.
+//! A t-digest with the conventions of `percentile_cont`, and its stored format.
 //!
-//! The bytes: version, size, numbers of -Infinity, Infinity and NaN, sum, least and greatest value, then mean and weight of each centroid.
+//! The format: version, size, the counts of -Infinity, Infinity and NaN, sum, minimum and maximum, then the mean and weight of each
+//! centroid. From version 2 on, a negative weight marks a centroid of equal values.
 
 use super::bytes::{Input, Malformed};
-use tdigest::{Centroid, TDigest};
+use super::centroids::{self, Centroid};
 
-/// Centroids that a digest has at most; ranks are then right to about half a percent in the middle, and better at the ends.
+/// The maximum number of centroids. It gives a rank error below 0.5 % in the middle, and less in the tails.
 pub const DEFAULT_SIZE: u32 = 200;
 pub const SIZES: std::ops::RangeInclusive<u32> = 10..=10_000;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// Values that are buffered for each centroid before they are sorted and merged.
+const BUFFER_FACTOR: usize = 10;
 
-/// The distribution of values that were added. Those that are no finite numbers are counted beside it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Digest {
-    finite: TDigest,
     size: u32,
-    /// -Infinity, Infinity and NaN, which PostgreSQL sorts last.
-    below: u64,
-    above: u64,
-    nan: u64,
+    centroids: Vec<Centroid>,
+    /// Count, sum, minimum and maximum of the values in the centroids, which are finite.
+    weight: f64,
+    sum: f64,
+    min: f64,
+    max: f64,
+    /// Finite values as [`sortable`] integers.
+    buffer: Vec<i64>,
+    /// Counts of -Infinity, Infinity and NaN, which PostgreSQL sorts last.
+    nonfinite: [u64; 3],
+    /// A compressed version 1 digest returns the percentiles that it always has, until it is merged.
+    keeps_old_estimates: bool,
+}
+
+/// Converts between the bits of a double and an integer with the same order, in both directions.
+fn sortable(bits: i64) -> i64 {
+    bits ^ (bits >> 63 & i64::MAX)
+}
+
+fn interpolate(low: f64, high: f64, share: f64) -> f64 {
+    match high - low {
+        _ if share == 0.0 => low,
+        distance if distance.is_finite() => (low + distance * share).min(high),
+        _ => low * (1.0 - share) + high * share,
+    }
 }
 
 impl Digest {
-    /// `size` has to be one of [`SIZES`].
+    /// `size` must be one of [`SIZES`].
     pub fn new(size: u32) -> Self {
-        Self { finite: TDigest::new_with_size(size as usize), size, below: 0, above: 0, nan: 0 }
+        Self { size, ..Self::default() }
+    }
+
+    /// Allocated bytes.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        self.buffer.capacity() * size_of::<i64>() + self.centroids.capacity() * size_of::<Centroid>()
     }
 
     #[inline]
     pub fn add(&mut self, value: f64) {
-        if value.is_finite() {
-            self.finite.push(value);
-        } else if value.is_nan() {
-            self.nan += 1;
-        } else if value > 0.0 {
-            self.above += 1;
-        } else {
-            self.below += 1;
+        if !value.is_finite() {
+            self.nonfinite[if value.is_nan() { 2 } else { usize::from(value > 0.0) }] += 1;
+            return;
+        }
+        self.buffer.push(sortable(value.to_bits() as i64));
+        if self.buffer.len() >= self.size as usize * BUFFER_FACTOR {
+            self.flush();
         }
     }
 
-    /// Adds the values of another digest; the size stays.
-    pub fn merge(&mut self, other: &Self) {
-        let mut other = other.clone();
-        self.finite.flush();
-        other.finite.flush();
-        if self.finite.is_empty() {
-            let digest = &other.finite;
-            self.finite = TDigest::new(
-                digest.centroids().to_vec(),
-                digest.sum(),
-                digest.count(),
-                digest.max(),
-                digest.min(),
-                self.size as usize,
-            );
-        } else if !other.finite.is_empty() {
-            let mine = std::mem::replace(&mut self.finite, TDigest::new_with_size(self.size as usize));
-            self.finite = TDigest::merge_digests(vec![mine, other.finite]);
+    fn flush(&mut self) {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.sort_unstable();
+        let values = buffer.iter().map(|key| f64::from_bits(sortable(*key) as u64));
+        if let Some(range) = values.clone().next().zip(values.clone().next_back()) {
+            self.sum += values.clone().sum::<f64>();
+            self.absorb(values.map(|mean| Centroid { mean, weight: 1.0, is_exact: true }), buffer.len() as f64, range);
         }
-        self.below += other.below;
-        self.above += other.above;
-        self.nan += other.nan;
+        buffer.clear();
+        self.buffer = buffer;
+    }
+
+    fn absorb(&mut self, sorted: impl ExactSizeIterator<Item = Centroid>, weight: f64, (min, max): (f64, f64)) {
+        (self.min, self.max) =
+            if self.centroids.is_empty() { (min, max) } else { (self.min.min(min), self.max.max(max)) };
+        self.weight += weight;
+        self.centroids = centroids::merge(&self.centroids, sorted, self.weight, self.size as usize);
+        self.keeps_old_estimates = false;
+    }
+
+    /// The result has the larger of the two sizes.
+    pub fn merge(&mut self, mut other: Self) {
+        self.size = self.size.max(other.size);
+        other.flush();
+        self.sum += other.sum;
+        self.nonfinite.iter_mut().zip(other.nonfinite).for_each(|(ours, theirs)| *ours = ours.saturating_add(theirs));
+        if !other.centroids.is_empty() {
+            self.absorb(other.centroids.into_iter(), other.weight, (other.min, other.max));
+        }
     }
 
     pub fn count(&self) -> u64 {
-        self.finite.count() as u64 + self.below + self.above + self.nan
+        self.nonfinite.into_iter().chain([self.buffer.len() as u64]).fold(self.weight as u64, u64::saturating_add)
     }
 
-    /// The value below which a fraction of all lies; `None` if there are none.
+    /// The corners of the piecewise linear function from a finite value's position, counted from 0, to the value.
+    fn corners(&self) -> impl Iterator<Item = (f64, f64)> + Clone {
+        let inner = self.centroids.iter().scan(0.0, |before, centroid| {
+            let (first, last) = (*before, *before + centroid.weight - 1.0);
+            *before += centroid.weight;
+            let positions = if centroid.is_exact { [first, last] } else { [f64::midpoint(first, last); 2] };
+            Some(positions.map(|position| (position, centroid.mean)))
+        });
+        [(0.0, self.min)].into_iter().chain(inner.flatten()).chain([(self.weight - 1.0, self.max)])
+    }
+
+    fn segments(&self) -> impl Iterator<Item = ((f64, f64), (f64, f64))> {
+        self.corners().zip(self.corners().skip(1))
+    }
+
+    /// The value at a whole position among all values.
+    fn value_at(&self, position: f64) -> f64 {
+        match position - self.nonfinite[0] as f64 {
+            ..0.0 => f64::NEG_INFINITY,
+            at if at >= self.weight + self.nonfinite[1] as f64 => f64::NAN,
+            at if at >= self.weight => f64::INFINITY,
+            0.0 => self.min,
+            at => match self.segments().find(|(_, end)| end.0 > at) {
+                Some((start, end)) => interpolate(start.1, end.1, (at - start.0) / (end.0 - start.0)),
+                None => self.max,
+            },
+        }
+    }
+
+    /// Estimates `percentile_cont`; `None` without values.
     pub fn quantile(&mut self, fraction: f64) -> Option<f64> {
-        self.finite.flush();
-        let finite = self.finite.count();
-        let rank = fraction * self.count() as f64;
-        let mut end = 0.0;
-        let mut last = None;
-        for (count, value) in [
-            (self.below as f64, f64::NEG_INFINITY),
-            (finite, 0.0),
-            (self.above as f64, f64::INFINITY),
-            (self.nan as f64, f64::NAN),
-        ] {
-            if count == 0.0 {
-                continue;
-            }
-            let start = end;
-            end += count;
-            last = match value {
-                0.0 => self.finite.estimate_quantile(((rank - start) / count).clamp(0.0, 1.0)),
-                _ => Some(value),
-            };
-            if rank < end {
-                break;
-            }
+        self.flush();
+        if self.keeps_old_estimates {
+            let centroids = self.centroids.iter().map(|one| tdigest::Centroid::new(one.mean, one.weight)).collect();
+            return tdigest::TDigest::new(
+                centroids,
+                self.sum,
+                self.weight,
+                Some(self.max),
+                Some(self.min),
+                self.size as usize,
+            )
+            .estimate_quantile(fraction);
         }
-        last
+        let position = fraction * self.count().checked_sub(1)? as f64;
+        Some(interpolate(self.value_at(position.floor()), self.value_at(position.ceil()), position.fract()))
     }
 
-    /// The fraction of all values that lie below one; `None` if there are none.
+    /// The fraction of values that are less than this one; `None` without values.
     pub fn rank(&mut self, value: f64) -> Option<f64> {
-        self.finite.flush();
-        let all = self.count() as f64;
-        if all == 0.0 {
-            return None;
-        }
-        let finite = self.finite.count();
+        self.flush();
+        let (all, [lowest, _, nan]) = (self.count() as f64, self.nonfinite.map(|count| count as f64));
         let below = match value {
-            value if value.is_nan() => all - self.nan as f64,
-            f64::INFINITY => self.below as f64 + finite,
             f64::NEG_INFINITY => 0.0,
-            value => self.below as f64 + self.finite.estimate_rank(value).unwrap_or(0.0) * finite,
+            _ if value.is_nan() => all - nan,
+            _ if value <= self.min => lowest,
+            _ => {
+                let segment = self.segments().find(|(_, end)| end.1 >= value);
+                lowest
+                    + segment.map_or(self.weight, |(start, end)| {
+                        // Halves cannot overflow.
+                        let share = (value / 2.0 - start.1 / 2.0) / (end.1 / 2.0 - start.1 / 2.0);
+                        interpolate(start.0, end.0, share).ceil().max(start.0.floor() + 1.0)
+                    })
+            }
         };
-        Some(below / all)
+        (all > 0.0).then(|| below / all)
     }
 
-    /// The average, as PostgreSQL's `avg` gives it.
-    pub fn mean(&self) -> Option<f64> {
-        match (self.below, self.above, self.nan) {
-            (0, 0, 0) => self.finite.mean(),
-            (0, _, 0) => Some(f64::INFINITY),
-            (_, 0, 0) => Some(f64::NEG_INFINITY),
+    /// The same as `avg`.
+    pub fn mean(&mut self) -> Option<f64> {
+        self.flush();
+        match self.nonfinite {
+            [0, 0, 0] => (self.weight > 0.0).then(|| self.sum / self.weight),
+            [0, _, 0] => Some(f64::INFINITY),
+            [_, 0, 0] => Some(f64::NEG_INFINITY),
             _ => Some(f64::NAN),
         }
     }
 
     pub fn stored(&mut self) -> Vec<u8> {
-        self.finite.flush();
-        let digest = &self.finite;
+        self.flush();
         let mut bytes = vec![VERSION];
         bytes.extend(self.size.to_le_bytes());
-        bytes.extend([self.below, self.above, self.nan].iter().flat_map(|count| count.to_le_bytes()));
-        let ends = [digest.sum(), digest.min().unwrap_or(0.0), digest.max().unwrap_or(0.0)];
-        let centroids = digest.centroids().iter().flat_map(|centroid| [centroid.mean(), centroid.weight()]);
-        bytes.extend(ends.into_iter().chain(centroids).flat_map(f64::to_le_bytes));
+        bytes.extend(self.nonfinite.into_iter().flat_map(u64::to_le_bytes));
+        let centroids =
+            self.centroids.iter().flat_map(|one| [one.mean, if one.is_exact { -one.weight } else { one.weight }]);
+        bytes.extend([self.sum, self.min, self.max].into_iter().chain(centroids).flat_map(f64::to_le_bytes));
         bytes
     }
 
-    /// Reads what [`Digest::stored`] has written; any other bytes are an error.
+    /// Reads and validates any version of the stored format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
-        if input.take()? != [VERSION] {
-            return Err(Malformed("it was written by a later version"));
-        }
+        let [version @ 1..=VERSION] = input.take()? else { return Err(Malformed("it was written by a later version")) };
         let size = u32::from_le_bytes(input.take()?);
-        let (below, above, nan) = (input.u64()?, input.u64()?, input.u64()?);
+        let nonfinite = [input.u64()?, input.u64()?, input.u64()?];
         let (sum, min, max) = (input.f64()?, input.f64()?, input.f64()?);
-        let wrong = Malformed("its numbers cannot be those of a digest");
+        // After merging digests of different sizes, version 1 could store too small a size.
+        let size = size.max((input.0.len() / 16) as u32);
         if !SIZES.contains(&size)
-            || [below, above, nan].iter().any(|count| *count > 1 << 60)
-            || sum.is_nan()
-            || input.0.len() > 16 * size as usize
+            || !min.is_finite()
+            || !max.is_finite()
+            || nonfinite.iter().any(|count| *count > 1 << 60)
         {
-            return Err(wrong);
+            return Err(Malformed("its header is invalid"));
         }
-        let mut centroids = Vec::with_capacity(input.0.len() / 16);
-        let (mut count, mut least) = (0.0, min);
+        let mut digest = Self { nonfinite, sum, min, max, ..Self::new(size) };
         while !input.0.is_empty() {
             let (mean, weight) = (input.f64()?, input.f64()?);
-            if !(least..=max).contains(&mean) || !(1.0..=1e18).contains(&weight) {
-                return Err(wrong);
+            let least = digest.centroids.last().map_or(min, |previous| previous.mean);
+            if !(least..=max).contains(&mean) || !(1.0..=1e18).contains(&weight.abs()) {
+                return Err(Malformed("its centroids are invalid"));
             }
-            centroids.push(Centroid::new(mean, weight));
-            (count, least) = (count + weight, mean);
+            digest.centroids.push(Centroid { mean, weight: weight.abs(), is_exact: weight <= 1.0 });
+            digest.weight += weight.abs();
         }
-        let finite = match centroids.is_empty() {
-            true => TDigest::new_with_size(size as usize),
-            false if min.is_finite() && max.is_finite() => {
-                TDigest::new(centroids, sum, count, Some(max), Some(min), size as usize)
+        if version == 1 {
+            digest.keeps_old_estimates =
+                nonfinite == [0; 3] && sum.is_finite() && digest.centroids.iter().any(|centroid| !centroid.is_exact);
+            // Version 1 spread a frequent value over several centroids.
+            for run in digest.centroids.chunk_by_mut(|a, b| a.mean == b.mean).filter(|run| run.len() > 1) {
+                run.iter_mut().for_each(|centroid| centroid.is_exact = true);
             }
-            false => return Err(wrong),
-        };
-        Ok(Self { finite, size, below, above, nan })
+        }
+        Ok(digest)
     }
 }
 
@@ -199,6 +256,22 @@ mod unit {
     }
 
     #[test]
+    fn errors_do_not_accumulate_over_merges() {
+        for (parts, len) in [(5_000, 10), (1_000, 300)] {
+            let uniform = |i: u64| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()) as f64 / u64::MAX as f64;
+            let mut values: Vec<f64> = (0..parts * len).map(|i| (12.0 * uniform(i)).exp()).collect();
+            let mut digest = of([]);
+            values.chunks(len as usize).for_each(|part| digest.merge(of(part.iter().copied())));
+            values.sort_by(f64::total_cmp);
+            for fraction in (1..100).map(|percent| f64::from(percent) / 100.0) {
+                let found = digest.quantile(fraction).unwrap();
+                let rank = values.partition_point(|value| *value < found) as f64 / values.len() as f64;
+                assert!((rank - fraction).abs() < 0.003, "{rank} at {fraction}");
+            }
+        }
+    }
+
+    #[test]
     fn infinite_values_have_their_places() {
         let mut digest = of([f64::NEG_INFINITY, 1.0, 2.0, 3.0, f64::INFINITY, f64::NAN]);
         assert_eq!((digest.quantile(0.0), digest.quantile(0.8)), (Some(f64::NEG_INFINITY), Some(f64::INFINITY)));
@@ -215,7 +288,7 @@ mod unit {
             let mut read = Digest::from_bytes(&digest.stored()).unwrap();
             prop_assert_eq!(read.stored(), digest.stored());
             let other = of(more);
-            read.merge(&other);
+            read.merge(other.clone());
             prop_assert_eq!(read.count(), digest.count() + other.count());
         }
 
@@ -229,7 +302,7 @@ mod unit {
             }
             bytes.truncate(bytes.len().saturating_sub(end % 40));
             if let Ok(mut read) = Digest::from_bytes(&bytes) {
-                read.merge(&of([1.0, 2.0]));
+                read.merge(of([1.0, 2.0]));
                 prop_assert!(read.quantile(0.3).is_some() && read.rank(5.0).is_some() && read.mean().is_some());
             }
         }

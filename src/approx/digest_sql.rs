@@ -1,4 +1,4 @@
-//! Type `tdigest`, and what a stored digest says.
+//! The type `tdigest` and its accessors.
 
 use super::bytes::{Malformed, from_text, to_text};
 use super::digest::Digest;
@@ -62,7 +62,7 @@ extension_sql!(
 CREATE TYPE orochi.tdigest (
     INPUT = orochi_internal.tdigest_in, OUTPUT = orochi_internal.tdigest_out,
     RECEIVE = orochi_internal.tdigest_recv, SEND = orochi_internal.tdigest_send, STORAGE = extended);
-COMMENT ON TYPE orochi.tdigest IS 'a distribution of numbers, in a form that merges';
+COMMENT ON TYPE orochi.tdigest IS 'mergeable sketch for approximate percentiles';
 "#,
     name = "tdigest_type",
     requires = [tdigest_in, tdigest_out, tdigest_recv, tdigest_send]
@@ -71,7 +71,7 @@ COMMENT ON TYPE orochi.tdigest IS 'a distribution of numbers, in a form that mer
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi.approx_percentile(fraction float8, digest orochi.tdigest) RETURNS float8
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.approx_percentile(float8, orochi.tdigest) IS 'about the value below which a fraction of all lies';
+COMMENT ON FUNCTION orochi.approx_percentile(float8, orochi.tdigest) IS 'approximate percentile of a digest';
 "#)]
 fn digest_percentile(fraction: f64, digest: &[u8]) -> Option<f64> {
     read(digest).quantile(fraction_of(fraction))
@@ -80,7 +80,7 @@ fn digest_percentile(fraction: f64, digest: &[u8]) -> Option<f64> {
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi.approx_percentile_rank(value float8, digest orochi.tdigest) RETURNS float8
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.approx_percentile_rank(float8, orochi.tdigest) IS 'about the fraction of all values that lie below one';
+COMMENT ON FUNCTION orochi.approx_percentile_rank(float8, orochi.tdigest) IS 'approximate fraction of values less than the given one';
 "#)]
 fn digest_percentile_rank(value: f64, digest: &[u8]) -> Option<f64> {
     read(digest).rank(value)
@@ -89,16 +89,16 @@ fn digest_percentile_rank(value: f64, digest: &[u8]) -> Option<f64> {
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi.num_vals(digest orochi.tdigest) RETURNS bigint
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.num_vals(orochi.tdigest) IS 'number of values that a digest has seen';
+COMMENT ON FUNCTION orochi.num_vals(orochi.tdigest) IS 'number of values in a digest';
 "#)]
 fn digest_num_vals(digest: &[u8]) -> i64 {
-    read(digest).count() as i64
+    read(digest).count().try_into().unwrap_or(i64::MAX)
 }
 
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi.mean(digest orochi.tdigest) RETURNS float8
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.mean(orochi.tdigest) IS 'average of the values that a digest has seen';
+COMMENT ON FUNCTION orochi.mean(orochi.tdigest) IS 'average of the values in a digest';
 "#)]
 fn digest_mean(digest: &[u8]) -> Option<f64> {
     read(digest).mean()

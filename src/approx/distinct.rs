@@ -1,205 +1,232 @@
-//! A sketch of different values: HyperLogLog++, of which `hyperloglogplus` does the work, with stored bytes of our own.
+//! HyperLogLog++ (Heule, Nunkesser and Hall, 2013), and its stored format.
 //!
-//! The bytes outlive any version of that crate: a version, the precision and a kind; then, as long as there are few values, their codes in ascending order as
-//! differences of 7 bits a byte, or else registers of 6 bits, five to a little-endian word.
+//! The format: version, precision, representation and, from version 2 on, flags. A sparse sketch continues with its ascending codes as
+//! varint deltas, a dense one with 6-bit registers, five to a little-endian word.
 
 use super::bytes::{Input, Malformed};
-use hyperloglogplus::{HyperLogLog, HyperLogLogPlus};
-use serde::{Deserialize, Serialize};
-use std::hash::{BuildHasher, Hasher};
+use super::estimator;
+use crate::pg::hashed::Hash;
+use hashbrown::HashSet;
 
-/// Registers are 2 to the power of this: the standard error is 0.8 %, and a sketch has at most 13 kB.
+/// 2^14 registers give a standard error of 0.8 %, and a stored size of at most 13 kB.
 pub const DEFAULT_PRECISION: u8 = 14;
 pub const PRECISIONS: std::ops::RangeInclusive<u8> = 4..=18;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const SPARSE: u8 = 0;
 const DENSE: u8 = 1;
-/// Bits of a code that name a register, as the paper calls them p'.
-const SPARSE_PRECISION: u32 = 25;
+/// Flag: a version 1 sketch has been merged in.
+const HAS_VERSION_1: u8 = 1;
+/// Flag: a value has been added that version 1 hashed differently.
+const HAS_REVISED: u8 = 2;
+/// The paper's p'.
+const SPARSE_PRECISION: u8 = 25;
 const REGISTERS_PER_WORD: usize = 5;
+const MAX_VARINT_LEN: usize = 5;
 
-/// Values arrive as hashes.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Hashed;
-
-struct Passed(u64);
-
-impl BuildHasher for Hashed {
-    type Hasher = Passed;
-    fn build_hasher(&self) -> Passed {
-        Passed(0)
-    }
-}
-
-impl Hasher for Passed {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, _: &[u8]) {}
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-}
-
-/// The fields of the crate's sketch in their order, which is what serde makes of it.
-#[derive(Serialize, Deserialize)]
-struct Parts {
-    builder: Hashed,
-    precision: u8,
-    counts: (usize, usize, usize),
-    fresh: Vec<u32>,
-    codes: Codes,
-    registers: Option<Registers>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-struct Codes {
-    count: usize,
-    last: u32,
-    bytes: Vec<u8>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Registers {
-    words: Vec<u32>,
-    count: usize,
-    zeros: usize,
-}
-
-/// How many different values were added.
-#[derive(Clone, Debug)]
+/// Estimates the number of distinct hashes.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Distinct {
-    sketch: HyperLogLogPlus<u64, Hashed>,
     precision: u8,
+    flags: u8,
+    /// Empty once the sketch is dense.
+    codes: HashSet<u32>,
+    /// Empty while it is sparse.
+    registers: Vec<u8>,
+}
+
+/// The register of a hash, and the position of its first 1 among the remaining bits.
+#[inline(always)]
+fn split(hash: u64, precision: u8) -> (usize, u8) {
+    ((hash >> (64 - precision)) as usize, (hash << precision | 1 << (precision - 1)).leading_zeros() as u8 + 1)
+}
+
+fn encode(hash: u64, precision: u8) -> u32 {
+    let (index, rank) = split(hash, SPARSE_PRECISION);
+    match index.trailing_zeros() >= u32::from(SPARSE_PRECISION - precision) {
+        true => (index as u32) << 7 | u32::from(rank) << 1 | 1,
+        false => (index as u32) << 1,
+    }
+}
+
+/// An unrevised hash that has this code.
+fn decode(code: u32) -> u64 {
+    let (code, rest) = (u64::from(code), 64 - SPARSE_PRECISION);
+    Hash::original(if code & 1 == 1 { code >> 7 << rest | 1 << rest >> (code >> 1 & 0x3f) } else { code >> 1 << rest })
+        .0
 }
 
 impl Distinct {
-    pub fn new(precision: u8) -> Result<Self, Malformed> {
-        let sketch =
-            HyperLogLogPlus::new(precision, Hashed).map_err(|_| Malformed("its precision is not between 4 and 18"))?;
-        Ok(Self { sketch, precision })
+    /// `precision` must be one of [`PRECISIONS`].
+    pub fn new(precision: u8) -> Self {
+        Self { precision, flags: 0, codes: HashSet::new(), registers: Vec::new() }
     }
 
+    /// Allocated bytes, roughly.
     #[inline]
-    pub fn add(&mut self, hash: u64) {
-        self.sketch.insert(&hash);
+    pub fn memory(&self) -> usize {
+        self.codes.capacity() * 6 + self.registers.len()
     }
 
-    /// False, and nothing changed, if the precisions differ.
+    /// Takes the bits of [`Hash`]es.
+    #[inline]
+    pub fn add(&mut self, mut hashes: &[u64]) {
+        if Hash(hashes.iter().fold(0, |all, hash| all | hash)).is_revised() {
+            self.flags |= HAS_REVISED;
+        }
+        while let ([], [hash, rest @ ..]) = (&self.registers[..], hashes) {
+            let code = encode(*hash, self.precision);
+            if !self.codes.contains(&code) {
+                self.insert(code);
+            }
+            hashes = rest;
+        }
+        let (registers, precision) = (&mut self.registers[..], self.precision);
+        for hash in hashes {
+            let (index, rank) = split(*hash, precision);
+            if registers[index] < rank {
+                registers[index] = rank;
+            }
+        }
+    }
+
+    fn insert(&mut self, code: u32) {
+        self.codes.insert(code);
+        if self.codes.len() == self.codes.capacity() {
+            self.choose_representation();
+        }
+    }
+
+    /// The stored size beyond which registers are smaller than codes.
+    fn sparse_limit(&self) -> usize {
+        (4 << self.precision) / REGISTERS_PER_WORD
+    }
+
+    fn choose_representation(&mut self) {
+        if self.codes.len() * MAX_VARINT_LEN > self.sparse_limit() && self.packed_codes().len() > self.sparse_limit() {
+            self.make_dense();
+        }
+    }
+
+    fn make_dense(&mut self) {
+        self.registers.resize(1 << self.precision, 0);
+        std::mem::take(&mut self.codes).into_iter().for_each(|code| self.add(&[decode(code)]));
+    }
+
+    /// Whether the same value may be in both sketches with different hashes.
+    pub fn may_count_twice(&self, other: &Self) -> bool {
+        [(self, other), (other, self)]
+            .iter()
+            .any(|(old, new)| old.flags & HAS_VERSION_1 != 0 && new.flags & HAS_REVISED != 0)
+    }
+
+    /// Returns false, and changes nothing, if the precisions differ.
     #[must_use]
     pub fn merge(&mut self, other: &Self) -> bool {
-        self.sketch.merge(&other.sketch).is_ok()
-    }
-
-    pub fn count(&mut self) -> u64 {
-        self.sketch.count().round().max(0.0) as u64
-    }
-
-    /// The stored form, the same for the same values in any order.
-    pub fn stored(&mut self) -> Result<Vec<u8>, Malformed> {
-        // Brings codes that have just arrived in among the others.
-        self.sketch.count();
-        let unknown = Malformed("the sketch has another form than expected");
-        let plain = postcard::to_allocvec(&self.sketch).map_err(|_| unknown)?;
-        let parts: Parts = postcard::from_bytes(&plain).map_err(|_| unknown)?;
-        let mut bytes = vec![VERSION, self.precision];
-        match parts.registers {
-            None => {
-                bytes.push(SPARSE);
-                bytes.extend(parts.codes.bytes);
-            }
-            Some(registers) => {
-                bytes.push(DENSE);
-                bytes.extend(registers.words.iter().flat_map(|word| word.to_le_bytes()));
-            }
+        if self.precision != other.precision {
+            return false;
         }
-        Ok(bytes)
+        self.flags |= other.flags;
+        other.codes.iter().for_each(|code| self.add(&[decode(*code)]));
+        if !other.registers.is_empty() {
+            self.make_dense();
+            self.registers.iter_mut().zip(&other.registers).for_each(|(ours, theirs)| *ours = *theirs.max(ours));
+        }
+        true
     }
 
-    /// Reads what [`Distinct::stored`] has written; any other bytes are an error.
+    pub fn count(&mut self) -> Result<i64, Malformed> {
+        self.choose_representation();
+        let zeros = self.registers.iter().filter(|rank| **rank == 0).count();
+        let estimate = match self.registers.is_empty() {
+            true => estimator::sparse(self.codes.len()),
+            false => estimator::dense(self.precision, &self.packed_registers().collect::<Vec<_>>(), zeros)?,
+        };
+        Ok(estimate.round().max(0.0) as i64)
+    }
+
+    fn packed_codes(&self) -> Vec<u8> {
+        let mut codes: Vec<u32> = self.codes.iter().copied().collect();
+        codes.sort_unstable();
+        let (mut bytes, mut previous) = (Vec::new(), 0);
+        for code in codes {
+            let mut delta = code - std::mem::replace(&mut previous, code);
+            while delta >= 0x80 {
+                bytes.push(delta as u8 | 0x80);
+                delta >>= 7;
+            }
+            bytes.push(delta as u8);
+        }
+        bytes
+    }
+
+    fn packed_registers(&self) -> impl Iterator<Item = u32> {
+        self.registers
+            .chunks(REGISTERS_PER_WORD)
+            .map(|ranks| ranks.iter().rfold(0, |word, rank| word << 6 | u32::from(*rank)))
+    }
+
+    /// The stored format, which does not depend on the order of the values.
+    pub fn stored(&mut self) -> Vec<u8> {
+        self.choose_representation();
+        let mut bytes =
+            vec![VERSION, self.precision, if self.registers.is_empty() { SPARSE } else { DENSE }, self.flags];
+        bytes.extend(self.packed_codes());
+        bytes.extend(self.packed_registers().flat_map(u32::to_le_bytes));
+        bytes
+    }
+
+    /// Reads and validates any version of the stored format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
-        let [version, precision, kind] = input.take()?;
-        if version != VERSION {
-            return Err(Malformed("it was written by a later version"));
-        }
-        let mut parts = Parts {
-            builder: Hashed,
-            precision,
-            counts: counts(precision)?,
-            fresh: Vec::new(),
-            codes: Codes::default(),
-            registers: None,
+        let [version, precision, representation] = input.take()?;
+        let [flags] = match version {
+            1 => [HAS_VERSION_1],
+            VERSION => input.take()?,
+            _ => return Err(Malformed("it was written by a later version")),
         };
-        match kind {
-            SPARSE => parts.codes = codes(input.0, precision)?,
-            DENSE => parts.registers = Some(registers(input.0, precision)?),
-            _ => return Err(Malformed("it is of an unknown kind")),
+        if !PRECISIONS.contains(&precision) {
+            return Err(Malformed("its precision is not between 4 and 18"));
         }
-        let unknown = Malformed("the sketch has another form than expected");
-        let plain = postcard::to_allocvec(&parts).map_err(|_| unknown)?;
-        Ok(Self { sketch: postcard::from_bytes(&plain).map_err(|_| unknown)?, precision })
+        let mut sketch = Self { flags, ..Self::new(precision) };
+        match (representation, flags & !(HAS_VERSION_1 | HAS_REVISED)) {
+            (SPARSE, 0) => sketch.read_codes(input.0).ok_or(Malformed("its sparse codes are invalid"))?,
+            (DENSE, 0) => sketch.read_registers(input.0).ok_or(Malformed("its registers are invalid"))?,
+            _ => return Err(Malformed("its header is invalid")),
+        }
+        Ok(sketch)
     }
-}
 
-/// Registers, codes that there can be, and bytes of codes from which on registers take less room.
-fn counts(precision: u8) -> Result<(usize, usize, usize), Malformed> {
-    if !PRECISIONS.contains(&precision) {
-        return Err(Malformed("its precision is not between 4 and 18"));
-    }
-    let registers = 1 << precision;
-    Ok((registers, 1 << (SPARSE_PRECISION - 1), 4 * registers / REGISTERS_PER_WORD))
-}
-
-/// Codes, if they ascend and each of them can be.
-fn codes(bytes: &[u8], precision: u8) -> Result<Codes, Malformed> {
-    let wrong = Malformed("its codes are damaged");
-    let (mut last, mut count, mut difference, mut shift) = (0u32, 0, 0u64, 0);
-    for byte in bytes {
-        difference |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 != 0 {
-            shift += 7;
-            if shift > 28 {
-                return Err(wrong);
+    fn read_codes(&mut self, bytes: &[u8]) -> Option<()> {
+        if bytes.len() > self.sparse_limit() + 8 || bytes.last().is_some_and(|byte| *byte >= 0x80) {
+            return None;
+        }
+        let mut code = 0u32;
+        self.codes.reserve(bytes.len() / 2);
+        for varint in bytes.split_inclusive(|byte| *byte < 0x80) {
+            let delta = varint.iter().rfold(0u64, |delta, byte| delta << 7 | u64::from(byte & 0x7f));
+            code = code.checked_add(delta.try_into().ok()?)?;
+            let is_possible = match code & 1 {
+                1 => (1..=u32::from(65 - SPARSE_PRECISION)).contains(&(code >> 1 & 0x3f)),
+                _ => code < 2 << SPARSE_PRECISION,
+            };
+            if !is_possible || varint.len() > MAX_VARINT_LEN || !self.codes.insert(code) {
+                return None;
             }
-            continue;
         }
-        let code = u32::try_from(u64::from(last) + difference).map_err(|_| wrong)?;
-        let zeros = code >> 1 & 0x3f;
-        let possible = match code & 1 {
-            1 => (1..=64 - SPARSE_PRECISION + 1).contains(&zeros),
-            _ => code < 1 << (SPARSE_PRECISION + 1),
-        };
-        if !possible || (count > 0 && difference == 0) {
-            return Err(wrong);
-        }
-        (last, count, difference, shift) = (code, count + 1, 0, 0);
+        Some(())
     }
-    if shift != 0 || bytes.len() > counts(precision)?.2 + 8 {
-        return Err(wrong);
-    }
-    Ok(Codes { count, last, bytes: bytes.to_vec() })
-}
 
-/// Registers, if there are as many as the precision says and none is greater than it can be.
-fn registers(bytes: &[u8], precision: u8) -> Result<Registers, Malformed> {
-    let count = counts(precision)?.0;
-    let (words, rest) = bytes.as_chunks::<4>();
-    if !rest.is_empty() || words.len() != count.div_ceil(REGISTERS_PER_WORD) {
-        return Err(Malformed("it has another number of registers than its precision says"));
+    fn read_registers(&mut self, bytes: &[u8]) -> Option<()> {
+        let count = 1 << self.precision;
+        let words = bytes.as_chunks().0.iter().map(|word| u32::from_le_bytes(*word));
+        let ranks = words.clone().flat_map(|word| [0, 6, 12, 18, 24].map(|shift| (word >> shift & 0x3f) as u8));
+        self.registers = ranks.take(count).collect();
+        let is_valid = bytes.len() == 4 * count.div_ceil(REGISTERS_PER_WORD)
+            && self.registers.iter().all(|rank| *rank <= 65 - self.precision)
+            && self.packed_registers().eq(words);
+        is_valid.then_some(())
     }
-    let words: Vec<u32> = words.iter().map(|word| u32::from_le_bytes(*word)).collect();
-    let values = || words.iter().flat_map(|word| (0..REGISTERS_PER_WORD).map(move |place| word >> (6 * place) & 0x3f));
-    let greatest = 64 - u32::from(precision) + 1;
-    if words.iter().any(|word| word >> 30 != 0)
-        || values().any(|value| value > greatest)
-        || values().skip(count).any(|value| value != 0)
-    {
-        return Err(Malformed("its registers are damaged"));
-    }
-    let zeros = values().take(count).filter(|value| *value == 0).count();
-    Ok(Registers { words, count, zeros })
 }
 
 #[cfg(test)]
@@ -212,15 +239,15 @@ mod unit {
     }
 
     fn of(values: impl IntoIterator<Item = u64>, precision: u8) -> Distinct {
-        let mut made = Distinct::new(precision).unwrap();
-        values.into_iter().for_each(|value| made.add(hash(value)));
+        let mut made = Distinct::new(precision);
+        values.into_iter().for_each(|value| made.add(&[hash(value)]));
         made
     }
 
     #[test]
     fn counts_are_close() {
         for n in [0, 1, 10, 1_000, 20_000, 300_000] {
-            let found = of((0..n).chain(0..n / 2), DEFAULT_PRECISION).count();
+            let found = of((0..n).chain(0..n / 2), DEFAULT_PRECISION).count().unwrap() as u64;
             assert!(found.abs_diff(n) as f64 <= 0.03 * n as f64, "{found} for {n}");
         }
     }
@@ -229,23 +256,40 @@ mod unit {
     fn stored_sketches_go_on() {
         for n in [0u64, 1, 100, 5_000, 100_000] {
             let mut sketch = of(0..n, 12);
-            let bytes = sketch.stored().unwrap();
-            assert_eq!(bytes, of((0..n).rev(), 12).stored().unwrap(), "the order of {n} values shows");
+            let bytes = sketch.stored();
+            assert_eq!(bytes, of((0..n).rev(), 12).stored(), "the order of {n} values shows");
             let mut read = Distinct::from_bytes(&bytes).unwrap();
-            assert_eq!((read.count(), read.stored().unwrap()), (sketch.count(), bytes));
+            assert_eq!((read.count(), read.stored()), (sketch.count(), bytes));
             assert!(read.merge(&of(n / 2..2 * n, 12)));
             assert_eq!(read.count(), of(0..2 * n, 12).count(), "{n}");
         }
         assert!(!of(0..9, 12).merge(&of(0..9, 13)));
     }
 
+    /// Version 1 sketches were built by the crate.
+    #[test]
+    fn estimates_equal_those_of_version_1() {
+        use hyperloglogplus::{HyperLogLog, HyperLogLogPlus};
+        use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        for (precision, count) in [(4, 3), (4, 500), (10, 2_000), (14, 5_000), (14, 7_000), (14, 60_000), (18, 9_000)] {
+            let mut theirs = HyperLogLogPlus::<u64, _>::new(precision, hasher.clone()).unwrap();
+            let mut ours = Distinct::new(precision);
+            for value in 0u64..count {
+                theirs.insert(&value);
+                ours.add(&[hasher.hash_one(value)]);
+            }
+            assert_eq!(ours.count(), Ok(theirs.count().round() as i64));
+        }
+    }
+
     proptest! {
         /// Whatever the bytes are, reading them, counting and merging ends without a panic.
         #[test]
         fn any_bytes_are_safe(kind in 0u8..3, precision in 3u8..20, rest in prop::collection::vec(any::<u8>(), 0..120), flips in prop::collection::vec((0usize..14_000, any::<u8>()), 0..4)) {
-            let mut made = vec![VERSION, precision, kind];
+            let mut made = vec![VERSION, precision, kind, 0];
             made.extend(rest);
-            let mut real = of(0..20_000, 14).stored().unwrap();
+            let mut real = of(0..20_000, 14).stored();
             for (place, byte) in flips {
                 let len = real.len();
                 real[place % len] = byte;
@@ -253,10 +297,10 @@ mod unit {
             for bytes in [made, real] {
                 if let Ok(mut read) = Distinct::from_bytes(&bytes) {
                     let other = of(0..100_000, read.precision);
-                    read.count();
+                    read.count().unwrap();
                     prop_assert!(read.merge(&other));
-                    read.add(hash(1));
-                    read.count();
+                    read.add(&[hash(1)]);
+                    read.count().unwrap();
                 }
             }
         }

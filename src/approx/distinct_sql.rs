@@ -1,20 +1,23 @@
-//! Type `hyperloglog`, and the aggregates that count different values.
+//! Type `hyperloglog`, and the aggregates that count distinct values.
 
 use super::bytes::{Malformed, from_text, to_text};
 use super::distinct::{DEFAULT_PRECISION, Distinct, PRECISIONS};
 use crate::pg::aggregate_state::{datum, get, keep};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::hashed::Hashing;
+use crate::pg::hashed::Hasher;
 use crate::pg::{frame, wire};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
+use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The state of an aggregate over plain values.
 struct Counting {
     distinct: Distinct,
-    hashing: Hashing,
+    /// `None` in states that only merge.
+    hasher: Option<Hasher>,
 }
 
 fn malformed(error: Malformed) -> OrochiError {
@@ -25,17 +28,39 @@ fn read(bytes: &[u8]) -> Distinct {
     Distinct::from_bytes(bytes).map_err(malformed).or_raise()
 }
 
-fn written(distinct: &mut Distinct) -> Vec<u8> {
-    distinct.stored().map_err(malformed).or_raise()
+fn count(distinct: &mut Distinct) -> i64 {
+    distinct.count().map_err(malformed).or_raise()
 }
 
 fn union(distinct: &mut Distinct, other: &Distinct) {
+    if distinct.may_count_twice(other) {
+        warn_of_double_counting();
+    }
     if !distinct.merge(other) {
         OrochiError::InvalidOption {
-            what: "could not merge values of type hyperloglog with different precisions".into(),
-            hint: "Make all of them with the same precision.".into(),
+            what: "cannot merge hyperloglog sketches with different precisions".into(),
+            hint: "Build all sketches with the same precision.".into(),
         }
         .raise();
+    }
+}
+
+/// Once for each statement.
+fn warn_of_double_counting() {
+    static WARNED: AtomicI64 = AtomicI64::new(0);
+    // SAFETY: reads a variable of this process.
+    let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+    if WARNED.swap(statement, Ordering::Relaxed) != statement {
+        ErrorReport::new(
+            PgSqlErrorCode::ERRCODE_WARNING,
+            "merged hyperloglog sketches may count a value twice",
+            "orochi",
+        )
+        .set_detail(
+            "One sketch was built before Orochi 0.3.0, and another contains values whose hash changed in that version.",
+        )
+        .set_hint("Rebuild the older sketches from their rows.")
+        .report(PgLogLevel::WARNING);
     }
 }
 
@@ -83,7 +108,7 @@ extension_sql!(
 CREATE TYPE orochi.hyperloglog (
     INPUT = orochi_internal.hyperloglog_in, OUTPUT = orochi_internal.hyperloglog_out,
     RECEIVE = orochi_internal.hyperloglog_recv, SEND = orochi_internal.hyperloglog_send, STORAGE = extended);
-COMMENT ON TYPE orochi.hyperloglog IS 'about how many different values there are, in a form that merges';
+COMMENT ON TYPE orochi.hyperloglog IS 'mergeable sketch for approximate distinct counts';
 "#,
     name = "hyperloglog_type",
     requires = [hyperloglog_in, hyperloglog_out, hyperloglog_recv, hyperloglog_send]
@@ -94,18 +119,19 @@ COMMENT ON TYPE orochi.hyperloglog IS 'about how many different values there are
 /// # Safety
 /// The call has a state and a value as its first arguments.
 unsafe fn add(info: FunctionCallInfo, precision: impl FnOnce() -> u8) -> Internal {
-    // SAFETY: the caller's promise; states come from here, and values are of the type that the call says.
+    // SAFETY: states come from here, and values are of the type that the call says.
     unsafe {
         let value = frame::argument(info, 1);
         let state = get::<Counting>(info, 0);
         if value.isnull {
             return Internal::from(state.map(datum));
         }
-        let state = state.unwrap_or_else(|| {
-            let hashing = Hashing::of(pg_sys::get_fn_expr_argtype((*info).flinfo, 1), (*info).fncollation);
-            keep(info, Counting { distinct: Distinct::new(precision()).map_err(malformed).or_raise(), hashing })
+        let state =
+            state.unwrap_or_else(|| keep(info, Counting { distinct: Distinct::new(precision()), hasher: None }));
+        let hasher = state.hasher.get_or_insert_with(|| {
+            Hasher::new(pg_sys::get_fn_expr_argtype((*info).flinfo, 1), (*info).fncollation).or_raise()
         });
-        state.distinct.add(state.hashing.hash(value.value));
+        state.distinct.add(&[hasher.hash(value.value).0]);
         Internal::from(Some(datum(state)))
     }
 }
@@ -132,9 +158,9 @@ fn hyperloglog_add_precise(info: FunctionCallInfo) -> Internal {
             .filter(|precision| !given.isnull && PRECISIONS.contains(precision));
         precision.unwrap_or_else(|| {
             OrochiError::InvalidOption {
-                what: "invalid precision of a hyperloglog".into(),
+                what: "hyperloglog precision is out of range".into(),
                 hint: format!(
-                    "It has to be between {} and {}; {DEFAULT_PRECISION} is usual.",
+                    "Use a precision between {} and {}. The default is {DEFAULT_PRECISION}.",
                     PRECISIONS.start(),
                     PRECISIONS.end()
                 ),
@@ -161,7 +187,7 @@ fn hyperloglog_union(_state: Option<Internal>, value: Option<&[u8]>, info: Funct
                 union(&mut state.distinct, &value);
                 state
             }
-            None => keep(info, Counting { distinct: value, hashing: Hashing::none() }),
+            None => keep(info, Counting { distinct: value, hasher: None }),
         })))
     }
 }
@@ -180,7 +206,7 @@ fn hyperloglog_merge(info: FunctionCallInfo) -> Internal {
                 union(&mut state.distinct, &other.distinct);
                 state
             }
-            None => keep(info, Counting { distinct: other.distinct.clone(), hashing: other.hashing }),
+            None => keep(info, Counting { distinct: other.distinct.clone(), hasher: None }),
         })))
     }
 }
@@ -191,16 +217,16 @@ CREATE FUNCTION orochi_internal.hyperloglog_serialize(state internal) RETURNS by
 "#)]
 fn hyperloglog_serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
     // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map(|state| written(&mut state.distinct))
+    unsafe { get::<Counting>(info, 0) }.map(|state| state.distinct.stored())
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_deserialize(bytes bytea, state internal) RETURNS internal
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_deserialize(bytes: &[u8], _state: Internal, info: FunctionCallInfo) -> Internal {
-    // SAFETY: called for an aggregate; the state is merged, and no values are added to it.
-    Internal::from(Some(datum(unsafe { keep(info, Counting { distinct: read(bytes), hashing: Hashing::none() }) })))
+fn hyperloglog_deserialize(bytes: &[u8], _state: Internal) -> Internal {
+    // Dropped with the current row's memory, after the combine function has copied it.
+    Internal::new(Counting { distinct: read(bytes), hasher: None })
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"
@@ -209,7 +235,7 @@ CREATE FUNCTION orochi_internal.hyperloglog_result(state internal) RETURNS oroch
 "#)]
 fn hyperloglog_result(info: FunctionCallInfo) -> Option<Vec<u8>> {
     // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map(|state| written(&mut state.distinct))
+    unsafe { get::<Counting>(info, 0) }.map(|state| state.distinct.stored())
 }
 
 #[pg_extern(sql = r#"
@@ -218,7 +244,7 @@ CREATE FUNCTION orochi_internal.hyperloglog_count(state internal) RETURNS bigint
 "#)]
 fn hyperloglog_count(info: FunctionCallInfo) -> i64 {
     // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map_or(0, |state| state.distinct.count() as i64)
+    unsafe { get::<Counting>(info, 0) }.map_or(0, |state| count(&mut state.distinct))
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"
@@ -226,7 +252,7 @@ CREATE FUNCTION orochi.distinct_count(sketch orochi.hyperloglog) RETURNS bigint
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn distinct_count(sketch: &[u8]) -> i64 {
-    read(sketch).count() as i64
+    count(&mut read(sketch))
 }
 
 extension_sql!(
@@ -247,11 +273,11 @@ CREATE AGGREGATE orochi.rollup(sketch orochi.hyperloglog) (
     SFUNC = orochi_internal.hyperloglog_union, STYPE = internal, SSPACE = 14000, FINALFUNC = orochi_internal.hyperloglog_result,
     COMBINEFUNC = orochi_internal.hyperloglog_merge, SERIALFUNC = orochi_internal.hyperloglog_serialize,
     DESERIALFUNC = orochi_internal.hyperloglog_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.approx_count_distinct("any") IS 'about how many different values there are';
-COMMENT ON AGGREGATE orochi.hyperloglog_agg("any") IS 'a sketch of the different values';
-COMMENT ON AGGREGATE orochi.hyperloglog_agg("any", int) IS 'a sketch of the different values, with 2 to the power of the precision registers';
-COMMENT ON AGGREGATE orochi.rollup(orochi.hyperloglog) IS 'one sketch of all that others have seen';
-COMMENT ON FUNCTION orochi.distinct_count(orochi.hyperloglog) IS 'about how many different values a sketch has seen';
+COMMENT ON AGGREGATE orochi.approx_count_distinct("any") IS 'approximate number of distinct values';
+COMMENT ON AGGREGATE orochi.hyperloglog_agg("any") IS 'HyperLogLog sketch of the values';
+COMMENT ON AGGREGATE orochi.hyperloglog_agg("any", int) IS 'HyperLogLog sketch with 2^precision registers';
+COMMENT ON AGGREGATE orochi.rollup(orochi.hyperloglog) IS 'union of sketches';
+COMMENT ON FUNCTION orochi.distinct_count(orochi.hyperloglog) IS 'approximate number of distinct values in a sketch';
 "#,
     name = "hyperloglog_aggregates",
     requires = [

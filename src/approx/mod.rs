@@ -1,11 +1,15 @@
-//! Approximate aggregates: how many different values there are, percentiles, and samples, from states of a few kilobytes that merge.
+//! Approximate aggregates: distinct counts, percentiles and samples, from mergeable states of a few kilobytes.
 //!
-//! `distinct.rs` and `digest.rs` are the sketches and their stored bytes, free of PostgreSQL; the `*_sql.rs` beside them are the functions.
+//! [`distinct`] and [`digest`] are the sketches and their stored formats, free of PostgreSQL; the `*_sql.rs` files are the SQL functions.
+//! [`call`] describes a call to the vectorized executor and to aggregate pushdown.
 
 mod bytes;
-mod digest;
+pub mod call;
+mod centroids;
+pub mod digest;
 mod digest_sql;
-mod distinct;
+pub mod distinct;
 mod distinct_sql;
+mod estimator;
 mod percentile_sql;
 mod sample;

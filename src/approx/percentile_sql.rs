@@ -31,7 +31,7 @@ pub fn fraction_of(fraction: f64) -> f64 {
 /// # Safety
 /// The first argument of the call is a state.
 unsafe fn add(info: FunctionCallInfo, value: Option<f64>, make: impl FnOnce() -> Collecting) -> Internal {
-    // SAFETY: the caller's promise.
+    // SAFETY: every state of these aggregates is a `Collecting`.
     unsafe {
         let state = get::<Collecting>(info, 0);
         let Some(value) = value else { return Internal::from(state.map(datum)) };
@@ -101,9 +101,9 @@ fn tdigest_add(_state: Option<Internal>, value: Option<f64>, size: Option<i32>, 
         let size =
             size.and_then(|size| u32::try_from(size).ok()).filter(|size| SIZES.contains(size)).unwrap_or_else(|| {
                 OrochiError::InvalidOption {
-                    what: "invalid size of a tdigest".into(),
+                    what: "tdigest size is out of range".into(),
                     hint: format!(
-                        "It has to be between {} and {}; {DEFAULT_SIZE} is usual.",
+                        "Use a size between {} and {}. The default is {DEFAULT_SIZE}.",
                         SIZES.start(),
                         SIZES.end()
                     ),
@@ -130,13 +130,13 @@ fn tdigest_union(_state: Option<Internal>, value: Option<&[u8]>, info: FunctionC
 /// # Safety
 /// The first argument of the call is a state.
 unsafe fn union(info: FunctionCallInfo, other: Option<Collecting>) -> Internal {
-    // SAFETY: the caller's promise.
+    // SAFETY: every state of these aggregates is a `Collecting`.
     unsafe {
         let state = get::<Collecting>(info, 0);
         let Some(other) = other else { return Internal::from(state.map(datum)) };
         Internal::from(Some(datum(match state {
             Some(state) => {
-                state.digest.merge(&other.digest);
+                state.digest.merge(other.digest);
                 state
             }
             None => keep(info, other),
@@ -163,24 +163,27 @@ CREATE FUNCTION orochi_internal.tdigest_serialize(state internal) RETURNS bytea
 fn tdigest_serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
     // SAFETY: declared with a state of this kind.
     let state = unsafe { get::<Collecting>(info, 0) }?;
-    let mut bytes = (state.fractions.len() as u32).to_le_bytes().to_vec();
-    bytes.extend(state.fractions.iter().flat_map(|fraction| fraction.to_le_bytes()));
-    bytes.extend(state.digest.stored());
-    Some(bytes)
+    Some([state_header(&state.fractions), state.digest.stored()].concat())
+}
+
+/// What precedes the digest in a serialized transition state.
+pub fn state_header(fractions: &[f64]) -> Vec<u8> {
+    let count = (fractions.len() as u32).to_le_bytes();
+    count.into_iter().chain(fractions.iter().flat_map(|fraction| fraction.to_le_bytes())).collect()
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_deserialize(bytes bytea, state internal) RETURNS internal
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_deserialize(bytes: &[u8], _state: Internal, info: FunctionCallInfo) -> Internal {
+fn tdigest_deserialize(bytes: &[u8], _state: Internal) -> Internal {
     let parts = bytes
         .split_first_chunk::<4>()
         .and_then(|(len, rest)| rest.split_at_checked(8 * u32::from_le_bytes(*len) as usize));
     let (fractions, digest) = parts.unwrap_or_default();
     let fractions = fractions.as_chunks::<8>().0.iter().map(|bytes| f64::from_le_bytes(*bytes)).collect();
-    // SAFETY: called for an aggregate.
-    Internal::from(Some(datum(unsafe { keep(info, Collecting { digest: read(digest), fractions }) })))
+    // Dropped with the current row's memory, after the combine function has copied it.
+    Internal::new(Collecting { digest: read(digest), fractions })
 }
 
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
@@ -238,12 +241,12 @@ CREATE AGGREGATE orochi.rollup(digest orochi.tdigest) (
     SFUNC = orochi_internal.tdigest_union, STYPE = internal, SSPACE = 12000, FINALFUNC = orochi_internal.tdigest_result,
     COMBINEFUNC = orochi_internal.tdigest_merge, SERIALFUNC = orochi_internal.tdigest_serialize,
     DESERIALFUNC = orochi_internal.tdigest_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.approx_median(float8) IS 'about the value below which half of all lie';
-COMMENT ON AGGREGATE orochi.approx_percentile(float8, float8) IS 'about the value below which a fraction of all lies';
-COMMENT ON AGGREGATE orochi.approx_percentile(float8, float8[]) IS 'about the values below which some fractions of all lie';
-COMMENT ON AGGREGATE orochi.tdigest_agg(float8) IS 'a digest of the distribution of numbers';
-COMMENT ON AGGREGATE orochi.tdigest_agg(float8, int) IS 'a digest of the distribution of numbers, with so many centroids';
-COMMENT ON AGGREGATE orochi.rollup(orochi.tdigest) IS 'one digest of all that others have seen';
+COMMENT ON AGGREGATE orochi.approx_median(float8) IS 'approximate median';
+COMMENT ON AGGREGATE orochi.approx_percentile(float8, float8) IS 'approximate percentile';
+COMMENT ON AGGREGATE orochi.approx_percentile(float8, float8[]) IS 'approximate percentiles';
+COMMENT ON AGGREGATE orochi.tdigest_agg(float8) IS 't-digest of the values';
+COMMENT ON AGGREGATE orochi.tdigest_agg(float8, int) IS 't-digest with at most size centroids';
+COMMENT ON AGGREGATE orochi.rollup(orochi.tdigest) IS 'union of digests';
 "#,
     name = "tdigest_aggregates",
     requires = [

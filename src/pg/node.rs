@@ -1,5 +1,6 @@
 //! A safe, read-only handle for the nodes of query trees, and constructors for simple expressions.
 
+pub mod build;
 mod expression;
 mod planner;
 mod query;
@@ -72,6 +73,7 @@ tagged! {
     ProjectionPath: T_ProjectionPath,
     Query: T_Query,
     RangeTblEntry: T_RangeTblEntry,
+    RangeTblFunction: T_RangeTblFunction,
     RangeTblRef: T_RangeTblRef,
     RelOptInfo: T_RelOptInfo,
     RelabelType: T_RelabelType,

@@ -12,6 +12,7 @@ mod members;
 #[cfg(test)]
 mod nobody;
 mod side_sums;
+mod sketches;
 mod squares;
 mod state;
 mod wire;
@@ -24,6 +25,7 @@ pub use members::Members;
 #[cfg(test)]
 pub use nobody::Nobody;
 pub use side_sums::{Waiting, add_all};
+pub use sketches::Sketch;
 pub use state::{Aggregate, Function, Order, Outcome, Spread, Trouble};
 pub use wire::{Reader, put};
 

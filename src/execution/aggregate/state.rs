@@ -5,9 +5,11 @@ use super::extreme::Extremes;
 pub use super::extreme::Order;
 use super::floats::{AllMoments, FloatSums, MODERATE, Moments, Overflow};
 use super::members::{Members, each_run};
+use super::sketches::{Sketch, Sketches};
 use super::squares::Squares;
 use super::wire::Reader;
 use super::{OutOfMemory, grow};
+use crate::approx::call::SketchKind;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind, Values};
 use std::ops::Range;
@@ -47,6 +49,8 @@ pub enum Function {
     /// `bool_and` and `bool_or`.
     Every,
     Any,
+    /// An approximate aggregate.
+    Sketch(SketchKind),
 }
 
 /// What an aggregate comes to.
@@ -60,6 +64,8 @@ pub enum Outcome {
     /// A numeric with its header, to be divided by a number.
     Quotient(Vec<u8>, u64),
     Spread(Spread),
+    /// `None` without values.
+    Sketch(Option<Box<Sketch>>),
 }
 
 /// Exact sums of values and squares, numerics with their headers, from which a variance is to be computed.
@@ -82,6 +88,7 @@ enum State {
     Moments(AllMoments),
     Squares(Squares),
     Extremes(Extremes),
+    Sketches(Sketches),
     /// How many values were true, and how many false.
     Truths(Vec<(u64, u64)>),
 }
@@ -127,6 +134,7 @@ impl Aggregate {
             Function::FloatAverage | Function::Variance { .. } => State::Moments(AllMoments::default()),
             Function::ExactVariance { .. } => State::Squares(Squares::default()),
             Function::Extreme { greatest, order } => State::Extremes(Extremes::new(greatest, order)),
+            Function::Sketch(kind) => State::Sketches(Sketches::new(kind)),
             Function::Every | Function::Any => State::Truths(Vec::new()),
         };
         Self { function, single: kind == Some(Kind::Float4), number, state }
@@ -141,6 +149,7 @@ impl Aggregate {
             State::Moments(moments) => moments.0.capacity() * 24,
             State::Squares(squares) => squares.memory(),
             State::Extremes(extremes) => extremes.memory(),
+            State::Sketches(sketches) => sketches.memory(),
             State::Truths(truths) => truths.capacity() * 16,
         }
     }
@@ -154,6 +163,7 @@ impl Aggregate {
             State::Moments(moments) => grow(&mut moments.0, groups, Moments::default()),
             State::Squares(squares) => squares.grow(groups),
             State::Extremes(extremes) => extremes.grow(groups),
+            State::Sketches(sketches) => sketches.grow(groups),
             State::Truths(truths) => grow(truths, groups, (0, 0)),
         }
     }
@@ -189,6 +199,11 @@ impl Aggregate {
                     if let Some((yes, no)) = truths.get_mut(members.of(row) as usize) {
                         *(if truth.contains(row) { yes } else { no }) += 1;
                     }
+                }
+            }
+            (State::Sketches(sketches), Some(column)) => {
+                if let Some(words) = column.words() {
+                    sketches.add(words, &rows, members);
                 }
             }
             (_, None) => {}
@@ -260,6 +275,7 @@ impl Aggregate {
                 Some(Ok(word)) => Outcome::Word(word),
                 Some(Err(bytes)) => Outcome::Bytes(bytes),
             },
+            State::Sketches(sketches) => Outcome::Sketch(sketches.get(group).map(Box::new)),
             State::Truths(truths) => match (truths.get(group).copied().unwrap_or_default(), self.function) {
                 ((0, 0), _) => Outcome::Null,
                 ((_, no), Function::Every) => Outcome::Word((no == 0).into()),
@@ -304,6 +320,7 @@ impl Aggregate {
                 let Moments { count, sum, squares } = moments.0.get(group).copied().unwrap_or_default();
                 words(&[count, sum, squares].map(f64::to_bits));
             }
+            State::Sketches(sketches) => sketches.save(group, out),
             State::Squares(squares) => squares.save(group, out),
             State::Extremes(extremes) => extremes.save(group, out),
             State::Truths(truths) => {
@@ -344,6 +361,7 @@ impl Aggregate {
                 }
                 Some(())
             }
+            State::Sketches(sketches) => sketches.merge(group, from),
             State::Squares(squares) => squares.merge(group, from, server),
             State::Extremes(extremes) => extremes.merge(group, from, self.number, server),
             State::Truths(truths) => {

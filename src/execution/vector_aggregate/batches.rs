@@ -183,7 +183,7 @@ impl State {
         for group in groups {
             let outcome = aggregates.get(call.number).map(|aggregate| aggregate.outcome(group, server));
             // SAFETY: the outcome is that of an aggregate of the type, and the type is of this kind.
-            unsafe { gatherer.push(outcome.and_then(|outcome| datum(outcome, call.type_oid)))? };
+            unsafe { gatherer.push(outcome.and_then(|outcome| datum(outcome, call)))? };
         }
         gatherer.finish()
     }

@@ -1,5 +1,6 @@
 //! From a plan to the node's state.
 
+use super::approximate::Approximate;
 use super::batches::Output;
 use super::functions::{equality_of, function_of};
 use super::grouping_sets::NUMBER;
@@ -13,6 +14,7 @@ use crate::execution::batch::Kind;
 use crate::execution::expression::{Compiler, kind_of};
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::Ref;
 use pgrx::pg_sys::{self, *};
 use std::result::Result;
 
@@ -43,7 +45,8 @@ pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Resu
         let mut found = Vec::new();
         for (number, [argument, condition]) in calls.into_iter().enumerate() {
             let place = columns + number;
-            let Some(aggref) = entries.get(place).map(|entry| &*entry.cast::<Aggref>()) else { continue };
+            let Some(entry) = entries.get(place).map(|entry| Ref::of(entry.cast::<Aggref>())) else { continue };
+            let (aggref, approximate) = (&*entry, Approximate::of(entry));
             let function = function_of(aggref).map_err(|reason| OrochiError::Internal(reason.into()))?;
             compat::check_execute(aggref.aggfnoid, ObjectType::OBJECT_AGGREGATE);
             if mode == Mode::Final {
@@ -57,6 +60,7 @@ pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Resu
                     argument: None,
                     condition: None,
                     function,
+                    approximate,
                     kind,
                     state: argument,
                     distinct: None,
@@ -73,6 +77,7 @@ pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Resu
                 argument: expression(argument).map(|argument| compiler.add(argument)).transpose()?,
                 condition: expression(condition).map(|condition| compiler.add(condition)).transpose()?,
                 function,
+                approximate,
                 kind: argument_type.and_then(kind_of),
                 state: None,
                 distinct: distinct_of(aggref, &key_types).map(Box::new),

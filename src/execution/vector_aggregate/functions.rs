@@ -1,5 +1,6 @@
 //! Which aggregate functions of PostgreSQL are vectorised, and how.
 
+use super::approximate::Approximate;
 use crate::columnar::stripe::columns;
 use crate::encoding;
 use crate::execution::aggregate::{Equality, Function, Order};
@@ -7,6 +8,7 @@ use crate::execution::batch::Kind;
 use crate::execution::expression::kind_of;
 use crate::pg::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
+use crate::pg::node::Ref;
 use pgrx::pg_sys::{self, Aggref, Oid};
 use std::ffi::CStr;
 
@@ -26,6 +28,9 @@ pub unsafe fn function_of(call: &Aggref) -> Result<Function, &'static str> {
         }
         if call.agglevelsup != 0 {
             return Err("an aggregate of another query level");
+        }
+        if let Some(approximate) = Approximate::of(Ref::of(std::ptr::from_ref(call).cast_mut())) {
+            return Ok(Function::Sketch(approximate.call.kind));
         }
         let arguments = pointers::<pg_sys::TargetEntry>(call.args);
         let argument = match arguments.as_slice() {

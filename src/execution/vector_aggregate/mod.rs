@@ -4,6 +4,7 @@
 //! element for each group. The node's slots have the child's columns, of which those that are keys are filled, and the aggregates behind them;
 //! HAVING and the target list are PostgreSQL's business.
 
+mod approximate;
 mod batches;
 mod compile;
 mod dependence;

@@ -3,7 +3,7 @@
 use super::plan::Mode;
 use super::server::copied;
 use super::spread;
-use super::state::State;
+use super::state::{Call, State};
 use crate::execution::aggregate::{KeyValue, Outcome};
 use crate::execution::batch::float4_word;
 use pgrx::pg_sys::{self, Datum, Oid, TupleTableSlot};
@@ -51,7 +51,7 @@ pub unsafe fn fill(state: &mut State, group: usize, slot: *mut TupleTableSlot) {
             }
             let outcome =
                 state.aggregates.get(call.number).map(|aggregate| aggregate.outcome(group, &mut state.server));
-            let value = outcome.and_then(|outcome| datum(outcome, call.type_oid));
+            let value = outcome.and_then(|outcome| datum(outcome, call));
             if let (Some(value), Some(to), Some(null)) = (value, values.get_mut(call.place), nulls.get_mut(call.place))
             {
                 (*to, *null) = (value, false);
@@ -64,16 +64,17 @@ pub unsafe fn fill(state: &mut State, group: usize, slot: *mut TupleTableSlot) {
 /// An outcome as a value of PostgreSQL's, in the current memory context; `None` for NULL.
 ///
 /// # Safety
-/// The outcome must be that of an aggregate of the type.
-pub unsafe fn datum(outcome: Outcome, type_oid: Oid) -> Option<Datum> {
+/// The outcome must be that of this call.
+pub unsafe fn datum(outcome: Outcome, call: &Call) -> Option<Datum> {
     // SAFETY: the caller's promise; the functions are those of numerics.
     unsafe {
         Some(match outcome {
             Outcome::Null => return None,
             Outcome::Word(word) => Datum::from(word),
-            Outcome::Double(value) if type_oid == pg_sys::FLOAT4OID => Datum::from(float4_word(value as f32)),
+            Outcome::Double(value) if call.type_oid == pg_sys::FLOAT4OID => Datum::from(float4_word(value as f32)),
             Outcome::Double(value) => Datum::from(value.to_bits()),
             Outcome::Bytes(bytes) => copied(&bytes),
+            Outcome::Sketch(sketch) => call.approximate.as_ref()?.result(sketch.map(|sketch| *sketch))?,
             Outcome::Spread(spread) => spread::numeric(&spread),
             Outcome::Quotient(sum, count) => {
                 let sum = copied(&sum);

@@ -1,5 +1,6 @@
 //! What the node knows: groups, and what each aggregate has come to.
 
+use super::approximate::Approximate;
 use super::batches::Output;
 use super::plan::Mode;
 use super::server::Server;
@@ -27,6 +28,7 @@ pub struct Call {
     pub argument: Option<Root>,
     pub condition: Option<Root>,
     pub function: Function,
+    pub approximate: Option<Approximate>,
     /// Kind of the argument.
     pub kind: Option<Kind>,
     /// The child's column that has its states, if it has such.
@@ -163,6 +165,11 @@ impl State {
             Some(argument) => Some(self.program.evaluate(argument, &rows, &mut input)?),
             None => None,
         };
+        let argument = argument.map(|argument| match &call.approximate {
+            // SAFETY: the column is that of this call's first argument.
+            Some(approximate) => unsafe { approximate.input(argument, &rows, batch.len) },
+            None => argument,
+        });
         Ok(Some((rows, argument)))
     }
 

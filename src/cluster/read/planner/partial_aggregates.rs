@@ -1,7 +1,7 @@
 //! How a node is asked for the transition states of aggregates, and how it plans that.
 //!
 //! Plain SQL is enough if every aggregate of a query has no final function, so that its result is its state, or is a `sum` or `avg` whose
-//! state follows from a count and a sum. Such queries stay vectorised. SQL has no syntax for other states, so the coordinator sends
+//! state follows from a count and a sum, or builds a sketch. Such queries stay vectorised. SQL has no syntax for other states, so the coordinator sends
 //!
 //! ```sql
 //! SELECT k, CASE WHEN stddev(v) IS NULL THEN NULL::bytea END FROM ... GROUP BY 1 HAVING current_setting('partial aggregation') IS NULL
@@ -11,6 +11,7 @@
 //! were executed, and returns the states in these columns.
 
 use super::predicate_pushdown::Deparser;
+use crate::approx::call::SketchCall;
 use crate::cluster::read::remote_query::ColumnFormat;
 use crate::cluster::shippable;
 use crate::pg::catalog::{self, Aggregate, Function};
@@ -36,7 +37,7 @@ pub(super) fn deparse(calls: &[Ref<Aggref>], deparser: &mut Deparser) -> Option<
     if !calls.iter().all(|call| has_portable_state(*call)) {
         return None;
     }
-    if calls.iter().all(|call| is_own_state(*call) || is_count_and_sum(*call)) {
+    if calls.iter().all(|call| is_own_state(*call) || is_count_and_sum(*call) || SketchCall::of(*call).is_some()) {
         return Some((calls.iter().map(|call| in_plain_sql(*call, deparser)).collect::<Option<_>>()?, String::new()));
     }
     let states = calls.iter().map(|call| {
@@ -89,6 +90,9 @@ fn in_plain_sql(call: Ref<Aggref>, deparser: &mut Deparser) -> Option<(String, C
         Some(condition) => format!(" FILTER (WHERE {})", deparser.deparse(condition)?),
         None => String::new(),
     };
+    if let Some(sketch) = SketchCall::of(call) {
+        return Some((sketch.state_sql(&argument, &filter), ColumnFormat::Value));
+    }
     let (count, sum) = (format!("count({argument}){filter}"), format!("sum({argument}){filter}"));
     Some(match call.aggfnoid.to_u32() {
         pg_sys::F_AVG_INT2 | pg_sys::F_AVG_INT4 => (format!("ARRAY[{count}, COALESCE({sum}, 0)]"), ColumnFormat::Value),
