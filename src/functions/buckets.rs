@@ -64,6 +64,21 @@ impl Buckets {
         Ok(buckets)
     }
 
+    pub fn of_integers(width: i64, offset: i64) -> Result<Self, OrochiError> {
+        let buckets = Self { unit: Unit::Number, width: Interval::Ticks(width), origin: offset, later: 0 };
+        if width > 0 { Ok(buckets) } else { Err(invalid("invalid bucket_width", "It has to be positive.")) }
+    }
+
+    /// No bucket has more ticks.
+    pub fn max_length(&self) -> i64 {
+        match self.width {
+            Interval::Ticks(length) => length,
+            Interval::Months(months) => {
+                (31 * i64::from(months)).saturating_mul(self.unit.days().map_or(1, |(day, _)| day))
+            }
+        }
+    }
+
     /// Ticks of each bucket, unless they are of months.
     pub fn length(&self) -> Option<i64> {
         match self.width {

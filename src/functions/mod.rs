@@ -1,8 +1,11 @@
 //! SQL functions for time series that work on any table.
 
+pub mod bucket_pruning;
 mod buckets;
 mod clocks;
 mod first_last;
+pub mod gapfill;
+mod grid;
 mod histogram;
 mod sizes;
 mod time_bucket;

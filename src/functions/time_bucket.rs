@@ -4,7 +4,7 @@
 //! can have and which is computed for whole batches of columnar tables (`execution/expression/bins.rs`). What that does not know is here: months, time zones, and dates.
 
 use super::buckets::Buckets;
-use super::clocks;
+use super::grid::Grid;
 use crate::hypertable::interval::Unit;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::zone::Zone;
@@ -70,8 +70,7 @@ fn time_bucket_zone(
     if !ts.is_finite() {
         return Some(ts);
     }
-    let length = buckets.length().unwrap_or(i64::MAX);
-    let found = clocks::begin(ts.into(), length, |shown| buckets.first(shown), |moment| zone.offset(moment));
+    let found = Grid { buckets, zone: Some(zone) }.floor(ts.into());
     let found = found.and_then(|found| TimestampWithTimeZone::try_from(found).ok());
     Some(found.ok_or_else(too_early).or_raise())
 }
@@ -102,12 +101,7 @@ fn time_bucket_date(
 
 /// Rounds a number down to a multiple of another one, counted from an offset.
 fn multiple(bucket_width: i64, number: i64, offset: i64) -> i64 {
-    if bucket_width <= 0 {
-        invalid("invalid bucket_width", "It has to be positive.").raise();
-    }
-    let (width, offset) = (i128::from(bucket_width), i128::from(offset));
-    let begin = offset + (i128::from(number) - offset).div_euclid(width) * width;
-    i64::try_from(begin).unwrap_or_else(|_| too_small())
+    Buckets::of_integers(bucket_width, offset).or_raise().first(number).unwrap_or_else(|| too_small())
 }
 
 fn too_small() -> ! {

@@ -4,7 +4,7 @@ use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
 use crate::pg::{reserve, unguarded};
-use crate::{cluster, execution, planner};
+use crate::{cluster, execution, functions, planner};
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 
@@ -189,6 +189,10 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         }
         if !cluster::map::is_absent() {
             cluster::placement::cutover::before_expanding(relation);
+        }
+        if is_parent && (*rel).reloptkind == RelOptKind::RELOPT_BASEREL {
+            reserve::require();
+            functions::bucket_pruning::add_predicates(root, rel);
         }
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
             planner::join_sizes::composite_keys::describe(root, relation, rel);

@@ -5,6 +5,7 @@ use crate::cluster::tables::setval;
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::execution;
+use crate::functions::gapfill;
 use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::{reserve, unguarded};
@@ -19,6 +20,11 @@ pub unsafe extern "C-unwind" fn plan(
 ) -> *mut PlannedStmt {
     // SAFETY: core's arguments.
     unsafe {
+        if gapfill::may_concern(query) {
+            reserve::hold();
+            reserve::require();
+            gapfill::rewrite(query);
+        }
         if !cluster::map::is_absent() {
             reserve::hold();
             cluster::placement::cutover::before_planning(query);

@@ -4,6 +4,7 @@ use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::{fence, map, snapshot};
+use crate::functions::gapfill;
 use crate::pg::reserve;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;
@@ -136,6 +137,7 @@ pub unsafe extern "C-unwind" fn process_utility(
 pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     analysis::is_active() && analysis::watches(function)
         || participant::is_active() && notify::prevents_inlining(function)
+        || gapfill::prevents_inlining(function)
         // SAFETY: the argument is passed on unchanged.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
 }

@@ -22,12 +22,12 @@ mod definition;
 mod earliest;
 pub mod guard;
 pub mod interval;
-mod key;
+pub mod key;
 mod length;
 mod moment;
 mod next_chunk;
 pub mod now;
-mod span;
+pub mod span;
 mod sql;
 
 /// Registers what every process needs. Once, in `_PG_init`.

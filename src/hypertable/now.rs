@@ -105,7 +105,7 @@ unsafe fn with_constants(query: *mut Query, conditions: *mut Node) -> *mut Node 
 /// # Safety
 /// `condition` must be an expression of `query`.
 #[allow(non_upper_case_globals)]
-unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node> {
+pub unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node> {
     // SAFETY: the caller's promise; an operator with two operands has a list of two.
     unsafe {
         if (*condition).type_ != NodeTag::T_OpExpr {
@@ -153,7 +153,7 @@ unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node
 ///
 /// # Safety
 /// `node` must be an expression of `query`.
-unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
+pub unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
     stack::check_depth();
     // SAFETY: the caller's promise; a column names an entry of the range table, of a subquery one of its results.
     unsafe {

@@ -1,0 +1,328 @@
+//! Rewrites one query into the four that the module's documentation describes.
+
+use super::bounds;
+use super::layer::{Layer, nested};
+use super::marker::{self, BucketCall, Marker};
+use crate::pg::error::OrochiError;
+use crate::pg::node::build::{self, Strategy};
+use crate::pg::node::{NodeRef, Ref, bool_expr, case_when, child, children, items, list_of, null_test};
+use pgrx::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
+use pgrx::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
+use pgrx::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
+use std::ptr::null_mut;
+
+/// The number of the only window of `neighbors`.
+const WINDOW: u32 = 1;
+
+/// An item of GROUP BY with its expression.
+type Key = (SortGroupClause, NodeRef);
+
+fn unsupported(what: &str, hint: &'static str) -> OrochiError {
+    OrochiError::Unsupported { what: what.into(), hint: Some(hint) }
+}
+
+/// Does nothing unless the query groups by `time_bucket_gapfill`.
+pub fn apply(query: Ref<Query>) -> Result<(), OrochiError> {
+    if !marker::fills_gaps(query) {
+        return Ok(());
+    }
+    let mut rewrite = Rewrite::new(query)?;
+    let targets = list_of(children!(query.targetList).into_iter().map(|target| rewrite.output(target).copy()));
+    let rewritten = rewrite.finish(query, targets)?;
+    // SAFETY: the planner may modify its query, and the new one has the same result columns.
+    unsafe { *query.raw() = rewritten };
+    Ok(())
+}
+
+struct Rewrite {
+    call: BucketCall,
+    /// The first and last time to fill.
+    range: [NodeRef; 2],
+    bucket: Key,
+    /// The other keys, which identify a series.
+    series: Vec<Key>,
+    aggregated: Layer,
+    neighbors: Layer,
+    filled: Layer,
+}
+
+impl Rewrite {
+    fn new(query: Ref<Query>) -> Result<Self, OrochiError> {
+        if !query.groupingSets.is_null() {
+            return Err(unsupported(
+                "cannot use time_bucket_gapfill with grouping sets",
+                "Use UNION ALL with one query for each set.",
+            ));
+        }
+        let mut keys: Vec<Key> = Vec::new();
+        for clause in items!(query.groupClause, SortGroupClause) {
+            let value =
+                query.target_of(clause).map(Ref::value).filter(|value| !keys.iter().any(|key| key.1.equals(*value)));
+            keys.extend(value.map(|value| (*clause, value)));
+        }
+        let (buckets, series): (Vec<_>, Vec<_>) =
+            keys.into_iter().partition(|key| Marker::Bucket.is_in(marker::unaliased(query, key.1)));
+        let ([bucket], Some(call)) =
+            (&buckets[..], buckets.first().and_then(|key| BucketCall::of(marker::unaliased(query, key.1))))
+        else {
+            return Err(unsupported(
+                "time_bucket_gapfill must appear in GROUP BY once, and not inside another expression",
+                "Group by the call itself. The select list may use it in any expression.",
+            ));
+        };
+        if series.iter().any(|key| key.0.sortop == pg_sys::InvalidOid) {
+            return Err(unsupported(
+                "time_bucket_gapfill needs GROUP BY columns that can be sorted",
+                "Cast them to a type such as text.",
+            ));
+        }
+        let [mut aggregated, neighbors, filled]: [Layer; 3] = Default::default();
+        // Without other keys, there is one series even if there is no row.
+        aggregated.is_outer_joined = series.is_empty();
+        Ok(Self { call, range: bounds::range(query, call)?, bucket: *bucket, series, aggregated, neighbors, filled })
+    }
+
+    /// Passes an expression of `neighbors` up to the top query.
+    fn lift(&mut self, value: NodeRef) -> NodeRef {
+        if value.tag() == NodeTag::T_Const { value } else { self.filled.column(self.neighbors.column(value)) }
+    }
+
+    /// In `neighbors`: the previous, own and next bucket.
+    fn adjacent_buckets(&mut self) -> [NodeRef; 3] {
+        let own = self.aggregated.column(self.bucket.1);
+        [window(pg_sys::F_LAG_ANYELEMENT.into(), &[own], None), own, lead(own)]
+    }
+
+    /// In the top query: a row's bucket, and that of the aggregated row which it repeats.
+    fn buckets(&mut self) -> [NodeRef; 2] {
+        let [previous, own, next] = self.adjacent_buckets().map(|bucket| self.neighbors.column(bucket));
+        let exists = self.neighbors.column(self.aggregated.column(build::constant(BOOLOID, true)));
+        let ([first, last], has_zone) = (self.range, build::constant(BOOLOID, self.call.zone.is_some()));
+        let zone = self.call.zone.unwrap_or_else(|| build::null(pg_sys::TEXTOID));
+        let types = [&[ANYOID, BOOLOID, pg_sys::TEXTOID][..], &[ANYELEMENTOID; 5], &[BOOLOID]].concat();
+        let function = build::function(c"orochi_internal", c"gapfill_series", &types);
+        let series = build::call(
+            function,
+            own.result_type(),
+            &[self.call.width, has_zone, zone, first, last, previous, own, next, exists],
+        );
+        [series, own].map(|bucket| self.filled.column(bucket))
+    }
+
+    fn is_key(&self, node: NodeRef) -> bool {
+        node.tag() != NodeTag::T_Const && self.series.iter().chain([&self.bucket]).any(|key| key.1.equals(node))
+    }
+
+    /// Copies an expression of the original select list, passing keys, aggregates, `locf` and `interpolate` through `replace`.
+    /// `depth` counts the subqueries entered.
+    fn translate(&mut self, node: NodeRef, depth: u32, replace: fn(&mut Self, NodeRef) -> NodeRef) -> NodeRef {
+        let level = (node.cast::<pg_sys::Var>().map(|column| column.varlevelsup))
+            .or(node.cast::<pg_sys::Aggref>().map(|call| call.agglevelsup))
+            .or(node.cast::<pg_sys::GroupingFunc>().map(|call| call.agglevelsup));
+        if level == Some(depth) {
+            return shifted(replace(self, shifted(node, -(depth as i32))), depth as i32);
+        }
+        if depth == 0 && (self.is_key(node) || matches!(Marker::of(node), Some(Marker::Locf | Marker::Interpolate))) {
+            return replace(self, node);
+        }
+        node.map_children(&mut |child| {
+            self.translate(child, depth + u32::from(child.tag() == NodeTag::T_Query), replace)
+        })
+    }
+
+    /// For the top query.
+    fn output(&mut self, node: NodeRef) -> NodeRef {
+        self.translate(node, 0, |this, node| {
+            let [bucket, source] = this.buckets();
+            let arguments = node.cast::<pg_sys::FuncExpr>().map(Ref::positional_arguments).unwrap_or_default();
+            if Marker::of(node).is_some() && arguments.iter().any(|argument| has_windows_or_sets(*argument)) {
+                unsupported(
+                    "cannot use a window or set-returning function inside locf or interpolate",
+                    "Compute it in a subquery.",
+                )
+                .raise();
+            }
+            match (Marker::of(node), &arguments[..]) {
+                _ if node.equals(this.bucket.1) => bucket,
+                (Some(Marker::Locf), &[value, prev, skips_nulls]) => this.locf(value, prev, skips_nulls),
+                (Some(Marker::Interpolate), &[value, prev, next]) => this.interpolate(value, prev, next),
+                _ => {
+                    let value = this.aggregated.column(node);
+                    let value = this.lift(value);
+                    let is_original =
+                        bool_expr(OR_EXPR, [Strategy::Equal.apply(bucket, source), null_test(bucket, IS_NULL)]);
+                    if node.tag() == NodeTag::T_Aggref { only_if(is_original, value) } else { value }
+                }
+            }
+        })
+    }
+
+    /// For `neighbors`.
+    fn argument(&mut self, node: NodeRef) -> NodeRef {
+        self.translate(node, 0, |this, node| this.aggregated.column(node))
+    }
+
+    /// Evaluates `prev` or `next` only for the rows of `neighbors` that need it.
+    fn lookup(&mut self, is_needed: NodeRef, argument: NodeRef) -> NodeRef {
+        let value = self.argument(argument);
+        self.lift(if value.tag() == NodeTag::T_Const { value } else { only_if(is_needed, value) })
+    }
+
+    /// In `neighbors`: whether a series starts with a gap, which ends at this row.
+    fn ends_leading_gap(&mut self) -> NodeRef {
+        let [previous, own, _] = self.adjacent_buckets();
+        let is_late = bool_expr(OR_EXPR, [null_test(own, IS_NULL), Strategy::Greater.apply(own, self.range[0])]);
+        bool_expr(AND_EXPR, [null_test(previous, IS_NULL), is_late])
+    }
+
+    fn locf(&mut self, value: NodeRef, prev: NodeRef, skips_nulls: NodeRef) -> NodeRef {
+        let ([_, own, _], [bucket, source]) = (self.adjacent_buckets(), self.buckets());
+        let mut carried = self.aggregated.column(value);
+        let may_skip_nulls = skips_nulls.constant_value() != Some(false);
+        let skips_nulls = build::coalesce([self.argument(skips_nulls), build::constant(BOOLOID, false)]);
+        if may_skip_nulls {
+            let counts = bool_expr(OR_EXPR, [null_test(carried, IS_NOT_NULL), bool_expr(NOT_EXPR, [skips_nulls])]);
+            let last =
+                window(build::function(c"orochi", c"last", &[ANYELEMENTOID, ANYOID]), &[carried, own], Some(counts));
+            carried = case_when(null_test(own, IS_NULL), Some(carried), last);
+        }
+        let has_no_source = bool_expr(AND_EXPR, [null_test(source, IS_NULL), null_test(bucket, IS_NOT_NULL)]);
+        let is_leading = bool_expr(OR_EXPR, [Strategy::Less.apply(bucket, source), has_no_source]);
+        if prev.is_null_constant() {
+            return case_when(is_leading, None, self.lift(carried));
+        }
+        // Within the range, `prev` also replaces a null that counts as missing or that comes from before the range.
+        let first_bucket = self.call.time_bucket(self.range[0]);
+        let is_replaceable = bool_expr(OR_EXPR, [skips_nulls, Strategy::Less.apply(own, first_bucket)]);
+        let is_missing = bool_expr(AND_EXPR, [null_test(carried, IS_NULL), is_replaceable]);
+        let is_needed = bool_expr(OR_EXPR, [self.ends_leading_gap(), is_missing]);
+        let is_replaced =
+            bool_expr(AND_EXPR, [self.lift(is_missing), Strategy::GreaterEqual.apply(bucket, first_bucket)]);
+        case_when(bool_expr(OR_EXPR, [is_leading, is_replaced]), Some(self.lookup(is_needed, prev)), self.lift(carried))
+    }
+
+    fn interpolate(&mut self, value: NodeRef, prev: NodeRef, next: NodeRef) -> NodeRef {
+        let ([.., next_bucket], [bucket, source]) = (self.adjacent_buckets(), self.buckets());
+        let (value, needs_prev) = (self.aggregated.column(value), self.ends_leading_gap());
+        let (prev, next) = (self.lookup(needs_prev, prev), self.lookup(null_test(next_bucket, IS_NULL), next));
+        let [next_bucket, next_value, value] = [next_bucket, lead(value), value].map(|column| self.lift(column));
+        let types = [&[ANYELEMENTOID; 3][..], &[pg_sys::ANYCOMPATIBLEOID; 2], &[pg_sys::RECORDOID; 2]].concat();
+        let function = build::function(c"orochi_internal", c"gapfill_interpolate", &types);
+        build::call(function, value.result_type(), &[bucket, source, next_bucket, value, next_value, prev, next])
+    }
+
+    /// `PARTITION BY` the series `ORDER BY` the bucket.
+    fn window_clause(&mut self) -> NodeRef {
+        let r#type = self.call.time.result_type();
+        let ascending = SortGroupClause {
+            eqop: self.bucket.0.eqop,
+            sortop: Strategy::Less.operator(r#type, r#type),
+            hashable: true,
+            ..Default::default()
+        };
+        let mut clause = |(operators, value): Key| self.neighbors.clause(self.aggregated.column(value), operators);
+        let window = pg_sys::WindowClause {
+            type_: NodeTag::T_WindowClause,
+            partitionClause: list_of(self.series.iter().copied().map(&mut clause)),
+            orderClause: list_of([clause((ascending, self.bucket.1))]),
+            frameOptions: pg_sys::FRAMEOPTION_DEFAULTS as i32,
+            winref: WINDOW,
+            ..Default::default()
+        };
+        // SAFETY: the tag is set, and the children come from handles.
+        unsafe { NodeRef::alloc(window) }
+    }
+
+    fn aggregation(&mut self, query: Ref<Query>) -> Result<Ref<Query>, OrochiError> {
+        let keys = list_of(self.series.iter().chain([&self.bucket]).map(|key| self.aggregated.clause(key.1, key.0)));
+        let targets = self.aggregated.targets();
+        let mut before_fill = (targets.iter().copied().chain(child!(query.havingQual)))
+            .chain(self.series.iter().map(|key| marker::unaliased(query, key.1)));
+        if before_fill.any(|node| Marker::Locf.is_in(node) || Marker::Interpolate.is_in(node)) {
+            return Err(unsupported(
+                "cannot use locf or interpolate inside each other, in an aggregate, in GROUP BY or in HAVING",
+                "Fill the gaps in a subquery, and use its results.",
+            ));
+        }
+        let aggregation = Query {
+            targetList: list_of(targets),
+            groupClause: keys,
+            cteList: null_mut(),
+            hasRecursive: false,
+            hasModifyingCTE: false,
+            windowClause: null_mut(),
+            hasWindowFuncs: false,
+            distinctClause: null_mut(),
+            hasDistinctOn: false,
+            sortClause: null_mut(),
+            limitCount: null_mut(),
+            limitOffset: null_mut(),
+            limitOption: pg_sys::LimitOption::LIMIT_OPTION_COUNT,
+            ..*query
+        };
+        // SAFETY: a shallow copy of a well-formed query without some clauses. Both functions return a query for a query.
+        Ok(unsafe { Ref::of(nested(marker::with_plain_buckets(NodeRef::alloc(aggregation)), 3).raw()) })
+    }
+
+    fn finish(mut self, query: Ref<Query>, targets: *mut List) -> Result<Query, OrochiError> {
+        // Gaps are filled even if the select list does not use the bucket.
+        self.buckets();
+        let (window, aggregated) = (self.window_clause(), self.aggregation(query)?);
+        // SAFETY: each layer's select list refers to the layer that it reads.
+        let filled = unsafe {
+            let neighbors = Ref::alloc(Query {
+                targetList: self.neighbors.nested_targets(2),
+                windowClause: list_of([window]),
+                hasWindowFuncs: true,
+                ..self.aggregated.reader(aggregated, c"aggregated")
+            });
+            Ref::alloc(Query {
+                targetList: self.filled.nested_targets(1),
+                hasTargetSRFs: true,
+                ..self.neighbors.reader(neighbors, c"neighbors")
+            })
+        };
+        let Query { rtable, jointree, .. } = self.filled.reader(filled, c"filled");
+        Ok(Query { rtable, jointree, targetList: targets, ..crate::pg::compat::without_tables_and_groups(*query) })
+    }
+}
+
+/// A copy for use so many subqueries deeper.
+fn shifted(node: NodeRef, levels: i32) -> NodeRef {
+    let copy = node.copy();
+    // SAFETY: modifies the copy.
+    unsafe { pg_sys::IncrementVarSublevelsUp(copy.raw(), levels, 0) };
+    copy
+}
+
+fn has_windows_or_sets(node: NodeRef) -> bool {
+    // SAFETY: both only read the tree.
+    unsafe { pg_sys::contain_windowfuncs(node.raw()) || pg_sys::expression_returns_set(node.raw()) }
+}
+
+fn only_if(condition: NodeRef, value: NodeRef) -> NodeRef {
+    case_when(condition, Some(value), value.as_null())
+}
+
+fn lead(value: NodeRef) -> NodeRef {
+    window(pg_sys::F_LEAD_ANYELEMENT.into(), &[value], None)
+}
+
+/// A window function, or with a filter an aggregate, that returns the type of its first argument.
+fn window(winfnoid: Oid, arguments: &[NodeRef], filter: Option<NodeRef>) -> NodeRef {
+    let call = pg_sys::WindowFunc {
+        xpr: pg_sys::Expr { type_: NodeTag::T_WindowFunc },
+        winfnoid,
+        wintype: arguments[0].result_type(),
+        wincollid: arguments[0].collation(),
+        inputcollid: arguments[0].collation(),
+        args: list_of(arguments.iter().copied()),
+        aggfilter: filter.map_or(null_mut(), NodeRef::raw),
+        winagg: filter.is_some(),
+        winref: WINDOW,
+        location: -1,
+        ..Default::default()
+    };
+    // SAFETY: the tag is set, and the children come from handles.
+    unsafe { NodeRef::alloc(call) }
+}
