@@ -89,8 +89,9 @@ def test_rank_error(db):
 TABLE = f"""SELECT g, g % 150 AS many, g / 2000 AS run, NULLIF(g % 97, 3)::int2 - 50::int2 AS small, {PACKED} AS packed, (g - 999) / 8.0 AS amount,
     {INSTANT} AS at, g / 7::float8 AS f, md5(g::text) AS t, 'tag ' || NULLIF(g % 9, 0) AS tag, md5(g::text)::uuid AS u, g % 2 = 0 AS b, ARRAY[g % 50] AS a
     FROM generate_series(1, {ROWS // 4}) g"""
+HASHED = ("small", "packed", "amount", "at", "f", "t", "tag", "u", "b", "a", "5", "'x'::text", "NULL::int", "g, 6")
 #: Their results do not depend on the order of rows.
-CALLS = ", ".join([*(f"md5(hyperloglog_agg({value})::text)" for value in "small packed amount at f t tag u b a 5 'x'::text NULL::int g,6".split()),
+CALLS = ", ".join([*(f"md5(hyperloglog_agg({value})::text)" for value in HASHED),
                    "approx_count_distinct(g) FILTER (WHERE run = 1), approx_median(small), approx_percentile(small, 0.9) FILTER (WHERE b)",
                    "approx_percentile(small, ARRAY[0.1, 1]), num_vals(tdigest_agg(f, 20)), mean(tdigest_agg(small)), count(*)"])
 CLAUSES = ("", "WHERE f < 0", "GROUP BY run ORDER BY run", "WHERE g % 3 > 0 GROUP BY many ORDER BY many", "GROUP BY ROLLUP (b) ORDER BY b")
