@@ -477,6 +477,7 @@ unsafe extern "C-unwind" fn scan_analyze_next_tuple(
 ) -> bool {
     // SAFETY: core's arguments.
     unsafe {
+        *live += scan::skip_unsampled(desc) as f64;
         let found = far::sampling(|| scan::next_to_sample(desc, slot));
         if found {
             *live += 1.0;

@@ -17,7 +17,6 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
-pub mod fetches;
 mod join;
 mod order;
 pub mod ranks;
@@ -29,7 +28,7 @@ pub mod vector_aggregate;
 pub mod vector_join;
 pub mod vector_top_n;
 
-pub use columnar_scan::planning;
+pub use columnar_scan::{fetches, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {

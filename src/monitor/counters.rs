@@ -62,6 +62,8 @@ counters! {
     RemoteStatements => "remote_statements_total", "Statements that sessions have sent to other nodes.";
     DistributedTransactions => "distributed_transactions_total", "Transactions that were committed on this node and others by two-phase commit.";
     DistributedTransactionsRecovered => "distributed_transactions_recovered_total", "Transactions that other nodes had prepared here and that were ended by asking them.";
+    S3ReadRequests => "s3_read_requests_total", "S3 requests for vectors of cold stripes, without retries.";
+    S3ReadBytes => "s3_read_bytes_total", "Bytes requested from S3 for vectors of cold stripes.";
     Reclusterings => "reclusterings_total", "Groups of stripes that were sorted together.";
     PipelineMessagesProcessed => "pipeline_messages_processed_total", "Messages that pipelines have written to their targets or to the dead letters.";
 }

@@ -1,12 +1,13 @@
 //! The bucket for backends, which wait interruptibly for the worker's answer.
 
-use super::client::{Object, REQUEST_LIMIT};
+use super::blob::{BlobId, Block, Downloads};
+use super::client::Object;
 use super::fault::Fault;
 use super::message::{self, Answer, PREFIX, Request, SOCKET};
+use super::self_test::Outcome;
 use super::{SERVICE, settings};
 use crate::pg::server::process::{self, ExternalFile};
 use crate::workers::services;
-use serde::Serialize;
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
@@ -14,15 +15,15 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-pub use message::KEPT_RANGE;
-
 /// How long a session waits for a worker that is on its way.
-const START_LIMIT: Duration = Duration::from_secs(10);
-const NAP: Duration = Duration::from_millis(20);
-/// The worker answers before that, with an error if need be.
-const ANSWER_LIMIT: Duration = REQUEST_LIMIT.saturating_mul(2);
-/// The same for a probe.
-const PROBE_LIMIT: Duration = Duration::from_secs(6);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The worker sends heartbeats during a slow request, so a longer silence means that it is stuck.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for `orochi.health()`, which has to be quick.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
+/// The worker closes all connections when it restarts or its configuration changes.
+const CONNECTION_ATTEMPTS: usize = 3;
 
 /// The socket, and its place among the files that PostgreSQL counts.
 struct Link(UnixStream, #[allow(dead_code, reason = "held")] ExternalFile);
@@ -44,35 +45,30 @@ impl Objects {
         Self { bucket: Some(name.to_owned()) }
     }
 
-    /// Reads an object, or a range of it that is not empty, at most [`message::MOST_BYTES`].
+    /// Reads an object, or a range of it that is not empty, at most [`super::client::MAX_TRANSFER_BYTES`].
     pub fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Vec<u8>, Fault> {
-        self.read(key, range, false)
+        self.download(key, range, None)
     }
 
-    /// The same for an object that never changes: all sessions share what was read of it.
-    pub fn get_kept(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, Fault> {
-        self.read(key, Some(range), true)
+    /// The same, but fails with [`Fault::Replaced`] unless the object has this ETag.
+    #[allow(dead_code, reason = "for pipelines")]
+    pub fn get_if_match(&self, key: &str, range: Option<Range<u64>>, etag: &str) -> Result<Vec<u8>, Fault> {
+        self.download(key, range, Some(etag.to_owned()).filter(|etag| !etag.is_empty()))
     }
 
-    /// Has ranges fetched of objects that never change, by their keys and numbers. They are [`KEPT_RANGE`] long.
-    pub fn fetch_ahead(&self, ranges: Vec<(String, u64)>) -> Result<(), Fault> {
-        ask(&Request::FetchAhead { ranges }, &[], ANSWER_LIMIT).map(drop)
+    fn download(&self, key: &str, range: Option<Range<u64>>, etag: Option<String>) -> Result<Vec<u8>, Fault> {
+        ask(&Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range, etag }, &[])
+            .map(|(_, bytes)| bytes)
     }
 
-    fn read(&self, key: &str, range: Option<Range<u64>>, keep: bool) -> Result<Vec<u8>, Fault> {
-        let range = range.map(|range| (range.start, range.end));
-        let request = Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range, keep };
-        ask(&request, &[], ANSWER_LIMIT).map(|(_, bytes)| bytes)
-    }
-
-    /// Stores an object of at most [`message::MOST_BYTES`].
+    /// Stores an object of at most [`super::client::MAX_TRANSFER_BYTES`].
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Fault> {
-        ask(&Request::Put { bucket: self.bucket.clone(), key: key.to_owned() }, bytes, ANSWER_LIMIT).map(drop)
+        ask(&Request::Put { bucket: self.bucket.clone(), key: key.to_owned() }, bytes).map(drop)
     }
 
     /// Deletes an object, which need not be there.
     pub fn delete(&self, key: &str) -> Result<(), Fault> {
-        ask(&Request::Delete { bucket: self.bucket.clone(), key: key.to_owned() }, &[], ANSWER_LIMIT).map(drop)
+        ask(&Request::Delete { bucket: self.bucket.clone(), key: key.to_owned() }, &[]).map(drop)
     }
 
     /// Up to 1,000 objects whose keys begin with a prefix and follow `after`, in the order of their keys. None is left when none comes.
@@ -83,37 +79,61 @@ impl Objects {
 }
 
 fn objects(request: &Request) -> Result<Vec<Object>, Fault> {
-    match ask(request, &[], ANSWER_LIMIT)?.0 {
+    match ask(request, &[])?.0 {
         Answer::Objects(objects) => Ok(objects),
         _ => Err(Fault::NoWorker),
     }
 }
 
-/// Whether the bucket can be used now.
-pub fn probe() -> Result<(), Fault> {
-    ask(&Request::Probe, &[], PROBE_LIMIT).map(drop)
+/// Reads a block through the shared cache, with some of the adjacent blocks in `window`. Returns their offset and bytes.
+pub fn read(blob: BlobId, block: Block, window: Vec<Block>) -> Result<(u64, Vec<u8>, Downloads), Fault> {
+    match ask(&Request::Read { blob, block, window }, &[])? {
+        (Answer::Blocks { offset, downloads }, bytes) => Ok((offset, bytes, downloads)),
+        _ => Err(Fault::NoWorker),
+    }
 }
 
-fn ask(request: &Request, bytes: &[u8], limit: Duration) -> Result<(Answer, Vec<u8>), Fault> {
+/// Starts loading blocks, in ascending order, into the shared cache.
+pub fn prefetch(blob: BlobId, blocks: Vec<Block>) -> Result<Downloads, Fault> {
+    match ask(&Request::Prefetch { blob, blocks }, &[])?.0 {
+        Answer::Prefetching(downloads) => Ok(downloads),
+        _ => Err(Fault::NoWorker),
+    }
+}
+
+/// Checks that the bucket can be listed.
+pub fn probe() -> Result<(), Fault> {
+    ask(&Request::Probe, &[]).map(drop)
+}
+
+/// Tests every operation. Also returns why the disk cache cannot be written.
+pub fn self_test() -> Result<(Outcome, Option<String>), Fault> {
+    match ask(&Request::SelfTest, &[])?.0 {
+        Answer::Tested { outcome, disk_problem } => Ok((outcome, disk_problem)),
+        _ => Err(Fault::NoWorker),
+    }
+}
+
+fn ask(request: &Request, bytes: &[u8]) -> Result<(Answer, Vec<u8>), Fault> {
     if !settings::are_complete() {
         return Err(Fault::NotSet);
     }
-    let until = Instant::now() + limit;
-    // A link that was used before may lead to a worker that has ended.
-    let known = LINK.take().and_then(|link| exchange(link, request, bytes, until).ok());
-    let answered = match known {
-        Some(answered) => answered,
-        None => exchange(connect(until)?, request, bytes, until).map_err(|_| Fault::NoWorker)?,
-    };
-    match answered {
-        (Answer::Failed(fault), _) => Err(fault),
-        answered => Ok(answered),
+    let timeout = if matches!(request, Request::SelfTest) { HEALTH_TIMEOUT } else { SILENCE_TIMEOUT };
+    for _ in 0..CONNECTION_ATTEMPTS {
+        let link = LINK.take().map_or_else(|| connect(Instant::now() + timeout), Ok)?;
+        match exchange(link, request, bytes, timeout) {
+            Ok((Answer::Failed(fault), _)) => return Err(fault),
+            Ok(answer) => return Ok(answer),
+            Err(error) if error.kind() == ErrorKind::TimedOut => break,
+            Err(_) => {}
+        }
     }
+    Err(Fault::NoWorker)
 }
 
 /// Connects to the worker, and has it started if need be.
 fn connect(until: Instant) -> Result<Link, Fault> {
-    let until = until.min(Instant::now() + START_LIMIT);
+    let until = until.min(Instant::now() + START_TIMEOUT);
     loop {
         if let Ok(stream) = UnixStream::connect(SOCKET)
             && stream.set_nonblocking(true).is_ok()
@@ -125,26 +145,32 @@ fn connect(until: Instant) -> Result<Link, Fault> {
             return Err(Fault::NoWorker);
         }
         services::ensure(SERVICE);
-        process::wait(NAP);
+        process::wait(POLL_INTERVAL);
     }
 }
 
-fn exchange<T: Serialize>(mut link: Link, request: &T, bytes: &[u8], until: Instant) -> io::Result<(Answer, Vec<u8>)> {
-    let stream = &mut link.0;
-    write(stream, &message::head(request, bytes.len())?, until)?;
-    write(stream, bytes, until)?;
-    let mut prefix = [0; PREFIX];
-    read(stream, &mut prefix, until)?;
-    let (header_len, len) = message::lengths(prefix)?;
-    let (mut header, mut bytes) = (vec![0; header_len], vec![0; len]);
-    read(stream, &mut header, until)?;
-    read(stream, &mut bytes, until)?;
-    let answer = message::parse(&header)?;
-    LINK.set(Some(link));
-    Ok((answer, bytes))
+fn exchange(mut link: Link, request: &Request, bytes: &[u8], timeout: Duration) -> io::Result<(Answer, Vec<u8>)> {
+    let (stream, until) = (&mut link.0, || Instant::now() + timeout);
+    send(stream, &message::head(request, bytes.len())?, until())?;
+    send(stream, bytes, until())?;
+    loop {
+        let mut prefix = [0; PREFIX];
+        receive(stream, &mut prefix, until())?;
+        let (header_len, len) = message::lengths(prefix)?;
+        let (mut header, mut bytes) = (vec![0; header_len], Vec::new());
+        bytes.try_reserve_exact(len)?;
+        bytes.resize(len, 0);
+        receive(stream, &mut header, until())?;
+        receive(stream, &mut bytes, until())?;
+        let answer = message::parse(&header)?;
+        if !matches!(answer, Answer::Working) {
+            LINK.set(Some(link));
+            return Ok((answer, bytes));
+        }
+    }
 }
 
-fn write(stream: &mut UnixStream, mut rest: &[u8], until: Instant) -> io::Result<()> {
+fn send(stream: &mut UnixStream, mut rest: &[u8], until: Instant) -> io::Result<()> {
     while !rest.is_empty() {
         match stream.write(rest) {
             Ok(written) => rest = rest.get(written..).unwrap_or_default(),
@@ -154,7 +180,7 @@ fn write(stream: &mut UnixStream, mut rest: &[u8], until: Instant) -> io::Result
     Ok(())
 }
 
-fn read(stream: &mut UnixStream, into: &mut [u8], until: Instant) -> io::Result<()> {
+fn receive(stream: &mut UnixStream, into: &mut [u8], until: Instant) -> io::Result<()> {
     let mut done = 0;
     while let Some(rest) = into.get_mut(done..).filter(|rest| !rest.is_empty()) {
         match stream.read(rest) {

@@ -1,87 +1,127 @@
-//! What can be wrong with a bucket or an object.
+//! Errors of the object store.
 
 use crate::pg::error::OrochiError;
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
+use std::error::Error;
+use std::time::Duration;
 
-/// Why a request was not served.
+/// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Fault {
-    /// There is no bucket in the settings.
-    #[error("there is no object store")]
+    #[error("no object store is configured")]
     NotSet,
-    /// The worker that talks to the object store did not answer.
-    #[error("the worker for objects does not answer")]
+    #[error("the S3 configuration is invalid: {why}")]
+    Misconfigured { why: String },
+    #[error("the object store worker does not respond")]
     NoWorker,
     #[error("bucket \"{bucket}\" does not exist")]
     NoBucket { bucket: String },
-    /// Access key or secret key are wrong.
-    #[error("the object store does not accept the keys")]
-    WrongKey { code: String },
-    /// The keys are right, but may not do this.
-    #[error("the object store has refused access")]
-    Denied { code: String },
-    #[error("the object store could not be reached")]
+    #[error("could not obtain S3 credentials: {why}")]
+    NoCredentials { why: String, is_transient: bool },
+    #[error("S3 authentication failed for bucket \"{bucket}\": {code}")]
+    WrongKey { bucket: String, code: String },
+    #[error("permission denied for bucket \"{bucket}\": {code}")]
+    Denied { bucket: String, code: String },
+    #[error("the object store could not be reached: {why}")]
     Unreachable { why: String },
+    /// Throttling, or a server error.
+    #[error("the object store is temporarily unavailable: {why}")]
+    Unavailable { why: String },
     #[error("object \"{key}\" does not exist")]
     Gone { key: String },
+    #[error("object \"{key}\" is in an archive storage class")]
+    Archived { key: String },
+    #[error("object \"{key}\" was replaced while it was read")]
+    Replaced { key: String },
+    #[error("object \"{key}\" is shorter than expected")]
+    Truncated { key: String },
     #[error("checksum mismatch in object \"{key}\"")]
     ChecksumMismatch { key: String },
-    /// Anything else that the object store says.
-    #[error("the object store has reported an error")]
+    #[error("the object store reported an error: {why}")]
     Other { why: String },
 }
 
 impl Fault {
+    pub fn timeout(limit: Duration) -> Self {
+        Self::Unreachable { why: format!("timed out after {limit:?}") }
+    }
+
+    /// Whether the same request may succeed later without intervention.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NoWorker
+                | Self::Unreachable { .. }
+                | Self::Unavailable { .. }
+                | Self::NoCredentials { is_transient: true, .. }
+        )
+    }
+
     fn sqlstate(&self) -> PgSqlErrorCode {
         use PgSqlErrorCode::*;
         match self {
-            Self::NotSet => ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            Self::NotSet | Self::Archived { .. } => ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            Self::Misconfigured { .. } => ERRCODE_CONFIG_FILE_ERROR,
             Self::NoWorker | Self::Unreachable { .. } => ERRCODE_CONNECTION_FAILURE,
             Self::NoBucket { .. } => ERRCODE_UNDEFINED_OBJECT,
-            Self::WrongKey { .. } => ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
+            Self::WrongKey { .. } | Self::NoCredentials { .. } => ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
             Self::Denied { .. } => ERRCODE_INSUFFICIENT_PRIVILEGE,
             Self::Gone { .. } => ERRCODE_UNDEFINED_FILE,
-            Self::ChecksumMismatch { .. } => ERRCODE_DATA_CORRUPTED,
-            Self::Other { .. } => ERRCODE_IO_ERROR,
+            Self::ChecksumMismatch { .. } | Self::Truncated { .. } => ERRCODE_DATA_CORRUPTED,
+            Self::Unavailable { .. } | Self::Replaced { .. } | Self::Other { .. } => ERRCODE_IO_ERROR,
         }
     }
 
-    /// What is wrong, as a sentence.
+    /// The error as a sentence.
     pub fn detail(&self) -> String {
         let text = self.to_string();
-        let mut chars = text.chars();
-        let sentence: String = chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect();
-        match self {
-            Self::WrongKey { code } | Self::Denied { code } => format!("{sentence}: {code}."),
-            Self::Unreachable { why } | Self::Other { why } => format!("{sentence}: {}.", why.trim_end_matches('.')),
-            _ => format!("{sentence}."),
-        }
+        let mut chars = text.trim_end_matches('.').chars();
+        chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).chain(['.']).collect()
     }
 
-    /// What to do about it.
     pub fn hint(&self) -> &'static str {
         match self {
             Self::NotSet => {
-                "Set orochi.s3_bucket, orochi.s3_access_key and orochi.s3_secret_key in postgresql.conf, and reload it."
+                "Set orochi.s3_bucket, and either orochi.s3_access_key and orochi.s3_secret_key or orochi.s3_credentials. Then reload the configuration."
             }
-            Self::NoWorker => "Look at orochi.workers() and at the server log.",
-            Self::NoBucket { .. } => "Make the bucket, or correct orochi.s3_bucket.",
-            Self::WrongKey { .. } => "Correct orochi.s3_access_key and orochi.s3_secret_key.",
-            Self::Denied { .. } => "Let the access key list the bucket, and read, write and delete its objects.",
+            Self::Misconfigured { .. } => "Correct the file, or correct the setting and reload the configuration.",
+            Self::NoWorker => "Check orochi.workers() and the server log.",
+            Self::NoBucket { .. } => "Create the bucket, or correct orochi.s3_bucket.",
+            Self::NoCredentials { .. } => {
+                "Check the endpoint of the provider in orochi.s3_credentials, and the role's trust policy."
+            }
+            Self::WrongKey { .. } => {
+                "Check orochi.s3_access_key, orochi.s3_secret_key and orochi.s3_session_token, or the provider in orochi.s3_credentials."
+            }
+            Self::Denied { .. } => "Grant s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject.",
             Self::Unreachable { .. } => {
-                "Look whether the object store runs, and at orochi.s3_endpoint and orochi.s3_region."
+                "Check that the object store is running, and orochi.s3_endpoint, orochi.s3_region, orochi.s3_ca_file and orochi.s3_timeout."
             }
-            Self::Gone { .. } => "Somebody has deleted it. Restore it in the bucket, if the bucket keeps versions.",
-            Self::ChecksumMismatch { .. } => {
+            Self::Unavailable { .. } => "Retry, or raise orochi.s3_retry_timeout.",
+            Self::Gone { .. } => {
+                "Check orochi.s3_bucket and orochi.s3_prefix. If the object was deleted, restore it from an earlier version or a backup."
+            }
+            Self::Archived { .. } => {
+                "Restore the object, and exclude Orochi's objects from lifecycle rules that archive."
+            }
+            Self::ChecksumMismatch { .. } | Self::Truncated { .. } => {
                 "Retry. If the error persists, restore the object from an earlier version or a backup."
             }
-            Self::Other { .. } => "Try again, and look at the log of the object store if it happens again.",
+            Self::Replaced { .. } | Self::Other { .. } => "Retry. If the error persists, check the object store's log.",
         }
     }
 
-    /// The error for the user; `what` says what could not be done.
+    /// The error for the user; `what` names the operation that failed.
     pub fn at(&self, what: String) -> OrochiError {
         OrochiError::NotDone { what, sqlstate: self.sqlstate(), detail: self.detail(), hint: Some(self.hint()) }
     }
+}
+
+/// The innermost source of an error, which is the most specific.
+pub fn root_cause(mut error: &dyn Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
 }

@@ -1,33 +1,41 @@
-//! What backends and the worker for objects say to each other: a header and, for objects, their bytes.
+//! The protocol between backends and the object store worker: each message has a header and optional data.
 
+use super::blob::{BlobId, Block, Downloads};
 use super::client::Object;
 use super::fault::Fault;
+use super::self_test::Outcome;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::ops::Range;
 
 /// The socket, from the data directory, which is the working directory of every process. What is in this folder is not part of base backups.
 pub const SOCKET: &str = "pg_stat_tmp/orochi.objects";
 
-/// Bytes of an object that one message carries at most.
-pub const MOST_BYTES: usize = 64 << 20;
-/// Bytes that are fetched at once, and kept, of objects that never change.
-pub const KEPT_RANGE: u64 = 1 << 20;
-/// Bytes of a header: a listing has up to 1,000 keys.
-const MOST_HEADER: usize = 4 << 20;
+/// Size limit of a header, which may list 1,000 keys or the blocks of a prefetch.
+const MAX_HEADER_BYTES: usize = 4 << 20;
+/// Size limit of the data after a header. A block can hold a value of 1 GB.
+const MAX_DATA_BYTES: usize = 2 << 30;
 
-/// What is wanted.
+/// All requests are idempotent. Without a `bucket` they refer to the configured bucket and prefix.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// An object, or a range of it. With `keep` others are to find it in the worker's memory: it never changes.
+    /// Bypasses the cache.
     Get {
         bucket: Option<String>,
         key: String,
-        range: Option<(u64, u64)>,
-        keep: bool,
+        range: Option<Range<u64>>,
+        etag: Option<String>,
     },
-    /// Ranges of such objects that will be needed: the key of each, and the number of the range. The answer does not wait for them.
-    FetchAhead {
-        ranges: Vec<(String, u64)>,
+    /// Reads a block through the cache. `window` is a run of adjacent blocks that contains it.
+    Read {
+        blob: BlobId,
+        block: Block,
+        window: Vec<Block>,
+    },
+    /// Is answered without waiting for the blocks.
+    Prefetch {
+        blob: BlobId,
+        blocks: Vec<Block>,
     },
     /// Stores the bytes that follow.
     Put {
@@ -44,8 +52,9 @@ pub enum Request {
         after: Option<String>,
         limit: i32,
     },
-    /// Whether the bucket can be used.
+    /// Whether the bucket can be listed.
     Probe,
+    SelfTest,
 }
 
 /// What came of it.
@@ -54,6 +63,18 @@ pub enum Answer {
     /// It is done; the bytes of an object follow if they were asked for.
     Done,
     Objects(Vec<Object>),
+    /// The bytes that follow begin at `offset` of the blob.
+    Blocks {
+        offset: u64,
+        downloads: Downloads,
+    },
+    Prefetching(Downloads),
+    Tested {
+        outcome: Outcome,
+        disk_problem: Option<String>,
+    },
+    /// A heartbeat: another answer follows.
+    Working,
     Failed(Fault),
 }
 
@@ -67,8 +88,8 @@ pub fn head<T: Serialize>(message: &T, len: usize) -> io::Result<Vec<u8>> {
         u32::try_from(len).ok().filter(|_| len <= most).ok_or_else(|| io::Error::other("a message is too long"))
     };
     let mut head = Vec::with_capacity(PREFIX + header.len());
-    head.extend_from_slice(&number(header.len(), MOST_HEADER)?.to_le_bytes());
-    head.extend_from_slice(&number(len, MOST_BYTES)?.to_le_bytes());
+    head.extend_from_slice(&number(header.len(), MAX_HEADER_BYTES)?.to_le_bytes());
+    head.extend_from_slice(&number(len, MAX_DATA_BYTES)?.to_le_bytes());
     head.extend_from_slice(&header);
     Ok(head)
 }
@@ -78,7 +99,7 @@ pub fn lengths(prefix: [u8; PREFIX]) -> io::Result<(usize, usize)> {
     let number =
         |from: usize| prefix[from..from + 4].iter().rev().fold(0usize, |number, byte| number << 8 | usize::from(*byte));
     let (header, bytes) = (number(0), number(4));
-    if header > MOST_HEADER || bytes > MOST_BYTES {
+    if header > MAX_HEADER_BYTES || bytes > MAX_DATA_BYTES {
         return Err(io::Error::other("a message is too long"));
     }
     Ok((header, bytes))

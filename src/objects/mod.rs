@@ -2,16 +2,22 @@
 //!
 //! Backends run no async runtime. They ask a worker of Orochi, through a socket in the data directory, and wait interruptibly.
 //!
-//! - [`settings`]: where the bucket is. [`fault`]: what can be wrong with it.
-//! - [`client`]: the bucket, for code that runs under tokio. Free of PostgreSQL.
-//! - [`ask`]: the same for backends: `ask::get`, `put`, `list` and so on.
-//! - [`message`], [`serve`], [`worker`]: what the two sides say to each other, and the process that answers.
-//! - [`state`]: how the bucket is, for `orochi.health()`.
+//! - [`settings`], [`config`]: the configuration. [`fault`]: errors.
+//! - [`client`], [`credentials`], [`retry`]: the S3 client, which runs under tokio and never calls PostgreSQL.
+//! - [`blob`]: how cold stripes map to objects. [`cache`]: the shared read cache, with prefetching.
+//! - [`ask`]: the interface for backends. [`message`], [`serve`], [`worker`]: the protocol and the process that serves it.
+//! - [`state`], [`self_test`]: the rows of `orochi.health()`.
 
 pub mod ask;
+pub mod blob;
+pub mod cache;
 pub mod client;
+pub mod config;
+mod credentials;
 pub mod fault;
 mod message;
+mod retry;
+mod self_test;
 mod serve;
 pub mod settings;
 pub mod state;

@@ -1,67 +1,66 @@
-//! Settings that say where the bucket is, and who may use it.
+//! Settings of the object store.
 //!
-//! The secret key is never shown, and PostgreSQL, which logs the values of settings that a reload has changed, never sees it change: the check hook
-//! takes it out of the value and hands it to the assign hook on the side.
+//! Secrets are never shown. PostgreSQL logs the values that a reload changes, so the check hook removes a secret from the value and
+//! passes it to the assign hook separately.
 
+use super::config::{Addressing, Authentication, BucketConfig, CacheConfig, Checksum, Encryption, Provider};
 use crate::pg::compat::workers::setting_memory;
 use crate::pg::server::process;
-use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
+use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
 use pgrx::pg_sys;
-use serde::{Deserialize, Serialize};
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering};
 use std::time::Duration;
 
-/// How the object store is to encrypt what it stores.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, PostgresGucEnum)]
-pub enum Encryption {
-    /// As the bucket says.
-    #[name = c"none"]
-    None,
-    /// With keys of the object store.
-    #[name = c"AES256"]
-    Aes256,
-    /// With the bucket's key in the key management service.
-    #[name = c"aws:kms"]
-    Kms,
-}
+type Text = GucSetting<Option<CString>>;
 
-static ENDPOINT: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
-/// Object stores other than Amazon's mostly take this region for their own.
-static REGION: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(Some(c"us-east-1"));
-static BUCKET: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
-static ACCESS_KEY: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
-/// Always empty: see above.
-static SECRET_KEY: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
+static ENDPOINT: Text = Text::new(None);
+static REGION: Text = Text::new(Some(c"us-east-1"));
+static BUCKET: Text = Text::new(None);
+static PREFIX: Text = Text::new(None);
+static STORAGE_CLASS: Text = Text::new(None);
+static KMS_KEY_ID: Text = Text::new(None);
+static CA_FILE: Text = Text::new(None);
+static ACCESS_KEY: Text = Text::new(None);
+static PROFILE: Text = Text::new(Some(c"default"));
+static PROFILE_FILES: Text = Text::new(None);
+static ROLE_ARN: Text = Text::new(None);
+static EXTERNAL_ID: Text = Text::new(None);
+static TOKEN_FILE: Text = Text::new(None);
+static STS_ENDPOINT: Text = Text::new(None);
+static METADATA_ENDPOINT: Text = Text::new(None);
+static DISK_CACHE_DIRECTORY: Text = Text::new(None);
+static CREDENTIALS: GucSetting<Provider> = GucSetting::<Provider>::new(Provider::Keys);
+static ADDRESSING: GucSetting<Addressing> = GucSetting::<Addressing>::new(Addressing::Auto);
+static CHECKSUM: GucSetting<Checksum> = GucSetting::<Checksum>::new(Checksum::Crc32);
 static ENCRYPTION: GucSetting<Encryption> = GucSetting::<Encryption>::new(Encryption::None);
-/// A few hundred ranges: what a report asks for again and again.
+static TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
+static RETRY_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
 static CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(128);
+/// Off, because chunks are made cold to free the disk.
+static DISK_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(0);
+static REQUEST_COST: GucSetting<f64> = GucSetting::<f64>::new(250.0);
+static PAGE_COST: GucSetting<f64> = GucSetting::<f64>::new(4.0);
+/// Base backups and pg_rewind skip the contents of `pg_stat_tmp`.
+const DEFAULT_DISK_CACHE_DIRECTORY: &str = "pg_stat_tmp/orochi_cache";
 
 /// A day: backups, snapshots and standbys of yesterday still find what they need.
 static KEEP_MINUTES: GucSetting<i32> = GucSetting::<i32>::new(1_440);
 static CLEANUP_INTERVAL_MS: GucSetting<i32> = GucSetting::<i32>::new(60_000);
 
-/// The secret key, in memory that PostgreSQL keeps as long as the setting has the value.
-static SECRET: AtomicPtr<c_char> = AtomicPtr::new(null_mut());
-
-/// A bucket, and who may use it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Place {
-    /// URL of the object store; None for Amazon's.
-    pub endpoint: Option<String>,
-    pub region: String,
-    pub bucket: String,
-    pub access_key: String,
-    pub secret_key: String,
-    pub encryption: Encryption,
-}
+const SECRET_KEY: usize = 0;
+const SESSION_TOKEN: usize = 1;
+/// What PostgreSQL sees of the secrets: always empty.
+static BLANKED: [Text; 2] = [const { Text::new(None) }; 2];
+/// The secrets, in memory that PostgreSQL keeps as long as the setting has the value.
+static SECRETS: [AtomicPtr<c_char>; 2] = [const { AtomicPtr::new(null_mut()) }; 2];
 
 type CheckHook = unsafe extern "C-unwind" fn(*mut *mut c_char, *mut *mut c_void, pg_sys::GucSource::Type) -> bool;
 
 fn define(
     (name, short, long): (&'static CStr, &'static CStr, &'static CStr),
-    setting: &'static GucSetting<Option<CString>>,
+    setting: &'static Text,
     flags: GucFlags,
     check: Option<CheckHook>,
 ) {
@@ -72,9 +71,34 @@ fn define(
     }
 }
 
+fn define_secret<const SECRET: usize>(name: &'static CStr, short: &'static CStr) {
+    // SAFETY: the hooks do not raise.
+    unsafe {
+        GucRegistry::define_string_guc_with_hooks(
+            name,
+            short,
+            c"It is never shown, and never logged by a reload.",
+            &BLANKED[SECRET],
+            GucContext::Sighup,
+            GucFlags::SUPERUSER_ONLY,
+            Some(hide_secret),
+            Some(assign_secret::<SECRET>),
+            Some(show_secret::<SECRET>),
+        );
+    }
+}
+
 /// Defines the settings. Once, in `_PG_init`.
 pub fn init() {
-    let open = GucFlags::default();
+    define_strings();
+    define_enums();
+    define_numbers();
+    define_secret::<SECRET_KEY>(c"orochi.s3_secret_key", c"Secret access key.");
+    define_secret::<SESSION_TOKEN>(c"orochi.s3_session_token", c"Session token of temporary keys.");
+}
+
+fn define_strings() {
+    let (open, private) = (GucFlags::default(), GucFlags::SUPERUSER_ONLY);
     define(
         (c"orochi.s3_endpoint", c"URL of the object store.", c"Empty for Amazon S3 in orochi.s3_region."),
         &ENDPOINT,
@@ -88,52 +112,166 @@ pub fn init() {
         Some(check_region),
     );
     define(
-        (c"orochi.s3_bucket", c"Bucket for cold chunks.", c"Empty means that there is none: no chunk can be cold."),
+        (c"orochi.s3_bucket", c"Bucket for cold chunks.", c"Without one, no chunk can be cold."),
         &BUCKET,
         open,
         Some(check_bucket),
     );
     define(
-        (
-            c"orochi.s3_access_key",
-            c"Access key for the object store.",
-            c"It needs the right to list the bucket, and to read, write and delete its objects.",
-        ),
-        &ACCESS_KEY,
-        GucFlags::SUPERUSER_ONLY,
+        (c"orochi.s3_prefix", c"Prefix of all keys that Orochi writes.", c"Copy existing objects before changing it."),
+        &PREFIX,
+        open,
+        Some(check_prefix),
+    );
+    define(
+        (c"orochi.s3_storage_class", c"Storage class of new cold chunks.", c"Empty for the default class."),
+        &STORAGE_CLASS,
+        open,
+        Some(check_storage_class),
+    );
+    define(
+        (c"orochi.s3_kms_key_id", c"KMS key that encrypts new objects.", c"Implies aws:kms encryption."),
+        &KMS_KEY_ID,
+        private,
         None,
     );
-    // SAFETY: the hooks below do not raise.
-    unsafe {
-        GucRegistry::define_string_guc_with_hooks(
-            c"orochi.s3_secret_key",
-            c"Secret key that belongs to the access key.",
-            c"It is never shown, and never logged when the configuration is read again.",
-            &SECRET_KEY,
-            GucContext::Sighup,
-            GucFlags::SUPERUSER_ONLY,
-            Some(hide_secret),
-            Some(assign_secret),
-            Some(show_secret),
-        );
-    }
+    define(
+        (c"orochi.s3_ca_file", c"PEM file of certificate authorities.", c"Trusted in addition to the system's."),
+        &CA_FILE,
+        private,
+        None,
+    );
+    define((c"orochi.s3_access_key", c"Access key ID.", c"For the provider keys."), &ACCESS_KEY, private, None);
+    define((c"orochi.s3_profile", c"Name of the AWS profile.", c"For the provider profile."), &PROFILE, private, None);
+    define(
+        (c"orochi.s3_profile_files", c"AWS config and credentials files.", c"Separated by commas."),
+        &PROFILE_FILES,
+        private,
+        None,
+    );
+    define((c"orochi.s3_role_arn", c"IAM role to assume.", c"Works with every provider."), &ROLE_ARN, private, None);
+    define(
+        (c"orochi.s3_external_id", c"External ID of the role.", c"Sent with AssumeRole."),
+        &EXTERNAL_ID,
+        private,
+        None,
+    );
+    define(
+        (c"orochi.s3_token_file", c"File with a web identity or container token.", c"Read at each refresh."),
+        &TOKEN_FILE,
+        private,
+        None,
+    );
+    define(
+        (c"orochi.s3_sts_endpoint", c"URL of the Security Token Service.", c"Required to assume a role."),
+        &STS_ENDPOINT,
+        private,
+        Some(check_endpoint),
+    );
+    define(
+        (
+            c"orochi.s3_metadata_endpoint",
+            c"URL of the metadata service.",
+            c"Required for instance and container roles.",
+        ),
+        &METADATA_ENDPOINT,
+        private,
+        Some(check_http_endpoint),
+    );
+    define(
+        (
+            c"orochi.object_disk_cache_directory",
+            c"Directory of the S3 disk cache.",
+            c"Empty for pg_stat_tmp/orochi_cache.",
+        ),
+        &DISK_CACHE_DIRECTORY,
+        private,
+        None,
+    );
+}
+
+fn define_enums() {
+    GucRegistry::define_enum_guc(
+        c"orochi.s3_credentials",
+        c"Provider of S3 credentials.",
+        c"No other provider is tried.",
+        &CREDENTIALS,
+        GucContext::Sighup,
+        GucFlags::default(),
+    );
+    GucRegistry::define_enum_guc(
+        c"orochi.s3_addressing",
+        c"Path-style or virtual-host addressing.",
+        c"auto uses path style if orochi.s3_endpoint is set.",
+        &ADDRESSING,
+        GucContext::Sighup,
+        GucFlags::default(),
+    );
+    GucRegistry::define_enum_guc(
+        c"orochi.s3_checksum",
+        c"Checksum that is sent with uploads.",
+        c"Buckets with Object Lock require one.",
+        &CHECKSUM,
+        GucContext::Sighup,
+        GucFlags::default(),
+    );
     GucRegistry::define_enum_guc(
         c"orochi.s3_encryption",
-        c"How the object store is to encrypt new objects.",
-        c"Without it they are encrypted as the bucket says.",
+        c"Server-side encryption of new objects.",
+        c"none uses the bucket's default.",
         &ENCRYPTION,
         GucContext::Sighup,
         GucFlags::default(),
     );
+}
+
+fn define_numbers() {
+    for (name, short, setting) in [
+        (c"orochi.cold_request_cost", c"Planner cost of waiting for an S3 request.", &REQUEST_COST),
+        (c"orochi.cold_page_cost", c"Planner cost of downloading 8 kB from S3.", &PAGE_COST),
+    ] {
+        let long = c"On the scale of seq_page_cost.";
+        GucRegistry::define_float_guc(name, short, long, setting, 0.0, 1e5, GucContext::Userset, GucFlags::default());
+    }
     GucRegistry::define_int_guc(
         c"orochi.object_cache_mb",
-        c"Memory for parts of objects that all sessions share.",
-        c"The least recently used go first.",
+        c"Size of the S3 read cache in memory.",
+        c"Shared by all sessions. 0 also disables prefetching.",
         &CACHE_MB,
         0,
         1 << 20,
         GucContext::Sighup,
         GucFlags::UNIT_MB,
+    );
+    GucRegistry::define_int_guc(
+        c"orochi.object_disk_cache_mb",
+        c"Size of the S3 read cache on disk.",
+        c"0 disables it.",
+        &DISK_CACHE_MB,
+        0,
+        1 << 20,
+        GucContext::Sighup,
+        GucFlags::UNIT_MB,
+    );
+    GucRegistry::define_int_guc(
+        c"orochi.s3_timeout",
+        c"Longest time without progress in an S3 request.",
+        c"An upload gets this time for each megabyte.",
+        &TIMEOUT_MS,
+        100,
+        3_600_000,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
+    );
+    GucRegistry::define_int_guc(
+        c"orochi.s3_retry_timeout",
+        c"Time for which a failed S3 request is retried.",
+        c"0 disables retries.",
+        &RETRY_TIMEOUT_MS,
+        0,
+        3_600_000,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
     );
     GucRegistry::define_int_guc(
         c"orochi.object_keep_minutes",
@@ -157,54 +295,93 @@ pub fn init() {
     );
 }
 
-fn text(setting: &GucSetting<Option<CString>>) -> String {
-    setting.get().map(|text| text.to_string_lossy().into_owned()).unwrap_or_default()
+fn text(setting: &Text) -> Option<String> {
+    setting.get().filter(|text| !text.is_empty()).map(|text| text.to_string_lossy().into_owned())
 }
 
-fn secret() -> String {
-    let secret = SECRET.load(Ordering::Relaxed);
-    // SAFETY: null, or what `hide_secret` has made, which lives as long as the setting has this value.
-    if secret.is_null() { String::new() } else { unsafe { CStr::from_ptr(secret) }.to_string_lossy().into_owned() }
+fn secret(which: usize) -> Option<String> {
+    let secret = SECRETS[which].load(Ordering::Relaxed);
+    // SAFETY: `hide_secret` allocated the string, which lives as long as the setting has this value.
+    (!secret.is_null()).then(|| unsafe { CStr::from_ptr(secret) }.to_string_lossy().into_owned())
 }
 
-/// The bucket of the settings; None if one of them is missing.
-pub fn place() -> Option<Place> {
-    let place = Place {
-        endpoint: Some(text(&ENDPOINT)).filter(|endpoint| !endpoint.is_empty()),
-        region: text(&REGION),
-        bucket: text(&BUCKET),
+fn number(setting: &GucSetting<i32>) -> u64 {
+    setting.get().unsigned_abs().into()
+}
+
+fn authentication() -> Authentication {
+    Authentication {
+        credentials: CREDENTIALS.get(),
+        secret_key: secret(SECRET_KEY),
+        session_token: secret(SESSION_TOKEN),
         access_key: text(&ACCESS_KEY),
-        secret_key: secret(),
-        encryption: ENCRYPTION.get(),
-    };
-    missing(&place).is_none().then_some(place)
-}
-
-/// True if there is a bucket to use. Parallel workers get the settings of their leader, but never the secret key, which only the worker for objects needs.
-pub fn are_complete() -> bool {
-    place().is_some() || process::is_parallel_worker() && !text(&BUCKET).is_empty()
-}
-
-/// The first setting that is missing. None if nothing is, or if nothing is set at all and so nothing wanted.
-pub fn what_is_missing() -> Option<&'static str> {
-    let unset = |setting: &GucSetting<Option<CString>>| text(setting).is_empty();
-    let (bucket, access, secret) = (unset(&BUCKET), unset(&ACCESS_KEY), secret().is_empty());
-    match () {
-        () if bucket && access && secret => None,
-        () if bucket => Some("orochi.s3_bucket"),
-        () if access => Some("orochi.s3_access_key"),
-        () if secret => Some("orochi.s3_secret_key"),
-        () => None,
+        profile: text(&PROFILE),
+        profile_files: text(&PROFILE_FILES),
+        role_arn: text(&ROLE_ARN),
+        external_id: text(&EXTERNAL_ID),
+        token_file: text(&TOKEN_FILE),
+        sts_endpoint: text(&STS_ENDPOINT),
+        metadata_endpoint: text(&METADATA_ENDPOINT),
     }
 }
 
-fn missing(place: &Place) -> Option<()> {
-    [&place.bucket, &place.access_key, &place.secret_key].iter().any(|text| text.is_empty()).then_some(())
+/// The configured bucket; `None` if a required setting is missing.
+pub fn place() -> Option<BucketConfig> {
+    Some(BucketConfig {
+        bucket: text(&BUCKET)?,
+        authentication: Some(authentication()).filter(|settings| settings.missing().is_none())?,
+        endpoint: text(&ENDPOINT),
+        region: text(&REGION).unwrap_or_default(),
+        prefix: prefix(),
+        addressing: ADDRESSING.get(),
+        ca_file: text(&CA_FILE),
+        encryption: ENCRYPTION.get(),
+        kms_key_id: text(&KMS_KEY_ID),
+        storage_class: text(&STORAGE_CLASS),
+        checksum: CHECKSUM.get(),
+        timeout: Duration::from_millis(number(&TIMEOUT_MS)),
+        retry_timeout: Duration::from_millis(number(&RETRY_TIMEOUT_MS)),
+    })
+}
+
+/// `orochi.s3_prefix`: empty, or with a trailing slash.
+pub fn prefix() -> String {
+    text(&PREFIX).map(|prefix| format!("{}/", prefix.trim_end_matches('/'))).unwrap_or_default()
+}
+
+/// Whether a bucket is configured. Parallel workers do not inherit secrets, which only the object store worker needs.
+pub fn are_complete() -> bool {
+    text(&BUCKET).is_some() && (process::is_parallel_worker() || authentication().missing().is_none())
+}
+
+/// The first missing setting of a partial configuration.
+pub fn what_is_missing() -> Option<&'static str> {
+    let settings = authentication();
+    if text(&BUCKET).is_some() {
+        return settings.missing();
+    }
+    (settings.credentials != Provider::Keys || settings.access_key.or(settings.secret_key).is_some())
+        .then_some("orochi.s3_bucket")
 }
 
 /// `orochi.object_cache_mb`, in bytes.
-pub fn cache_bytes() -> usize {
-    usize::try_from(CACHE_MB.get()).unwrap_or(0) << 20
+pub fn cache_bytes() -> u64 {
+    number(&CACHE_MB) << 20
+}
+
+pub fn cache() -> CacheConfig {
+    let directory = text(&DISK_CACHE_DIRECTORY).as_deref().unwrap_or(DEFAULT_DISK_CACHE_DIRECTORY).into();
+    CacheConfig { memory_bytes: cache_bytes(), disk_bytes: number(&DISK_CACHE_MB) << 20, directory }
+}
+
+/// `orochi.cold_request_cost`.
+pub fn request_cost() -> f64 {
+    REQUEST_COST.get()
+}
+
+/// `orochi.cold_page_cost`.
+pub fn page_cost() -> f64 {
+    PAGE_COST.get()
 }
 
 /// `orochi.object_keep_minutes`.
@@ -249,39 +426,33 @@ fn is_bucket(text: &str) -> bool {
     ends && (3..=63).contains(&text.len()) && text.bytes().all(|byte| plain(byte) || b"-.".contains(&byte))
 }
 
-unsafe extern "C-unwind" fn check_endpoint(
-    value: *mut *mut c_char,
-    _: *mut *mut c_void,
-    _: pg_sys::GucSource::Type,
-) -> bool {
-    // SAFETY: a check hook.
-    unsafe {
-        check(
-            value,
-            is_url,
-            c"It has to be a URL such as https://s3.example.com or http://127.0.0.1:9000, without user or password.",
-        )
-    }
+fn is_prefix(text: &str) -> bool {
+    let mut segments = text.strip_suffix('/').unwrap_or(text).split('/');
+    text.len() <= 512
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=/".contains(&byte))
+        && segments.all(|segment| !matches!(segment, "" | "." | ".."))
 }
 
-unsafe extern "C-unwind" fn check_region(
-    value: *mut *mut c_char,
-    _: *mut *mut c_void,
-    _: pg_sys::GucSource::Type,
-) -> bool {
-    // SAFETY: a check hook.
-    unsafe { check(value, is_region, c"A region has letters, digits and hyphens, such as eu-central-1.") }
+fn is_storage_class(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') && !matches!(text, "GLACIER" | "DEEP_ARCHIVE")
 }
 
-unsafe extern "C-unwind" fn check_bucket(
-    value: *mut *mut c_char,
-    _: *mut *mut c_void,
-    _: pg_sys::GucSource::Type,
-) -> bool {
-    // SAFETY: a check hook.
-    unsafe {
-        check(value, is_bucket, c"A bucket's name has 3 to 63 lower-case letters, digits, hyphens and dots, and begins and ends with a letter or digit.")
-    }
+macro_rules! check_hooks {
+    ($($name:ident: $is_valid:expr, $detail:literal;)+) => {$(
+        unsafe extern "C-unwind" fn $name(value: *mut *mut c_char, _: *mut *mut c_void, _: pg_sys::GucSource::Type) -> bool {
+            // SAFETY: `value` is the first argument of a check hook.
+            unsafe { check(value, $is_valid, $detail) }
+        }
+    )+};
+}
+
+check_hooks! {
+    check_endpoint: is_url, c"It has to be a URL such as https://s3.example.com or http://127.0.0.1:9000, without user or password.";
+    check_http_endpoint: |text| is_url(text) && text.starts_with("http://"), c"It has to be an http:// URL without user or password.";
+    check_region: is_region, c"A region has letters, digits and hyphens, such as eu-central-1.";
+    check_bucket: is_bucket, c"A bucket's name has 3 to 63 lower-case letters, digits, hyphens and dots, and begins and ends with a letter or digit.";
+    check_prefix: is_prefix, c"A prefix is a relative path of at most 512 letters, digits and the characters - _ . = /.";
+    check_storage_class: is_storage_class, c"It has to be a class that can be read without a restore, such as STANDARD_IA or GLACIER_IR.";
 }
 
 unsafe extern "C-unwind" fn hide_secret(
@@ -306,12 +477,12 @@ unsafe extern "C-unwind" fn hide_secret(
     true
 }
 
-unsafe extern "C-unwind" fn assign_secret(_: *const c_char, extra: *mut c_void) {
-    SECRET.store(extra.cast(), Ordering::Relaxed);
+unsafe extern "C-unwind" fn assign_secret<const SECRET: usize>(_: *const c_char, extra: *mut c_void) {
+    SECRETS[SECRET].store(extra.cast(), Ordering::Relaxed);
 }
 
-unsafe extern "C-unwind" fn show_secret() -> *const c_char {
-    let shown = if SECRET.load(Ordering::Relaxed).is_null() { c"" } else { c"********" };
+unsafe extern "C-unwind" fn show_secret<const SECRET: usize>() -> *const c_char {
+    let shown = if SECRETS[SECRET].load(Ordering::Relaxed).is_null() { c"" } else { c"********" };
     shown.as_ptr()
 }
 

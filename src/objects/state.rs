@@ -1,18 +1,27 @@
-//! How the bucket is, for `orochi.health()`.
+//! The object store in `orochi.health()`.
 
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
 
 const CHECK: &str = "object store";
 
-/// Adds a row unless nobody wants objects.
+/// Adds a row if an object store is configured, even in part.
 pub fn check(rows: &mut Vec<HealthRow>) {
     if let Some(setting) = settings::what_is_missing() {
-        let detail = format!("{setting} is not set, so that there is no object store.");
-        rows.push(HealthRow::new(CHECK, Status::Warn, detail).hint("Set it in postgresql.conf, and reload that."));
+        let detail = format!("The object store cannot be used, because {setting} is not set.");
+        rows.push(HealthRow::new(CHECK, Status::Warn, detail).hint("Set it and reload the configuration."));
     } else if settings::are_complete() {
-        rows.push(match ask::probe() {
-            Ok(()) => HealthRow::new(CHECK, Status::Ok, "The bucket can be listed."),
+        rows.push(match ask::self_test() {
+            Ok((Ok(()), None)) => {
+                HealthRow::new(CHECK, Status::Ok, "Objects can be listed, written, read and deleted.")
+            }
+            Ok((Ok(()), Some(problem))) => {
+                HealthRow::new(CHECK, Status::Warn, format!("Could not write to the disk cache: {problem}."))
+                    .hint("Check the permissions and free space of orochi.object_disk_cache_directory.")
+            }
+            Ok((Err((step, fault)), _)) => {
+                HealthRow::new(CHECK, Status::Fail, format!("Could not {step}. {}", fault.detail())).hint(fault.hint())
+            }
             Err(fault) => HealthRow::new(CHECK, Status::Fail, fault.detail()).hint(fault.hint()),
         });
     }

@@ -1,7 +1,8 @@
 //! The process that talks to the object store.
 
+use super::config::{BucketConfig, CacheConfig};
 use super::serve::Server;
-use super::settings::{self, Place};
+use super::settings;
 use crate::pg::server::process;
 use crate::pg::server::worker::{self, Failure};
 use crate::workers::services;
@@ -14,7 +15,7 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The thread, what bucket it serves, and the size of its cache.
-static RUNNING: Mutex<Option<(Place, usize, Server)>> = Mutex::new(None);
+static RUNNING: Mutex<Option<(BucketConfig, CacheConfig, Server)>> = Mutex::new(None);
 
 /// The entry function, as the server looks it up.
 // SAFETY: the name is unique to this library.
@@ -42,7 +43,7 @@ fn run(argument: u64) {
 
 /// Sees to it that there is a thread for the bucket of the settings. Returns how many requests it has served since the last look.
 fn look_after_thread() -> Result<u64, String> {
-    let (place, cache) = (settings::place(), settings::cache_bytes());
+    let (place, cache) = (settings::place(), settings::cache());
     let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((of, size, server)) = running.as_mut()
         && place.as_ref() == Some(&*of)
@@ -53,7 +54,7 @@ fn look_after_thread() -> Result<u64, String> {
     // The socket is free before the next thread takes it.
     running.take();
     if let Some(place) = place {
-        let server = Server::start(&place, cache).map_err(|error| error.to_string())?;
+        let server = Server::start(place.clone(), cache.clone()).map_err(|error| error.to_string())?;
         *running = Some((place, cache, server));
     }
     Ok(0)

@@ -9,9 +9,9 @@ use super::retention::{self, EXPIRED};
 use super::{done, holders, publisher};
 use crate::columnar::am;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, far};
+use crate::columnar::stripe;
 use crate::objects::ask::Objects;
-use crate::objects::{fault::Fault, settings as objects};
+use crate::objects::{blob, fault::Fault, settings as objects};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::horizon;
 use crate::pg::{OpenRel, server};
@@ -105,7 +105,7 @@ fn look(group: &Group) {
     if !live.is_empty() && group.live.as_ref() == Some(&live) {
         return;
     }
-    let prefix = far::prefix(group.id as u64);
+    let prefix = blob::group_prefix(group.id as u64);
     let unused = if group.is_own {
         unused(group.id as u64, &live)
     } else {
@@ -154,13 +154,13 @@ fn in_use(table: &OpenRel, group: u64) -> Vec<i64> {
 
 /// Keys of the objects of a group that belong to none of its `live` stripes.
 fn unused(group: u64, live: &[i64]) -> Result<Vec<String>, Fault> {
-    let (prefix, mut after, mut unused) = (far::prefix(group), None::<String>, Vec::new());
+    let (prefix, mut after, mut unused) = (blob::group_prefix(group), None::<String>, Vec::new());
     loop {
         let found = Objects::default().list(&prefix, after.as_deref())?;
         let Some(last) = found.last() else { return Ok(unused) };
         after = Some(last.key.clone());
         let is_live = |key: &str| {
-            let number = key.strip_prefix(&prefix).and_then(far::number);
+            let number = key.strip_prefix(&prefix).and_then(blob::number);
             number.is_none_or(|number| live.contains(&i64::from(number)))
         };
         unused.extend(found.into_iter().map(|object| object.key).filter(|key| !is_live(key)));

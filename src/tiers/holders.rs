@@ -6,8 +6,8 @@
 
 use super::done;
 use super::retention::{self, EXPIRED};
-use crate::columnar::stripe::far;
 use crate::objects::ask::Objects;
+use crate::objects::blob;
 use crate::objects::fault::Fault;
 use crate::objects::settings;
 use crate::pg::error::OrRaise;
@@ -129,7 +129,7 @@ pub fn held_by_others() -> Vec<String> {
             }
         }
     }
-    held.into_iter().map(|group| far::group_name(group as u64)).collect()
+    held.into_iter().map(|group| blob::group_name(group as u64)).collect()
 }
 
 /// Reads a list. None if it is not there.

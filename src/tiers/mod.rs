@@ -1,25 +1,30 @@
 //! Chunks on several tiers: hot on the heap, warm in stripes, cold with the stripes' values in the user's bucket, frozen the same but not read by accident.
 //!
 //! - [`moving`]: `move_chunk_to_tier`. `schema.sql` has the moves that there were, and which objects belong to which.
-//! - [`status`]: which chunk is where. `policy.sql`: moving them by age.
+//! - [`status`]: which chunk is where. `policy.sql`: moving them by age and last [`access`]. [`verify`]: checking their objects.
 //! - [`cleaner`]: deleting objects that nobody needs any more, and [`holders`]: what copies of the database need.
 //! - [`retention`]: what backups and standbys need. [`publisher`]: who writes the holder lists.
 
+mod access;
 mod cleaner;
 mod holders;
 mod moving;
 mod publisher;
 mod retention;
 mod status;
+mod verify;
 
+use crate::execution::fetches;
+use crate::pg::compat::custom_scan;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use crate::pg::{OpenRel, partition};
 use pgrx::pg_sys::{self, Oid};
 
-/// Registers the job that deletes objects. Once, in `_PG_init`.
+/// Registers the job that deletes objects, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {
     cleaner::register();
+    custom_scan::on_explain_node(fetches::explain);
 }
 
 /// Where the rows of a chunk are.

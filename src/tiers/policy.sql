@@ -3,9 +3,10 @@ CREATE FUNCTION orochi_internal.thresholds_problem(thresholds jsonb) RETURNS tex
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
     RETURN CASE WHEN jsonb_typeof(thresholds) IS DISTINCT FROM 'object' THEN 'invalid thresholds'
         ELSE (SELECT format('invalid %s', t.key) FROM jsonb_each(thresholds) t
-            WHERE t.key <> ALL ('{hot_threshold_hours,warm_threshold_days,cold_threshold_days,frozen_threshold_days}') OR jsonb_typeof(t.value) <> 'number'
+            WHERE t.key <> ALL ('{hot_threshold_hours,warm_threshold_days,cold_threshold_days,frozen_threshold_days,min_idle_seconds}') OR jsonb_typeof(t.value) <> 'number'
                 OR t.value::numeric <> trunc(t.value::numeric)
-                OR t.value::numeric NOT BETWEEN CASE WHEN t.key IN ('cold_threshold_days', 'frozen_threshold_days') THEN -1 ELSE 0 END AND 1000000
+                OR t.value::numeric NOT BETWEEN CASE WHEN t.key IN ('cold_threshold_days', 'frozen_threshold_days') THEN -1 ELSE 0 END
+                    AND CASE t.key WHEN 'min_idle_seconds' THEN 10000000000 ELSE 1000000 END
             LIMIT 1) END;
 
 -- The chunks that a run of a tiering policy has to move, and where to. Thresholds that the policy does not have are those of the settings. Nothing is moved to a warmer tier.
@@ -17,17 +18,23 @@ DECLARE
     days int[] := ARRAY(SELECT COALESCE((config -> 'thresholds' ->> name)::int, current_setting('orochi.' || name)::int)
         FROM unnest('{warm_threshold_days,cold_threshold_days,frozen_threshold_days}'::text[]) WITH ORDINALITY t (name, place) ORDER BY place);
     hot interval := make_interval(hours => COALESCE((config -> 'thresholds' ->> 'hot_threshold_hours')::int, current_setting('orochi.hot_threshold_hours')::int));
+    min_idle interval := make_interval(secs => (config -> 'thresholds' ->> 'min_idle_seconds')::float8);
+    active regclass[] := '{}';
 BEGIN
     IF hypertable IS NULL THEN
         RAISE NOTICE 'hypertable % is gone', config ->> 'hypertable';
         RETURN;
+    END IF;
+    -- Young chunks are observed too, so that their idle time is known when they come of age.
+    IF min_idle > interval '0' THEN
+        active := ARRAY(SELECT c.chunk FROM orochi.show_chunks(hypertable) c (chunk) WHERE (orochi.chunk_last_access(c.chunk) <= now() - min_idle) IS NOT TRUE);
     END IF;
     RETURN QUERY
         WITH wanted AS (
             SELECT c.chunk, max(p.place) AS place
             FROM generate_subscripts(days, 1) p (place),
                 LATERAL orochi.show_chunks(hypertable, older_than => greatest(hot, make_interval(days => days[p.place]))) c (chunk)
-            WHERE days[p.place] >= 0 GROUP BY c.chunk)
+            WHERE days[p.place] >= 0 AND c.chunk <> ALL (active) GROUP BY c.chunk)
         SELECT w.chunk, tiers[w.place + 1] FROM wanted w
         WHERE EXISTS (SELECT FROM orochi.tier_status(w.chunk) s WHERE array_position(tiers, s.tier) < w.place + 1
             OR (w.place > 1 AND array_position(tiers, s.tier) = w.place + 1 AND s.stripes > s.cold_stripes))
@@ -69,23 +76,24 @@ COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of c
 
 CREATE FUNCTION orochi.set_tiering_policy(hypertable regclass, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
-    initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
+    initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL, min_idle interval DEFAULT NULL) RETURNS int
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     thresholds jsonb := jsonb_strip_nulls(jsonb_build_object('hot_threshold_hours', hot_threshold_hours, 'warm_threshold_days', warm_threshold_days,
-        'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days));
+        'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days, 'min_idle_seconds', ceil(extract(epoch FROM min_idle))));
     problem text := orochi_internal.thresholds_problem(thresholds);
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem,
-            HINT = 'A threshold is the age from which a chunk is on the tier. With -1 no chunk becomes cold, or frozen.';
+            HINT = 'A threshold is the age from which a chunk is on the tier. With -1 no chunk becomes cold, or frozen. min_idle cannot be negative.';
     END IF;
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
-    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
-        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L%s)', hypertable, hot_threshold_hours,
+        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone,
+        ', ' || quote_literal((thresholds ->> 'min_idle_seconds') || ' seconds')));
     known := orochi_internal.policy_job('tiering', hypertable);
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_tiering', schedule_interval, jsonb_build_object('thresholds', thresholds, 'hypertable', hypertable::oid::bigint),
@@ -94,8 +102,8 @@ BEGIN
     PERFORM orochi.alter_job(known, schedule_interval => schedule_interval, config => jsonb_build_object('thresholds', thresholds));
     RETURN known;
 END $$;
-COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, interval, timestamptz, text) IS
-    'has chunks of a hypertable moved from tier to tier as they grow older, and returns the job''s number';
+COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, interval, timestamptz, text, interval) IS
+    'moves the chunks of a hypertable between tiers by age and last access; returns the job ID';
 
 CREATE FUNCTION orochi.remove_tiering_policy(hypertable regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE sql

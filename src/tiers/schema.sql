@@ -43,3 +43,10 @@ CREATE VIEW orochi.tier_transitions AS
     WHERE pg_catalog.pg_has_role('pg_monitor', 'USAGE') OR pg_catalog.pg_has_role(c.relowner, 'USAGE');
 COMMENT ON VIEW orochi.tier_transitions IS 'moves of chunks from tier to tier, of the chunks that one owns';
 GRANT SELECT ON orochi.tier_transitions TO PUBLIC;
+
+-- The row counters of each chunk when orochi.chunk_last_access() last saw them change.
+CREATE TABLE orochi_internal.chunk_access (
+    chunk       oid PRIMARY KEY,
+    tuples      numeric NOT NULL,
+    accessed_at timestamptz NOT NULL
+);

@@ -42,7 +42,8 @@ class ObjectServer:
         """Starts it where it was, with what it has stored."""
         address = [f"127.0.0.1:{self.port}", self.root] if self.is_minio else [self.port]
         variables = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
-                     "MINIO_KMS_SECRET_KEY": "tests:" + "QUFB" * 10 + "QUE=", "PYTHONPATH": (_BUILD / "moto").resolve(), "HOME": self.root}
+                     "MINIO_KMS_SECRET_KEY": "tests:" + "QUFB" * 10 + "QUE=", "PYTHONPATH": (_BUILD / "moto").resolve(), "HOME": self.root,
+                     "MINIO_DOMAIN": "localhost"}
         command = ["env", *(f"{name}={value}" for name, value in variables.items()), *self.command, *address]
         with open(self.root / "log", "ab") as log:
             self.process = process.spawn(command, self.root, log)
@@ -90,7 +91,13 @@ class ObjectServer:
         """Stores an object behind Orochi's back."""
         self.request("PUT", f"{BUCKET}/{key}", body=text.encode())
 
-    def request(self, method, path, query=None, body=b""):
+    def temporary_keys(self):
+        """New keys with a session token, from this server's own STS."""
+        form = b"Action=AssumeRole&Version=2011-06-15&RoleArn=arn:aws:iam::123456789012:role/tests&RoleSessionName=tests"
+        response = self.request("POST", "", body=form, service="sts").read().decode()
+        return {name: re.search(f"<{name}>(.*?)<", response)[1] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")}
+
+    def request(self, method, path, query=None, body=b"", service="s3"):
         """A signed request (AWS Signature Version 4)."""
         now = datetime.datetime.now(datetime.UTC)
         stamp, day = now.strftime("%Y%m%dT%H%M%SZ"), now.strftime("%Y%m%d")
@@ -98,7 +105,7 @@ class ObjectServer:
         headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": stamp}
         names, text = ";".join(headers), urllib.parse.urlencode(sorted((query or {}).items()))
         canonical = "\n".join([method, f"/{path}", text, *(f"{name}:{value}" for name, value in headers.items()), "", names, digest])
-        scope = f"{day}/us-east-1/s3/aws4_request"
+        scope = f"{day}/us-east-1/{service}/aws4_request"
         to_sign = "\n".join(["AWS4-HMAC-SHA256", stamp, scope, hashlib.sha256(canonical.encode()).hexdigest()])
         key = f"AWS4{SECRET_KEY}".encode()
         for part in (*scope.split("/"), to_sign):

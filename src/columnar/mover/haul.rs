@@ -10,6 +10,7 @@ use crate::columnar::stripe::{self, Described, OpenStripe, far};
 use crate::columnar::write::write_buffer;
 use crate::encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};
 use crate::objects::ask::Objects;
+use crate::objects::blob::{PART, parts};
 use crate::objects::fault::Fault;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -61,7 +62,7 @@ pub fn back(table: Rel) -> Result<Hauled, OrochiError> {
         let Some(source) = described.meta.far else { continue };
         let open = stripe::open_described(&store, *described)?;
         let mut writer = BlobWriter::begin(&store, command());
-        for (range, part) in far::parts(source.len).zip(0..) {
+        for (range, part) in parts(0..source.len).zip(0..) {
             let bytes = Objects::default().get(&far::key(&source, part), None).map_err(|fault| fail(&store, &fault))?;
             if bytes.len() as u64 != range.end - range.start {
                 let fault = Fault::Other { why: format!("object \"{}\" has another length", far::key(&source, part)) };
@@ -86,7 +87,7 @@ fn verify(store: &Store, copy: StripeMeta, source: &FarRef) -> Result<(), Orochi
             pgrx::check_for_interrupts!();
             read(store, &open, entry.offset, entry.stored_len.into(), &mut bytes)?;
             if checksum(bytes.as_slice()) != entry.checksum {
-                return Err(fail(store, &Fault::ChecksumMismatch { key: far::key(source, entry.offset / far::PART) }));
+                return Err(fail(store, &Fault::ChecksumMismatch { key: far::key(source, entry.offset / PART) }));
             }
         }
     }
@@ -100,7 +101,7 @@ fn fail(store: &Store, fault: &Fault) -> OrochiError {
 /// Stores the first bytes of a stripe, and reads back what has arrived.
 fn store_far(store: &Store, open: &OpenStripe, target: &FarRef) -> Result<(), OrochiError> {
     let mut bytes = AlignedBuf::new();
-    for (range, part) in far::parts(target.len).zip(0..) {
+    for (range, part) in parts(0..target.len).zip(0..) {
         read(store, open, range.start, range.end - range.start, &mut bytes)?;
         let key = far::key(target, part);
         let sent = Objects::default().put(&key, bytes.as_slice()).and_then(|()| Objects::default().get(&key, None));

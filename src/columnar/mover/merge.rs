@@ -50,8 +50,8 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
         let tombstones = passed.load(store, described, &snapshot);
         let marked = marked_rows(store, described, &tombstones)?;
         let worn = marked + described.meta.deleted_count > described.meta.row_count / worn_part(effort)
-            // What has no rows left can go without being read.
-            && (!stays_far(&described.meta, effort) || marked + described.meta.deleted_count >= described.meta.row_count);
+            // A cold stripe is never downloaded for this, but one without rows can be dropped unread.
+            && (described.meta.far.is_none() || marked + described.meta.deleted_count >= described.meta.row_count);
         if worn {
             rewrite(store, &all[i..=i], &snapshot)?;
         }
@@ -110,7 +110,7 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
             let meta = &all[end].meta;
             let span = RowNumber(meta.last_row).block() - first;
             let too_many = rows + meta.row_count > limit || bytes + meta.plain_bytes > MERGED_BYTES;
-            if is_full(meta, limit) || stays_far(meta, effort) || too_many || span >= SPARSE_SPAN {
+            if is_full(meta, limit) || meta.far.is_some() || too_many || span >= SPARSE_SPAN {
                 break;
             }
             rows += meta.row_count;
@@ -131,11 +131,6 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
         start = end.max(start + 1);
     }
     None
-}
-
-/// What lies in the user's bucket is not fetched without being asked for.
-pub fn stays_far(meta: &StripeMeta, effort: Effort) -> bool {
-    meta.far.is_some() && effort == Effort::Economic
 }
 
 /// The longest part of a run in which no stripe is so large that the others are not worth writing it anew.

@@ -79,7 +79,7 @@ fn hash(keys: &[SortKey], options: &Options) -> u64 {
 /// stripe's lie among, as many full ones as the table asks for, or as one interval of row numbers or one step may hold. On demand fewer will do.
 fn next_group(all: &[Described], from: u64, options: &Options, effort: Effort) -> Option<Range<usize>> {
     let mut alone = find_alone(all);
-    alone.iter_mut().zip(all).for_each(|(alone, described)| *alone &= !merge::stays_far(&described.meta, effort));
+    alone.iter_mut().zip(all).for_each(|(alone, described)| *alone &= described.meta.far.is_none());
     let wanted = options.recluster_stripes();
     let mut start = all.partition_point(|described| described.meta.first_row < from);
     while start < all.len() {

@@ -1,5 +1,6 @@
 //! The rows of one virtual block, for bitmap scans, samples, ANALYZE and TID ranges.
 
+use super::cold_sample::ColdSample;
 use super::reader::RowReader;
 use crate::columnar::store::key::{KeyRange, ROWS_PER_BLOCK, RowNumber, block_start};
 use crate::columnar::store::tombstones::TombstoneSet;
@@ -99,6 +100,16 @@ impl BlockRows {
     /// Keeps only the rows at the given offsets.
     pub fn retain(&mut self, offsets: &[u16]) {
         self.rows.retain(|(row, _)| offsets.contains(&row.offset()));
+    }
+
+    /// Keeps only the rows of a sample, and returns the number of the others.
+    pub fn retain_sample(&mut self, sample: &ColdSample) -> usize {
+        let before = self.rows.len();
+        self.rows.retain(|(row, place)| match place {
+            Place::Row(_) => sample.includes(*row, None),
+            Place::Stripe(reader, at) => sample.includes(*row, Some((self.readers[*reader].stripe(), at.vector))),
+        });
+        before - self.rows.len()
     }
 
     /// Number of rows.

@@ -8,6 +8,7 @@ use crate::columnar::store::bulk_tombstone::rows_of_word;
 use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, metapage, row, slot, tid};
+use crate::columnar::stripe::far::{self, lookahead::Lookahead};
 use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
 use crate::encoding::{Position, RowBlock, Selection};
@@ -97,6 +98,11 @@ pub trait Filter {
         Ok(true)
     }
 
+    /// The vectors of a later stripe that the scan is expected to read.
+    fn predict(&self, _store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
+        Ok((0..stripe.footer().vector_count() as u32).collect())
+    }
+
     /// Learns that a vector was read, or how many were not.
     fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
 
@@ -129,6 +135,10 @@ impl Filter for Box<dyn Filter> {
         (**self).wants_vector(store, stripe, vector)
     }
 
+    fn predict(&self, store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
+        (**self).predict(store, stripe)
+    }
+
     fn note_vectors(&mut self, read: u64, skipped: u64) {
         (**self).note_vectors(read, skipped);
     }
@@ -140,6 +150,25 @@ impl Filter for Box<dyn Filter> {
     fn columns(&self) -> Option<Rc<[bool]>> {
         (**self).columns()
     }
+}
+
+/// Prefetches about `budget` bytes at most of what a scan will read of a stripe, if that is cold. Returns the bytes.
+pub fn prefetch_stripe(
+    store: &Store,
+    described: stripe::Described,
+    filter: &impl Filter,
+    budget: u64,
+) -> Result<u64, OrochiError> {
+    if described.meta.far.is_none() {
+        return Ok(0);
+    }
+    let stripe = stripe::open_described(store, described)?;
+    let vectors = filter.predict(store, &stripe)?;
+    if vectors.is_empty() {
+        return Ok(0);
+    }
+    let columns = RowReader::for_scan(stripe.clone(), filter.columns()).wanted_columns(store);
+    far::prefetch(store, &stripe, &columns, &vectors, budget).map(|(_, bytes)| bytes)
 }
 
 /// The unit that is being read.
@@ -160,6 +189,7 @@ pub struct Cursor<F: Filter> {
     writer: pg_sys::TransactionId,
     unit: i64,
     gap: Gap,
+    lookahead: Lookahead,
 }
 
 /// Gives out units.
@@ -188,6 +218,7 @@ impl<F: Filter> Cursor<F> {
             writer: pg_sys::InvalidTransactionId,
             unit: -1,
             gap: Gap::default(),
+            lookahead: Lookahead::default(),
         })
     }
 
@@ -201,6 +232,7 @@ impl<F: Filter> Cursor<F> {
     pub fn rewind(&mut self) {
         self.open = None;
         self.unit = -1;
+        self.lookahead = Lookahead::default();
     }
 
     /// Puts the next row into the slot if it is one of the vector being read; otherwise false, and [`Self::next`] has to be called. Goes
@@ -319,6 +351,10 @@ impl<F: Filter> Cursor<F> {
             return Ok(None);
         }
         counters::add(Counter::StripesScanned, 1);
+        if forward && described.meta.far.is_some() {
+            let prefetch = |next, budget| prefetch_stripe(store, self.plan.describe(next), &self.filter, budget);
+            self.lookahead.advance(index..self.plan.stripes.len(), prefetch)?;
+        }
         Ok(Some(StripeCursor::new(store, stripe, self.snapshot, &mut self.filter, forward)?))
     }
 }
@@ -436,8 +472,9 @@ impl StripeCursor {
         }
         pgrx::check_for_interrupts!();
         let stripe = self.reader.stripe().clone();
+        self.reader.is_prefetched = forward;
         if forward {
-            let columns = || self.reader.wanted_columns();
+            let columns = || self.reader.wanted_columns(store);
             self.read_ahead.reach(store, &stripe, columns, &self.vectors, self.at as usize)?;
         }
         filter.note_vectors(1, 0);

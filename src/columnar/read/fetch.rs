@@ -4,11 +4,11 @@ use super::by_number::Rows;
 use super::reader::RowReader;
 use super::snapshot_stripes::SnapshotStripes;
 use super::{by_number, cursor, last_found, lookup, superseded};
-use crate::columnar::store::{Store, tid};
+use crate::columnar::store::{Store, slot, tid};
 use crate::columnar::write::write_buffer;
 use crate::pg::horizon::Horizon;
 use crate::pg::memory::ContextOwned;
-use crate::pg::snapshot::Snap;
+use crate::pg::snapshot::{Kind, Snap};
 use crate::pg::{Rel, heap};
 use pgrx::pg_sys;
 use std::rc::Rc;
@@ -191,6 +191,10 @@ pub unsafe fn fetch(
         let Some(store) = &state.store else { return false };
         if state.fetched == 0 {
             cursor::check_rewrite(store, snapshot);
+            // Only the planner's get_actual_variable_range() uses this snapshot. It takes the value from the index, and needs no column.
+            if snapshot.kind() == Kind::NonVacuumable {
+                slot::want(slot, std::iter::repeat_n(false, (*table.desc()).natts as usize).collect());
+            }
         }
         heap::note_serializable_row_read(table, row_tid, snapshot);
         state.fetched += 1;

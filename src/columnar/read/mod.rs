@@ -2,6 +2,7 @@
 
 pub mod block;
 pub mod by_number;
+mod cold_sample;
 pub mod cursor;
 pub mod fetch;
 pub mod finder;

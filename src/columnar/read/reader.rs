@@ -6,7 +6,7 @@ mod single;
 
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, System};
-use crate::columnar::stripe::{Keep, OpenStripe, columns};
+use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
 use crate::encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use crate::pg::error::OrochiError;
 use crate::pg::values;
@@ -43,6 +43,8 @@ pub struct RowReader {
     narrowed: Held,
     wanted: Option<Rc<[bool]>>,
     keep: Keep,
+    /// Whether its scan prefetches cold vectors.
+    pub is_prefetched: bool,
     /// Values of a single row.
     copies: Vec<Vec<u64>>,
     /// What could not be read, if that is to be taken for NULL.
@@ -70,6 +72,7 @@ impl RowReader {
             narrowed: Held::default(),
             wanted,
             keep: Keep::Nowhere,
+            is_prefetched: false,
             copies: Vec::new(),
             damage: None,
         }
@@ -115,8 +118,11 @@ impl RowReader {
     }
 
     /// Columns that are decoded and that the stripe has.
-    pub fn wanted_columns(&self) -> Vec<usize> {
-        (0..usize::from(self.stripe.meta.column_count)).filter(|column| self.wants(*column)).collect()
+    pub fn wanted_columns(&self, store: &Store) -> Vec<usize> {
+        // SAFETY: the descriptor is valid while the table is open.
+        let attributes = unsafe { values::attributes(store.table().desc()) };
+        let exists = |column: &usize| attributes.get(*column).is_some_and(|attribute| !attribute.attisdropped);
+        (0..usize::from(self.stripe.meta.column_count)).filter(|column| self.wants(*column)).filter(exists).collect()
     }
 
     /// Turns to a vector, all rows of which may be asked for.
@@ -198,6 +204,11 @@ impl RowReader {
             }
         }
         self.unwanted.clear();
+        if self.stripe.meta.far.is_some() && !self.is_prefetched {
+            let mut columns = self.wanted_columns(store);
+            columns.retain(|column| self.keep == Keep::Nowhere || !self.stripe.is_decoded(*column, vector));
+            far::prefetch_columns(store, &self.stripe, &columns, vector as usize);
+        }
         // Who goes through the cache may want a single row.
         let many = self.keep == Keep::Nowhere && self.selected.count() >= MANY;
         for (column, attribute) in attributes.iter().enumerate() {

@@ -3,6 +3,7 @@
 mod parts;
 
 use super::block::BlockRows;
+use super::cold_sample::ColdSample;
 use super::cursor::{self, All, Cursor, Filter, Sequential, Units};
 use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
 use crate::columnar::store::tombstones::TombstoneSet;
@@ -43,6 +44,7 @@ pub struct ScanState {
     blocks: u32,
     /// Dead rows of the table for each of its blocks, once ANALYZE has asked.
     dead_share: Option<f64>,
+    cold_sample: Option<ColdSample>,
 }
 
 impl Drop for ScanState {
@@ -166,6 +168,7 @@ pub unsafe fn begin(
             sample_block: None,
             blocks: metapage::next_block(table),
             dead_share: None,
+            cold_sample: None,
         }));
         scan.cast()
     }
@@ -485,6 +488,18 @@ pub unsafe fn next_to_sample(scan: pg_sys::TableScanDesc, slot: *mut pg_sys::Tup
         slot::put_off(slot, scan, state.index - 1, fill);
     }
     true
+}
+
+/// Removes the rows that ANALYZE only counts from a newly loaded block, and returns their number.
+///
+/// # Safety
+/// As for [`state`].
+pub unsafe fn skip_unsampled(scan: pg_sys::TableScanDesc) -> usize {
+    // SAFETY: the scan is open, and no other reference to its state is live.
+    let state = unsafe { state(scan) };
+    let Some(store) = state.store.as_ref().filter(|_| state.index == 0) else { return 0 };
+    let sample = state.cold_sample.get_or_insert_with(|| ColdSample::new(store, state.snapshot).or_raise());
+    if sample.is_everything() { 0 } else { state.block.retain_sample(sample) }
 }
 
 /// How many dead rows VACUUM has still to remove the entries of, for the loaded block.

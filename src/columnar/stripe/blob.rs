@@ -1,6 +1,5 @@
 //! Byte streams in the storage relation, a page-filling piece at a time.
 
-use super::far;
 use super::pieces::Pieces;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, metapage};
@@ -177,8 +176,8 @@ impl ByteSource for BlobSource<'_> {
 
     fn read(&mut self, offset: u64, len: usize, into: &mut AlignedBuf) -> Result<(), ReadError> {
         let offset = match self.far {
-            // What is far ends with a vector, so that no range is on both sides.
-            Some(far) if offset < far.len => return far::read(far, offset, into.prepare(len)?),
+            // Only vectors are in the bucket, and `far::read` reads those.
+            Some(far) if offset < far.len => return Err(ReadError::Missing { piece: 0 }),
             Some(far) => offset - far.len,
             None => offset,
         };

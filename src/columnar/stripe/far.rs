@@ -1,40 +1,84 @@
-//! Bytes of stripes that lie in the user's bucket.
+//! Reading the vectors of cold stripes, each of which is a block of a [blob](crate::objects::blob).
 //!
-//! An object has at most [`PART`] bytes, so a stripe may have several. They never change. The worker for objects fetches them in ranges, and keeps
-//! these for everybody. A session asks it for blocks, and keeps some, because a scan goes from column to column.
+//! A lookup downloads only the vectors that it needs. The more often a statement misses in one column, the more neighbors it reads
+//! along with each. Scans know what they need and [`prefetch`] it.
 
+pub mod lookahead;
+pub mod usage;
+
+use super::OpenStripe;
 use super::blob::ReadError;
-use crate::encoding::FarRef;
-use crate::objects::ask::{KEPT_RANGE, Objects};
+use crate::columnar::store::Store;
+use crate::encoding::{AlignedBuf, FarRef, VectorEntry};
+use crate::objects::ask;
+use crate::objects::blob::{BlobId, Block, Downloads};
+use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
 use crate::objects::fault::Fault;
+use crate::pg::error::OrochiError;
 use crate::settings;
-use lru::LruCache;
+use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
-use std::num::NonZeroUsize;
-use std::ops::Range;
-use std::rc::Rc;
+use std::collections::HashMap;
 
-/// Bytes of an object. One is held in memory when it is stored and when it is read back.
-pub const PART: u64 = 16 << 20;
-/// Bytes that a session asks for at once; a range of the worker has a whole number of these.
-const BLOCK: u64 = 64 << 10;
-/// Blocks that a session keeps.
-const KEPT: NonZeroUsize = NonZeroUsize::new(256).unwrap();
-/// Ranges that a session has fetched ahead at most before it looks again which it needs.
-const AHEAD: usize = 64;
-/// Ranges that a session remembers having asked for.
-const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+/// Size of a session's buffer, which saves round trips to the worker.
+const BUFFER_BYTES: u64 = 16 << 20;
+/// Limits of the window around a vector.
+const MAX_WINDOW_BYTES: u64 = 512 << 10;
+const MAX_WINDOW_VECTORS: u64 = 256;
+/// Columns of stripes whose misses are counted.
+const MAX_TRACKED_COLUMNS: usize = 16_384;
+/// Blocks in one prefetch, which bounds the size of its message.
+const MAX_PREFETCH_BLOCKS: usize = 32_768;
 
-type Block = Rc<Vec<u8>>;
+struct Session {
+    buffer: RangeCache<Vec<u8>>,
+    statement: pg_sys::TimestampTz,
+    /// The statement's buffer misses in each column.
+    misses: HashMap<(BlobId, usize), u32>,
+}
 
 thread_local! {
-    static BLOCKS: RefCell<LruCache<(u64, u32, u64), Block>> = RefCell::new(LruCache::new(KEPT));
-    static ASKED: RefCell<LruCache<(u64, u32, u64), ()>> = RefCell::new(LruCache::new(REMEMBERED));
-    /// ANALYZE reads frozen stripes, too.
+    static SESSION: RefCell<Session> =
+        RefCell::new(Session { buffer: RangeCache::new(BUFFER_BYTES), statement: 0, misses: HashMap::new() });
     static SAMPLING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `body`, which reads for the planner and not for a user.
+impl Session {
+    fn misses(&mut self, blob: BlobId, column: usize) -> &mut u32 {
+        // SAFETY: reads a variable of this process.
+        let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+        if std::mem::replace(&mut self.statement, statement) != statement || self.misses.len() >= MAX_TRACKED_COLUMNS {
+            self.misses.clear();
+        }
+        self.misses.entry((blob, column)).or_default()
+    }
+
+    /// The adjacent blocks to read for a vector; none if it is buffered. Windows are aligned, so they suit any order of access.
+    fn window(
+        &mut self,
+        stripe: &OpenStripe,
+        blob: BlobId,
+        column: usize,
+        entries: &[VectorEntry],
+        vector: usize,
+    ) -> Vec<Block> {
+        let Some(entry) = entries.get(vector).filter(|entry| self.buffer.get(blob, block(entry).range()).is_none())
+        else {
+            return Vec::new();
+        };
+        // The buffer has to hold a window of every column.
+        let bytes = MAX_WINDOW_BYTES.min(BUFFER_BYTES / 2 / u64::from(stripe.meta.column_count.max(1)));
+        let limit = (bytes / u64::from(entry.stored_len.max(1))).clamp(1, MAX_WINDOW_VECTORS);
+        let doublings = if SAMPLING.get() { 0 } else { self.misses(blob, column).saturating_sub(1) };
+        let size = 1usize << doublings.min(limit.ilog2());
+        let first = vector / size * size;
+        let mut is_missing = |entry: &&VectorEntry| self.buffer.get(blob, block(entry).range()).is_none();
+        let before = entries[first..vector].iter().rev().take_while(&mut is_missing).count();
+        entries[vector - before..entries.len().min(first + size)].iter().take_while(is_missing).map(block).collect()
+    }
+}
+
+/// Runs `body` for ANALYZE, which also reads frozen stripes and needs no neighboring vectors.
 pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
     struct End;
     impl Drop for End {
@@ -47,111 +91,105 @@ pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
     body()
 }
 
-fn is_closed(far: &FarRef) -> bool {
-    far.frozen && !settings::read_frozen() && !SAMPLING.get()
+pub fn blob_id(far: &FarRef) -> BlobId {
+    BlobId { group: far.group, number: far.number }
 }
 
-/// What the keys of all objects of a move begin with.
-pub fn prefix(group: u64) -> String {
-    format!("orochi/chunks/{}/", group_name(group))
-}
-
-/// What stands for a move in these keys.
-pub fn group_name(group: u64) -> String {
-    format!("{group:016x}")
-}
-
-/// The key of a part of a stripe's bytes.
+/// The key of one of a stripe's objects.
 pub fn key(far: &FarRef, part: u64) -> String {
-    format!("{}{:08x}.{part:04x}", prefix(far.group), far.number)
+    blob_id(far).key(part)
 }
 
-/// The stripe that an object belongs to, by its key without the prefix.
-pub fn number(rest: &str) -> Option<u32> {
-    rest.split_once('.').and_then(|(number, _)| u32::from_str_radix(number, 16).ok())
+pub fn block(entry: &VectorEntry) -> Block {
+    Block { offset: entry.offset, len: entry.stored_len, checksum: entry.checksum }
 }
 
-/// The ranges of the parts that so many bytes have.
-pub fn parts(len: u64) -> impl Iterator<Item = Range<u64>> {
-    (0..len.div_ceil(PART)).map(move |part| part * PART..((part + 1) * PART).min(len))
+/// The blob of a cold stripe that this session may read.
+fn readable(stripe: &OpenStripe) -> Option<BlobId> {
+    stripe.meta.far.filter(|far| !far.frozen || settings::read_frozen() || SAMPLING.get()).as_ref().map(blob_id)
 }
 
-/// Reads a range of a stripe.
-pub fn read(far: FarRef, offset: u64, into: &mut [u8]) -> Result<(), ReadError> {
-    if is_closed(&far) {
-        return Err(ReadError::Frozen);
+/// Reads the stored bytes of a cold vector. `entries` is the directory of its column.
+pub fn read(
+    store: &Store,
+    stripe: &OpenStripe,
+    column: usize,
+    entries: &[VectorEntry],
+    vector: usize,
+    into: &mut AlignedBuf,
+) -> Result<(), ReadError> {
+    let (blob, wanted) = (readable(stripe).ok_or(ReadError::Frozen)?, block(&entries[vector]));
+    let into = into.prepare(wanted.len as usize)?;
+    if into.is_empty() {
+        return Ok(());
     }
-    let (mut offset, mut rest) = (offset, into);
-    while !rest.is_empty() {
-        let number = offset / BLOCK;
-        let block = block(&far, number)?;
-        let found = block.get((offset - number * BLOCK) as usize..).filter(|found| !found.is_empty());
-        let found = found.ok_or_else(|| ReadError::Far(cut_off(&far, offset / PART)))?;
-        let len = found.len().min(rest.len());
-        let (now, later) = rest.split_at_mut(len);
-        now.copy_from_slice(&found[..len]);
-        offset += len as u64;
-        rest = later;
-    }
+    let mut copy = |start: u64, bytes: &[u8]| wanted.slice(start, bytes).map(|found| into.copy_from_slice(found));
+    let window = SESSION.with_borrow_mut(|session| {
+        let buffered = session.buffer.get(blob, wanted.range()).and_then(|(range, bytes)| copy(range.start, bytes));
+        buffered.is_none().then(|| session.window(stripe, blob, column, entries, vector))
+    });
+    let Some(window) = window else {
+        usage::record(store, stripe, 1, Downloads::default());
+        return Ok(());
+    };
+    let (start, bytes, downloads) = ask::read(blob, wanted, window).map_err(ReadError::Far)?;
+    usage::record(store, stripe, 1, downloads);
+    copy(start, &bytes).ok_or(ReadError::Far(Fault::NoWorker))?;
+    SESSION.with_borrow_mut(|session| {
+        *session.misses(blob, column) += 1;
+        let len = bytes.len() as u64;
+        session.buffer.insert(blob, start..start + len, bytes, len + ENTRY_OVERHEAD);
+    });
     Ok(())
 }
 
-/// Has what lies in some ranges of a stripe fetched, unless this session has asked for it before.
-pub fn read_ahead(far: &FarRef, wanted: impl Iterator<Item = Range<u64>>) {
-    if is_closed(far) {
+/// Prefetches some columns of the first `vectors` until `budget` bytes are reached. Returns the number of vectors and their bytes.
+pub fn prefetch(
+    store: &Store,
+    stripe: &OpenStripe,
+    columns: &[usize],
+    vectors: &[u32],
+    budget: u64,
+) -> Result<(usize, u64), OrochiError> {
+    let Some(blob) = readable(stripe).filter(|_| budget > 0) else { return Ok((vectors.len(), 0)) };
+    let directories = columns.iter().map(|column| stripe.directory(store, *column)).collect::<Result<Vec<_>, _>>()?;
+    let (mut blocks, mut count, mut bytes) = (Vec::new(), 0, 0);
+    while let Some(vector) = vectors.get(count).filter(|_| bytes < budget && blocks.len() < MAX_PREFETCH_BLOCKS) {
+        for entry in directories.iter().filter_map(|directory| directory.entries().get(*vector as usize)) {
+            bytes += u64::from(entry.stored_len);
+            blocks.push(block(entry));
+        }
+        count += 1;
+    }
+    SESSION.with_borrow_mut(|session| blocks.retain(|block| session.buffer.get(blob, block.range()).is_none()));
+    submit(store, stripe, blob, blocks);
+    Ok((count, bytes))
+}
+
+/// Prefetches what [`read`] is about to request for several columns of one vector, so that the requests run concurrently.
+pub fn prefetch_columns(store: &Store, stripe: &OpenStripe, columns: &[usize], vector: usize) {
+    let Some(blob) = readable(stripe).filter(|_| columns.len() > 1) else { return };
+    let mut blocks = Vec::new();
+    for column in columns {
+        // The reader reports a damaged directory.
+        let Ok(directory) = stripe.directory(store, *column) else { continue };
+        blocks.extend(
+            SESSION.with_borrow_mut(|session| session.window(stripe, blob, *column, directory.entries(), vector)),
+        );
+    }
+    blocks.truncate(MAX_PREFETCH_BLOCKS);
+    submit(store, stripe, blob, blocks);
+}
+
+fn submit(store: &Store, stripe: &OpenStripe, blob: BlobId, mut blocks: Vec<Block>) {
+    // What does not fit into the cache would be evicted before it is read.
+    let bytes: u64 = blocks.iter().map(|block| u64::from(block.len)).sum();
+    if bytes == 0 || bytes > 2 * lookahead::budget() {
         return;
     }
-    let mut ranges = Vec::new();
-    ASKED.with_borrow_mut(|asked| {
-        for number in wanted.flat_map(|range| range.start / KEPT_RANGE..range.end.div_ceil(KEPT_RANGE)) {
-            if ranges.len() < AHEAD && asked.put((far.group, far.number, number), ()).is_none() {
-                let per_part = PART / KEPT_RANGE;
-                ranges.push((key(far, number / per_part), number % per_part));
-            }
-        }
-    });
-    // One that is needed at once is as well asked for by who needs it, who also gets the error.
-    if ranges.len() > 1 {
-        Objects::default().fetch_ahead(ranges).ok();
-    }
-}
-
-fn block(far: &FarRef, number: u64) -> Result<Block, ReadError> {
-    let id = (far.group, far.number, number);
-    if let Some(known) = BLOCKS.with_borrow_mut(|blocks| blocks.get(&id).cloned()) {
-        return Ok(known);
-    }
-    let (start, end) = (number * BLOCK, ((number + 1) * BLOCK).min(far.len));
-    if start >= end {
-        return Ok(Block::default());
-    }
-    let part = start / PART;
-    let range = start - part * PART..end - part * PART;
-    let found = Objects::default().get_kept(&key(far, part), range).map_err(ReadError::Far)?;
-    if found.len() as u64 != end - start {
-        return Err(ReadError::Far(cut_off(far, part)));
-    }
-    let found = Rc::new(found);
-    BLOCKS.with_borrow_mut(|blocks| blocks.put(id, found.clone()));
-    Ok(found)
-}
-
-fn cut_off(far: &FarRef, part: u64) -> Fault {
-    Fault::Other { why: format!("object \"{}\" is shorter than it was", key(far, part)) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_name_stripes() {
-        let far = FarRef { group: 0xab, number: 17, len: 2 * PART + 5, frozen: false };
-        let key = key(&far, 2);
-        assert_eq!(key, "orochi/chunks/00000000000000ab/00000011.0002");
-        assert_eq!(key.strip_prefix(&prefix(0xab)).and_then(number), Some(17));
-        let parts: Vec<_> = parts(far.len).collect();
-        assert_eq!((parts.len(), parts.last().cloned()), (3, Some(2 * PART..2 * PART + 5)));
-        assert_eq!(super::parts(0).count(), 0);
+    blocks.sort_unstable_by_key(|block| block.offset);
+    // The reader gets the same error.
+    if let Ok(downloads) = ask::prefetch(blob, blocks) {
+        usage::record(store, stripe, 0, downloads);
     }
 }

@@ -27,9 +27,10 @@ use crate::pg::server::process::breathe_at;
 use crate::pg::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
+use far::usage::Usage;
 use pgrx::pg_sys;
 use pieces::Pieces;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -77,6 +78,7 @@ pub struct OpenStripe {
     deleted: Option<Rc<DeleteBitmap>>,
     /// Directories of columns that were asked for: a scan asks once for each vector.
     directories: RefCell<BTreeMap<usize, Rc<ColumnDirectory>>>,
+    usage: OnceCell<Rc<Usage>>,
 }
 
 /// Reads the description that a stripe tuple carries.
@@ -160,7 +162,15 @@ pub fn open_described(store: &Store, described: Described) -> Result<Rc<OpenStri
     let footer = footer(store, file, &meta).map_err(place)?;
     let deleted =
         meta.deleted.map(|blob| delete_bitmap(store, file, blob, meta.row_count)).transpose().map_err(place)?;
-    Ok(Rc::new(OpenStripe { meta, xmin, file, footer, deleted, directories: RefCell::default() }))
+    Ok(Rc::new(OpenStripe {
+        meta,
+        xmin,
+        file,
+        footer,
+        deleted,
+        directories: RefCell::default(),
+        usage: OnceCell::new(),
+    }))
 }
 
 fn footer(store: &Store, file: FileId, meta: &StripeMeta) -> Result<Rc<Located>, ReadError> {
@@ -269,7 +279,17 @@ impl OpenStripe {
         &self.footer.footer
     }
 
-    /// Its bytes.
+    /// Counts its reads from the object store in `usage`.
+    pub fn charge_to(&self, usage: &Rc<Usage>) {
+        self.usage.get_or_init(|| usage.clone());
+    }
+
+    /// Whether the session has cached a decoded vector.
+    pub fn is_decoded(&self, column: usize, vector: u32) -> bool {
+        cache::get(self.file, self.meta.blob.id, Part::Vector(column as u32, vector)).is_some()
+    }
+
+    /// Its local bytes.
     pub fn source<'a>(&'a self, store: &'a Store) -> BlobSource<'a> {
         BlobSource { store, blob: self.meta.blob, pieces: &self.footer.pieces, far: self.meta.far }
     }
@@ -494,7 +514,11 @@ impl OpenStripe {
         let mut place = recycled.unwrap_or_default();
         let memory = Rc::get_mut(&mut place).map(std::mem::take).unwrap_or_default();
         let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
-            let found = read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory);
+            let found = match self.meta.far {
+                None => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
+                Some(_) => far::read(store, self, column, directory.entries(), vector, bytes)
+                    .and_then(|()| Ok(decoder.decode(column_type, entry, bytes.as_slice(), MAX_RAW, memory)?)),
+            };
             if bytes.capacity() + decoder.memory() > KEPT_SCRATCH {
                 (*bytes, *decoder) = Default::default();
             }

@@ -9,6 +9,8 @@ use crate::pg::read_ahead as blocks;
 const FIRST_WINDOW: usize = 4;
 /// Vectors that are asked for at once when the scan has gone on.
 const LAST_WINDOW: usize = 64;
+/// Size of the first prefetch of a cold stripe. Each further one is four times as large, up to the budget.
+const FIRST_COLD_BYTES: u64 = 256 << 10;
 
 /// What a scan of one stripe has asked for.
 #[derive(Default)]
@@ -17,12 +19,21 @@ pub struct ReadAhead {
     until: usize,
     window: usize,
     off: bool,
+    /// Where the last prefetch of a cold stripe began, and the size of the next.
+    cold_start: usize,
+    cold_bytes: u64,
 }
 
 impl ReadAhead {
     /// For a scan that begins: nothing is asked for if the server does not want it.
     pub fn new(store: &Store) -> Self {
-        Self { until: 0, window: FIRST_WINDOW, off: !blocks::is_wanted(store.relation()) }
+        Self {
+            cold_start: 0,
+            cold_bytes: FIRST_COLD_BYTES,
+            until: 0,
+            window: FIRST_WINDOW,
+            off: !blocks::is_wanted(store.relation()),
+        }
     }
 
     /// Called with each of the `vectors` in turn, at `index`; asks for those that follow when all that were asked for are used up.
@@ -34,32 +45,46 @@ impl ReadAhead {
         vectors: &[u32],
         index: usize,
     ) -> Result<(), OrochiError> {
-        let far = stripe.meta.far;
-        if (self.off && far.is_none()) || index < self.until {
+        if stripe.meta.far.is_some() {
+            return self.reach_cold(store, stripe, columns, vectors, index);
+        }
+        if self.off || index < self.until {
             return Ok(());
         }
         self.until = index + self.window;
         self.window = (self.window * 2).min(LAST_WINDOW);
         let source = stripe.source(store);
-        let (mut wanted, mut distant) = (Vec::new(), Vec::new());
+        let mut wanted = Vec::new();
         for column in columns() {
             let directory = stripe.directory(store, column)?;
             for vector in vectors.iter().skip(index).take(self.until - index) {
                 if let Some(entry) = directory.entries().get(*vector as usize) {
-                    match far {
-                        Some(_) => distant.push(entry.offset..entry.offset + u64::from(entry.stored_len)),
-                        None => wanted.extend(source.blocks(entry.offset, entry.stored_len as usize)),
-                    }
+                    wanted.extend(source.blocks(entry.offset, entry.stored_len as usize));
                 }
             }
-        }
-        if let Some(far) = far {
-            far::read_ahead(&far, distant.into_iter());
-            return Ok(());
         }
         wanted.sort_unstable();
         wanted.dedup();
         blocks::read_ahead(store.relation(), &wanted);
+        Ok(())
+    }
+
+    /// Starts the next prefetch once the scan is past the first vector of the previous one, so downloads overlap with decoding.
+    fn reach_cold(
+        &mut self,
+        store: &Store,
+        stripe: &OpenStripe,
+        columns: impl FnOnce() -> Vec<usize>,
+        vectors: &[u32],
+        index: usize,
+    ) -> Result<(), OrochiError> {
+        let start = self.until.max(index);
+        if start >= vectors.len() || (index <= self.cold_start && index < self.until) {
+            return Ok(());
+        }
+        let budget = self.cold_bytes.min(far::lookahead::budget() / 2);
+        let (count, _) = far::prefetch(store, stripe, &columns(), &vectors[start..], budget)?;
+        (self.cold_start, self.until, self.cold_bytes) = (start, start + count, budget * 4);
         Ok(())
     }
 }

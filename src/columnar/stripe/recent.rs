@@ -35,7 +35,15 @@ impl Recent {
         let Described { meta, xmin, .. } = self.described;
         let (footer, deleted) = (self.footer.upgrade()?, self.deleted.as_ref().map(Weak::upgrade));
         let deleted = deleted.map_or(Some(None), |deleted| deleted.map(Some))?;
-        Some(Rc::new(OpenStripe { meta, xmin, file, footer, deleted, directories: RefCell::default() }))
+        Some(Rc::new(OpenStripe {
+            meta,
+            xmin,
+            file,
+            footer,
+            deleted,
+            directories: RefCell::default(),
+            usage: Default::default(),
+        }))
     }
 }
 

@@ -27,11 +27,21 @@ pub struct Estimate {
     pub stripe_rows: f64,
     /// Bytes of a vector over all columns, as they are stored.
     pub vector_bytes: f64,
+    /// Stripes in the object store, and their share of the rows of all stripes.
+    pub cold_stripes: f64,
+    pub cold_share: f64,
 }
 
 /// Reads everything, of a table without stripes.
-pub const EVERYTHING: Estimate =
-    Estimate { columns: 1.0, vectors: 1.0, vector_count: 0.0, stripe_rows: 0.0, vector_bytes: 0.0 };
+pub const EVERYTHING: Estimate = Estimate {
+    columns: 1.0,
+    vectors: 1.0,
+    vector_count: 0.0,
+    stripe_rows: 0.0,
+    vector_bytes: 0.0,
+    cold_stripes: 0.0,
+    cold_share: 0.0,
+};
 
 impl Estimate {
     /// Share of `rows` that a scan looks at: those of vectors that are read, and those of the row store.
@@ -50,6 +60,11 @@ impl Estimate {
         let count = self.vector_count.max(1.0);
         count * -(-fetched / count).exp_m1()
     }
+}
+
+/// Whether a table that is being planned has cold stripes.
+pub fn is_cold(table: Rel) -> bool {
+    summaries::listed(table.oid()).is_some_and(|all| all.iter().any(|described| described.meta.far.is_some()))
 }
 
 /// Looks at the stripes of a table. `wanted` says which columns are read.
@@ -72,7 +87,10 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
     let stripe_rows: f64 = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
     let vector_count = sum.vectors as f64 * stripe_rows / sum.rows.max(1) as f64;
     let least = 1.0 / vector_count.max(1.0);
+    let cold = all.iter().filter(|described| described.meta.far.is_some());
     Ok(Estimate {
+        cold_stripes: cold.clone().count() as f64,
+        cold_share: cold.map(|described| f64::from(described.meta.row_count)).sum::<f64>() / stripe_rows,
         columns: sum.wanted_bytes as f64 / sum.bytes as f64,
         vectors: (sum.passing as f64 / sum.vectors as f64).max(least),
         vector_count,
@@ -144,7 +162,7 @@ mod tests {
     #[test]
     fn rows_outside_stripes_are_read() {
         let estimate =
-            Estimate { columns: 0.5, vectors: 0.1, vector_count: 100.0, stripe_rows: 50_000.0, vector_bytes: 0.0 };
+            Estimate { columns: 0.5, vectors: 0.1, vector_count: 100.0, stripe_rows: 50_000.0, ..EVERYTHING };
         assert!((estimate.rows(100_000.0) - 0.55).abs() < 1e-9);
         assert!((estimate.rows(50_000.0) - 0.1).abs() < 1e-9);
         assert!((EVERYTHING.rows(7.0) - 1.0).abs() < 1e-9);

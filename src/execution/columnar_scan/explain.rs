@@ -1,6 +1,7 @@
 //! What EXPLAIN says of a columnar scan.
 
 use super::node;
+use crate::columnar::stripe::far::usage::Usage;
 use crate::execution::explain_fallback;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
@@ -38,6 +39,8 @@ pub unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, ancestors: *
             show_count(c"Vectors Read", &counts.vectors_read, out);
             show_count(c"Vectors Skipped", &counts.vectors_skipped, out);
             show_count(c"Rows Skipped", &counts.rows_skipped, out);
+            filter.flush_usage();
+            show_s3_usage(&counts.s3, &mut *out);
             if !state.runtime_filters.is_empty() {
                 let label = c"Rows Removed by Join Keys".as_ptr();
                 ExplainPropertyInteger(label, std::ptr::null(), state.filtered_out as i64, out);
@@ -63,4 +66,13 @@ unsafe fn show_clauses(node: *mut CustomScanState, clauses: *mut List, ancestors
 unsafe fn show_count(label: &std::ffi::CStr, count: &AtomicU64, out: *mut ExplainState) {
     // SAFETY: the caller's promise.
     unsafe { ExplainPropertyInteger(label.as_ptr(), std::ptr::null(), count.load(Ordering::Relaxed) as i64, out) }
+}
+
+/// Shows nothing for a node that has read no cold stripe.
+pub fn show_s3_usage(usage: &Usage, out: &mut ExplainState) {
+    let Some(totals) = usage.totals() else { return };
+    for (label, total) in [c"S3 Requests", c"S3 Bytes", c"S3 Cache Hits"].into_iter().zip(totals) {
+        // SAFETY: the label is terminated, and the unit may be null.
+        unsafe { ExplainPropertyInteger(label.as_ptr(), std::ptr::null(), total as i64, out) }
+    }
 }

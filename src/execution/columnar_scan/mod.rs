@@ -2,13 +2,17 @@
 //!
 //! - [`planning`], [`estimate`], [`alternatives`]: its paths. [`node`], [`parallel`], [`explain`]: its life.
 //! - [`predicate`], [`zone_filter`]: what is read. [`summary`]: what metadata answers alone.
+//! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
 //! - [`batches`]: its rows for nodes of ours.
 //! - [`lineage`], [`runtime_filter`]: what nodes above tell it to leave out.
 
 mod alternatives;
 mod batches;
+mod chunk_prefetch;
+mod cold_cost;
 pub mod estimate;
 mod explain;
+pub mod fetches;
 pub mod lineage;
 pub mod node;
 mod parallel;

@@ -3,6 +3,7 @@
 //! The scan itself is the access method's, with a filter. To PostgreSQL's nodes rows are given one by one, to ours in [batches](super::batches).
 
 use super::batches::{self, Batches};
+use super::chunk_prefetch::Sibling;
 use super::predicate::{Finder, Predicate};
 use super::runtime_filter::RuntimeFilter;
 use super::zone_filter::{SharedFilter, ZoneFilter};
@@ -78,6 +79,8 @@ pub struct State {
     pub runtime_filters: Vec<RuntimeFilter>,
     /// Rows that these took out, for EXPLAIN.
     pub filtered_out: usize,
+    /// Set below an Append, until the scan begins.
+    pub sibling: Option<Sibling>,
 }
 
 #[pg_guard]
@@ -92,6 +95,7 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
         batches: None,
         runtime_filters: Vec::new(),
         filtered_out: 0,
+        sibling: None,
     };
     // SAFETY: core makes nodes in the memory of the query.
     unsafe {
@@ -106,6 +110,10 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
     // SAFETY: core's arguments; it has opened the relation.
     unsafe {
         custom_scan::apply_slot_ops(node, estate, slot::ops());
+        if (*(*(*node).ss.ss_currentRelation).rd_rel).relispartition {
+            // Makes `took_ops` true, so that ExecutorStart visits the Append above and sets up prefetching.
+            table_slot_callbacks((*node).ss.ss_currentRelation);
+        }
         let plan = (*node).ss.ps.plan;
         let relation = (*plan.cast::<Scan>()).scanrelid;
         let desc = (*(*node).ss.ss_currentRelation).rd_att;
@@ -225,6 +233,10 @@ pub unsafe fn prepare(node: *mut CustomScanState, state: &mut State) {
         }
         if !state.current {
             evaluate(node, state);
+            state.current = true;
+            if let Some(sibling) = state.sibling.take() {
+                sibling.prefetch_following().or_raise();
+            }
         }
     }
 }
@@ -257,7 +269,7 @@ unsafe fn begin_scan(node: *mut CustomScanState, state: &State) {
 ///
 /// # Safety
 /// As for [`begin_scan`].
-unsafe fn evaluate(node: *mut CustomScanState, state: &mut State) {
+pub unsafe fn evaluate(node: *mut CustomScanState, state: &mut State) {
     // SAFETY: the caller's promise.
     let conditions = unsafe {
         let context = (*node).ss.ps.ps_ExprContext;
@@ -268,7 +280,6 @@ unsafe fn evaluate(node: *mut CustomScanState, state: &mut State) {
         conditions.or_raise()
     };
     state.filter.0.borrow_mut().set_conditions(conditions);
-    state.current = true;
 }
 
 #[pg_guard]

@@ -1,8 +1,8 @@
 //! Paths that scan columnar tables.
 
 use super::alternatives::choose_hashed;
-use super::estimate::{EVERYTHING, Estimate, estimate, known_conditions};
-use super::node;
+use super::estimate::{EVERYTHING, Estimate, estimate, is_cold, known_conditions};
+use super::{cold_cost, node};
 use crate::columnar::am;
 use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_target, gives_batches};
 use crate::execution::custom_node::Methods;
@@ -71,7 +71,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
         let natts = (*table.rel().desc()).natts;
         let wanted = wanted_columns([(*(*rel).reltarget).exprs, clauses], index, natts);
-        let found = if has_cheap_path(rel) {
+        let found = if has_cheap_path(rel) && !is_cold(table.rel()) {
             EVERYTHING
         } else {
             let conditions = known_conditions(root, rel, clauses, table.rel().desc()).or_raise();
@@ -152,6 +152,7 @@ unsafe fn add_decoding(list: *mut List, rel: *mut RelOptInfo, estimate: &Estimat
             let kilobytes = estimate.vector_bytes * estimate.columns / 1024.0;
             let vector = columns as f64 * DECODING_COST + kilobytes * KILOBYTE_COST;
             (*path).total_cost += estimate.touched(in_stripes) * vector + in_stripes * FETCH_COST * cpu_tuple_cost;
+            (*path).total_cost += cold_cost::of_fetches(estimate, in_stripes);
         }
     }
 }
@@ -283,7 +284,9 @@ unsafe fn path(
         let computing = (*model).total_cost - (*model).startup_cost - reading;
         // Most of what reading costs is decoding, which workers divide among themselves; core divides computing only.
         let share = if (*rel).rows > 0.0 { ((*model).rows / (*rel).rows).min(1.0) } else { 1.0 };
-        let read = (*model).startup_cost + reading * estimate.columns * estimate.vectors * share;
+        let read = (*model).startup_cost
+            + reading * estimate.columns * estimate.vectors * share
+            + cold_cost::of_scan(estimate);
         let rows = estimate.rows((*rel).tuples);
         (*path).path.total_cost = read + computing.max(0.0) * rows;
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);

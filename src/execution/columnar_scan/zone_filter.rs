@@ -4,7 +4,7 @@ use super::summary::Summary;
 use crate::columnar::read::cursor::Filter;
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::OpenStripe;
+use crate::columnar::stripe::{OpenStripe, far::usage::Usage};
 use crate::encoding::{ColumnEntry, Order, Physical, Selection, Test, VectorEntry, Zone, order_keys};
 use crate::execution::join::{KeyFilter, SharedKeys};
 use crate::pg::error::OrochiError;
@@ -163,6 +163,7 @@ pub struct Counts {
     pub vectors_skipped: AtomicU64,
     /// Rows skipped, in vectors that were read.
     pub rows_skipped: AtomicU64,
+    pub s3: Usage,
 }
 
 impl Counts {
@@ -177,6 +178,7 @@ impl Counts {
             (&self.vectors_skipped, &other.vectors_skipped),
             (&self.rows_skipped, &other.rows_skipped),
         ];
+        self.s3.include(&other.s3);
         for (sum, addend) in pairs {
             sum.fetch_add(addend.load(Ordering::Relaxed), Ordering::Relaxed);
         }
@@ -211,6 +213,8 @@ pub struct ZoneFilter {
     /// Vectors of the stripe that were wanted when it was opened and are yet to be read.
     ahead: VecDeque<usize>,
     own: Counts,
+    /// Reads of cold stripes that are not in the counts yet.
+    usage: Rc<Usage>,
     counter: Counter,
 }
 
@@ -227,6 +231,7 @@ impl ZoneFilter {
             summary: None,
             ahead: VecDeque::new(),
             own: Counts::default(),
+            usage: Rc::default(),
             counter: Counter::Own,
         }
     }
@@ -326,9 +331,15 @@ impl ZoneFilter {
 
     /// Takes the shared counts over and lets go of the shared memory.
     pub fn unshare(&mut self) {
+        self.flush_usage();
         if let Counter::Shared(shared) = std::mem::replace(&mut self.counter, Counter::Own) {
             self.own.add(shared);
         }
+    }
+
+    /// Moves the reads of cold stripes into the counts.
+    pub fn flush_usage(&self) {
+        self.counts().s3.absorb(&self.usage);
     }
 
     /// What was read and skipped so far.
@@ -348,6 +359,7 @@ impl Filter for SharedFilter {
     fn wants_stripe(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
         let mut filter = self.0.borrow_mut();
         filter.ahead.clear();
+        stripe.charge_to(&filter.usage);
         let counts = filter.counts();
         let mut wanted =
             all_can_pass(filter.all(), store, stripe, None)? && filter.can_have_keys(store, stripe, None)?;
@@ -378,6 +390,22 @@ impl Filter for SharedFilter {
             filter.ahead.push_back(vector);
         }
         Ok(wanted)
+    }
+
+    fn predict(&self, store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
+        let filter = self.0.borrow();
+        stripe.charge_to(&filter.usage);
+        let can_pass = |vector| -> Result<bool, OrochiError> {
+            Ok(all_can_pass(filter.all(), store, stripe, vector)? && filter.can_have_keys(store, stripe, vector)?)
+        };
+        let may_be_summarized = filter.summary.is_some() && filter.all().next().is_none() && !stripe.has_deleted();
+        let mut vectors = Vec::new();
+        if !may_be_summarized && can_pass(None)? && all_can_have(filter.all(), store, stripe)? {
+            for vector in 0..stripe.footer().vector_count() {
+                vectors.extend(can_pass(Some(vector))?.then_some(vector as u32));
+            }
+        }
+        Ok(vectors)
     }
 
     fn note_vectors(&mut self, read: u64, skipped: u64) {

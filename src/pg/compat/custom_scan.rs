@@ -41,3 +41,40 @@ pub unsafe fn apply_slot_ops(
         (*scan).ps.qual = pg_sys::ExecInitQual((*plan).qual, &raw mut (*scan).ps);
     }
 }
+
+/// Lets `explain` add properties to each node of EXPLAIN's output. Before PostgreSQL 18 only custom scans can, and it is never called.
+/// Once, in `_PG_init`.
+pub fn on_explain_node(explain: fn(&pg_sys::PlanState, &mut pg_sys::ExplainState)) {
+    #[cfg(not(feature = "pg18"))]
+    let _ = explain;
+    #[cfg(feature = "pg18")]
+    {
+        use std::ffi::c_char;
+        type Hooks = (pg_sys::explain_per_node_hook_type, fn(&pg_sys::PlanState, &mut pg_sys::ExplainState));
+        static HOOKS: std::sync::OnceLock<Hooks> = std::sync::OnceLock::new();
+
+        #[pgrx::pg_guard]
+        unsafe extern "C-unwind" fn hook(
+            node: *mut pg_sys::PlanState,
+            ancestors: *mut pg_sys::List,
+            relationship: *const c_char,
+            name: *const c_char,
+            out: *mut pg_sys::ExplainState,
+        ) {
+            let Some((previous, explain)) = HOOKS.get() else { return };
+            // SAFETY: EXPLAIN passes a valid node and state, which the previous hook gets unchanged.
+            unsafe {
+                if let Some(previous) = previous {
+                    pg_sys::ffi::pg_guard_ffi_boundary(|| previous(node, ancestors, relationship, name, out));
+                }
+                explain(&*node, &mut *out);
+            }
+        }
+
+        // SAFETY: libraries are loaded by a single thread.
+        unsafe {
+            HOOKS.get_or_init(|| (pg_sys::explain_per_node_hook, explain));
+            pg_sys::explain_per_node_hook = Some(hook);
+        }
+    }
+}

@@ -1,6 +1,8 @@
 //! PostgreSQL's nodes that fetch rows of columnar tables by their TIDs: what they have to know before they begin.
 
+use super::{chunk_prefetch, explain::show_s3_usage};
 use crate::columnar::store::slot;
+use crate::columnar::stripe::far::usage;
 use crate::columnar::{am, unique_keys};
 use crate::pg::named_columns::mark_columns;
 use crate::pg::{Rel, compat};
@@ -8,7 +10,7 @@ use pgrx::pg_sys::*;
 use std::rc::Rc;
 
 /// Tells the slot of an index or bitmap scan which columns the node looks at, so that no others are decoded, and keeps it from reading ahead blocks that
-/// there are not. Leaves other nodes alone.
+/// there are not. Sets up prefetching below an Append.
 ///
 /// All that looks into such a slot are the node's own expressions: what goes up is projected, and rows that are locked or changed are
 /// fetched again into other slots.
@@ -34,10 +36,14 @@ pub fn prepare(node: *mut PlanState) {
                 let plan = &*scan.ps.plan.cast::<BitmapHeapScan>();
                 (scan, scan.ss_ScanTupleSlot, Some([plan.bitmapqualorig, std::ptr::null_mut()]))
             }
+            NodeTag::T_AppendState => return chunk_prefetch::link(&*node.cast()),
             _ => return,
         };
         if !am::is_columnar(scan.ss_currentRelation) {
             return;
+        }
+        if !scan.ps.instrument.is_null() {
+            usage::watch((*scan.ss_currentRelation).rd_id);
         }
         let index = match (*node).type_ {
             NodeTag::T_IndexScanState => (*node.cast::<IndexScanState>()).iss_RelationDesc,
@@ -54,6 +60,20 @@ pub fn prepare(node: *mut PlanState) {
         let wanted = wanted(scan, looks_at);
         if wanted.contains(&false) {
             slot::want(slot, wanted);
+        }
+    }
+}
+
+/// Shows in EXPLAIN ANALYZE what an index or bitmap scan has read from the object store.
+pub fn explain(node: &PlanState, out: &mut ExplainState) {
+    if out.analyze && matches!(node.type_, NodeTag::T_IndexScanState | NodeTag::T_BitmapHeapScanState) {
+        // SAFETY: the plans of both nodes are scans, whose `scanrelid` is within the range table.
+        let table = unsafe {
+            let position = (*node.plan.cast::<Scan>()).scanrelid as i32 - 1;
+            (*list_nth(out.rtable, position).cast::<RangeTblEntry>()).relid
+        };
+        if let Some(usage) = usage::take(table) {
+            show_s3_usage(&usage, out);
         }
     }
 }
