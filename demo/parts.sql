@@ -20,13 +20,27 @@ SELECT dest, round((profile <-> (SELECT profile FROM airports WHERE dest = 'BOS'
 -- approximate aggregates, in one pass and little memory
 SELECT orochi.approx_count_distinct(tailnum) AS aircraft, round(orochi.approx_percentile(distance, 0.9)::numeric) AS nine_of_ten_fly_less_miles FROM flights;
 
--- a pipeline: takes up files, topics of Kafka or objects of S3, each message once
-CREATE TABLE delays (carrier text, delay numeric);
-DO $$ BEGIN EXECUTE format('COPY (SELECT json_build_object(''carrier'', carrier, ''delay'', round(avg(dep_delay), 1)) FROM flights GROUP BY carrier) TO %L',
+-- a pipeline: exactly-once ingestion from files, Kafka or S3. First a preview of how nested JSON maps to columns
+CREATE TABLE delays (carrier text PRIMARY KEY, minutes numeric, last_flight timestamptz);
+DO $$ BEGIN EXECUTE format($copy$COPY (SELECT json_build_object('airline', json_build_object('code', carrier), 'minutes', avg(dep_delay),
+        'lastFlight', extract(epoch FROM max(time_hour))::bigint) FROM flights GROUP BY carrier ORDER BY carrier) TO %L$copy$,
     current_setting('data_directory') || '/delays.json'); END $$;
-SELECT orochi.start_pipeline(pipeline_id) FROM orochi.create_pipeline('delays', 'file', 'delays', 'json',
-    jsonb_build_object('path', current_setting('data_directory') || '/delays.json'));
-SELECT name, source_type, format FROM orochi.pipelines;
+SELECT orochi.create_pipeline('delays', 'file', 'delays', 'json', jsonb_build_object('path', current_setting('data_directory') || '/delays.json')
+    || '{"mapping": {"carrier": "$.airline.code", "minutes": "round(minutes, 1)"}, "epoch": "s", "mode": "upsert"}');
+SELECT action, data::text FROM orochi.pipelines, orochi.preview_pipeline(pipeline_id, 3);
+
+-- the pipeline starts, with an empty table
+SELECT name, (SELECT count(*) FROM delays) AS rows_before FROM orochi.pipelines, orochi.start_pipeline(pipeline_id);
+
+-- its worker has loaded the file
+DO $$ BEGIN
+    FOR attempt IN 1..600 LOOP
+        IF EXISTS (SELECT FROM delays) THEN RETURN; END IF;
+        PERFORM pg_sleep(0.1);
+    END LOOP;
+    RAISE 'the pipeline has loaded nothing: %', (SELECT concat_ws(', ', status, detail) FROM orochi.pipelines);
+END $$;
+SELECT d.*, s.rows AS rows_loaded FROM delays d, orochi.pipelines p, orochi.pipeline_stats(p.pipeline_id) s ORDER BY minutes DESC, carrier LIMIT 3;
 
 -- tiers: where the rows of each chunk lie. With a bucket of your own, move_chunk_to_tier(chunk, 'cold') puts them there
 SELECT tier, count(*) AS chunks FROM orochi.tier_status('departures') GROUP BY tier;

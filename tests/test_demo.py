@@ -6,7 +6,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from harness import process, settings
+from harness import settings
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "demo"))
 import data  # noqa: E402
@@ -59,7 +59,7 @@ def test_as_ordinary_role(analyst, tmp_path, monkeypatch, capsys):
 
 
 def test_parts(server, database, tmp_path, monkeypatch, capsys):
-    """Each part's example gives rows, and the pipeline has taken up its file."""
+    """Each part's example gives rows, including those that the pipeline has loaded."""
     monkeypatch.setattr(data, "FLIGHTS", 5000)
     data.prepare(tmp_path, generated=True)
     connection = psycopg2.connect(server.dsn(database))
@@ -71,8 +71,12 @@ def test_parts(server, database, tmp_path, monkeypatch, capsys):
         both.copy(table, tmp_path)
     demo.parts(both)
     shown = capsys.readouterr().out
-    assert all(word in shown for word in ("flights_before_march", "miles", "difference", "nine_of_ten", "source_type", "tier"))
-    process.wait_until(lambda: both.run("SELECT count(*) = (SELECT count(DISTINCT carrier) FROM flights) FROM delays")[0][0][0], 30, "the pipeline has read its file", 0.2)
+    assert all(word in shown for word in ("flights_before_march", "miles", "difference", "nine_of_ten", "upsert", "tier"))
+    carriers = both.run("SELECT count(DISTINCT carrier) FROM flights")[0][0][0]
+    worst, minutes = both.run("SELECT carrier, round(avg(dep_delay), 1) FROM flights GROUP BY 1 ORDER BY 2 DESC, 1")[0][0]
+    first = shown.split("rows_loaded\n")[1].splitlines()[0].split()
+    assert (first[0], first[1], first[-1]) == (worst, str(minutes), str(carriers))
+    assert both.run("SELECT count(*) FROM delays")[0] == [(carriers,)]
     both.run("SELECT orochi.drop_pipeline(pipeline_id) FROM orochi.pipelines")
     connection.close()
 

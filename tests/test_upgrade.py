@@ -8,7 +8,7 @@ from harness import settings
 from harness.objects import ObjectServer
 from harness.server import Installation, Server
 from harness.session import ok, perform
-from test_pipelines import start, wait_for, write
+from harness.pipelines import start, wait_for, write
 
 TARGET = os.environ.get("OROCHI_UPGRADE_TO")
 pytestmark = pytest.mark.skipif(not (TARGET and settings.COLUMNAR), reason="OROCHI_UPGRADE_TO names no other major's pg_config")

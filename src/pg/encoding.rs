@@ -1,6 +1,6 @@
 //! Text in other encodings than that of the database.
 
-pub use conversions::{is_known, to_utf8};
+pub use conversions::{character_lengths, is_known, to_utf8};
 
 #[cfg(not(test))]
 mod conversions {
@@ -26,26 +26,35 @@ mod conversions {
         number(name).is_some()
     }
 
-    /// Text in an encoding that [`is_known`]. Raises an error if it is invalid.
-    pub fn to_utf8(name: &str, text: &[u8]) -> String {
-        if text.is_ascii() {
-            return String::from_utf8_lossy(text).into_owned();
-        }
-        let convert = || {
-            // SAFETY: the length is that of the text; conversions are looked up within a transaction. The result is terminated, or the text itself where there is nothing to do.
-            unsafe {
-                let encoding = number(name).unwrap_or(pg_sys::pg_enc::PG_UTF8 as c_int);
-                let source = text.as_ptr().cast_mut();
-                let length = c_int::try_from(text.len()).unwrap_or(c_int::MAX);
-                let converted =
-                    pg_sys::pg_do_encoding_conversion(source, length, encoding, pg_sys::pg_enc::PG_UTF8 as c_int);
-                if converted == source {
-                    return String::from_utf8_lossy(text).into_owned();
-                }
-                let result = std::ffi::CStr::from_ptr(converted.cast()).to_string_lossy().into_owned();
-                pg_sys::pfree(converted.cast());
-                result
+    /// The length of a character by its first byte. The four-byte characters of GB18030 count as two pairs.
+    pub fn character_lengths(name: &str) -> [u8; 256] {
+        let Some(encoding) = number(name) else { return [1; 256] };
+        std::array::from_fn(|first| {
+            let character = [first as u8, 0xa1];
+            // SAFETY: the encoding is valid, and none looks at more than two bytes.
+            unsafe { pg_sys::pg_encoding_mblen(encoding, character.as_ptr().cast()) }.clamp(1, 4) as u8
+        })
+    }
+
+    /// Converts text from an encoding that [`is_known`], or returns the offset of the first invalid byte.
+    pub fn to_utf8(name: &str, text: &[u8]) -> Result<String, usize> {
+        const UTF8: c_int = pg_sys::pg_enc::PG_UTF8 as c_int;
+        const MAX_CONVERSION_GROWTH: usize = 4;
+        let mut output = vec![0_u8; text.len() * MAX_CONVERSION_GROWTH + 1];
+        let (Some(encoding), Ok(capacity)) = (number(name), c_int::try_from(output.len())) else { return Err(0) };
+        let mut convert = || {
+            // SAFETY: a catalog lookup, within a transaction.
+            let function = unsafe { pg_sys::FindDefaultConversionProc(encoding, UTF8) };
+            if function == pg_sys::InvalidOid {
+                return Err(0);
             }
+            let (from, length, to) = (text.as_ptr().cast_mut(), text.len() as c_int, output.as_mut_ptr());
+            // SAFETY: both lengths are those of the buffers, and the input is only read.
+            let read = unsafe {
+                pg_sys::pg_do_encoding_conversion_buf(function, encoding, UTF8, from, length, to, capacity, true)
+            };
+            let converted = std::ffi::CStr::from_bytes_until_nul(&output).ok().filter(|_| read == length);
+            converted.map(|text| text.to_string_lossy().into_owned()).ok_or(read as usize)
         };
         if server::in_transaction() { convert() } else { server::transaction(convert) }
     }
@@ -58,7 +67,11 @@ mod conversions {
         false
     }
 
-    pub fn to_utf8(_name: &str, text: &[u8]) -> String {
-        String::from_utf8_lossy(text).into_owned()
+    pub fn character_lengths(_name: &str) -> [u8; 256] {
+        [1; 256]
+    }
+
+    pub fn to_utf8(_name: &str, _text: &[u8]) -> Result<String, usize> {
+        Err(0)
     }
 }

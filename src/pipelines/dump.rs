@@ -1,6 +1,6 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
-use super::{as_keeper, done};
+use super::{as_superuser, done};
 use crate::pg::server;
 use pgrx::prelude::*;
 
@@ -12,7 +12,7 @@ CREATE FUNCTION orochi_internal.pipelines_to_dump() RETURNS SETOF text
 fn pipelines_to_dump() -> SetOfIterator<'static, String> {
     let reader = server::current_user();
     let query = "SELECT orochi_internal.pipelines_of($1)";
-    let found = as_keeper(|| {
+    let found = as_superuser(|| {
         Spi::connect(|client| {
             let found = client.select(query, None, &[reader.into()])?;
             found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
@@ -30,7 +30,7 @@ fn restore_pipeline(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_pipeline()");
     let reader = server::current_user();
     let statement = "SELECT orochi_internal.restore_pipeline_for($1::jsonb, $2)";
-    done(as_keeper(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));
+    done(as_superuser(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));
 }
 
 extension_sql_file!("dump.sql", name = "pipeline_dump", requires = ["pipelines", pipelines_to_dump, restore_pipeline]);

@@ -46,7 +46,8 @@ BEGIN
         SELECT id, p.name, new_owner, p.source_type, new_target, p.format, p.options, p.missing, CASE p.state WHEN 'running' THEN 'paused' ELSE p.state END, p.created_at,
             CASE p.state WHEN 'running' THEN 'it ran when it was dumped, and has been paused since it was restored' END
         FROM jsonb_populate_record(NULL::orochi_internal.pipeline, dumped - '{owner,target}'::text[]) p;
-    INSERT INTO orochi_internal.pipeline_checkpoint SELECT c.* FROM jsonb_populate_recordset(NULL::orochi_internal.pipeline_checkpoint, dumped -> 'checkpoints') c;
+    INSERT INTO orochi_internal.pipeline_checkpoint SELECT c.* FROM jsonb_populate_recordset(NULL::orochi_internal.pipeline_checkpoint, dumped -> 'checkpoints') c
+        WHERE c.pipeline_id = id;
     PERFORM setval('orochi_internal.pipeline_pipeline_id_seq', (SELECT max(pipeline_id) FROM orochi_internal.pipeline));
 END $$;
 REVOKE EXECUTE ON FUNCTION orochi_internal.pipelines_of(oid), orochi_internal.restore_pipeline_for(jsonb, oid) FROM PUBLIC;

@@ -1,7 +1,7 @@
 //! What pipelines have to report to `orochi.health()`.
 
-use super::as_keeper;
-use super::process::READING;
+use super::as_superuser;
+use super::stream::READING;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::pg::server;
 
@@ -31,8 +31,8 @@ const SILENT: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
     WHERE s.seconds >= 6 ORDER BY v.pipeline_id";
 
 /// Those with messages that nobody has seen to.
-const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name), 'Its target has not taken some messages.',
-        'orochi.pipeline_dead_letters has them; delete those that have been dealt with.'
+const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name), 'It has dead letters.',
+        'Fix the cause and call orochi.replay_dead_letters(), or delete them from orochi.pipeline_dead_letters.'
     FROM orochi_internal.pipeline p WHERE EXISTS (SELECT FROM orochi_internal.pipeline_dead_letter d WHERE d.pipeline_id = p.pipeline_id) ORDER BY p.pipeline_id";
 
 /// Adds a row for each pipeline that does not run though it should or is stuck, and for each with dead letters. Registered in `_PG_init`.
@@ -43,7 +43,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     }
     let silent = SILENT.replace("$reading", &format!("'{}'", READING.to_string_lossy()));
     for (query, status) in [(STOPPED, Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)] {
-        for [pipeline, detail, hint] in as_keeper(|| findings(query)) {
+        for [pipeline, detail, hint] in as_superuser(|| findings(query)) {
             rows.push(HealthRow::new("pipeline", status, detail).object(pipeline).hint(hint));
         }
     }

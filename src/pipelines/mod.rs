@@ -1,40 +1,46 @@
-//! Pipelines: rows that come from files, Kafka and object stores. docs/pipelines.md describes them.
+//! Exactly-once ingestion from files, Kafka and S3. docs/pipelines.md is the manual.
 //!
-//! - [`sql`]: functions that make, start and stop them; `schema.sql` has their tables.
-//! - [`options`]: what can be said of a source and a format.
-//! - [`supervisor`]: the look of the maintenance worker, which starts their processes, and [`process`], such a process.
-//! - [`source`]: where messages come from, and [`format`], what is in them.
-//! - [`load`]: messages become rows, in one transaction with what is noted of them.
+//! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
+//! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].
+//! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
+//! - [`load`] commits a batch: [`format`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 
-mod columns;
+mod catalog;
+mod dead_letters;
 mod dump;
 mod format;
 mod health;
 mod load;
+mod message;
+mod operations;
 mod options;
 pub mod owners;
+mod preview;
 mod process;
-mod record;
+mod replay;
 mod source;
 mod sql;
+mod stream;
 mod supervisor;
+mod transform;
+mod write;
 
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
 use pgrx::{pg_sys, spi};
 
-/// Registers what starts pipelines, and what health() says of them. Once, in `_PG_init`.
+/// Registers the supervisor and the health check. Called from `_PG_init`.
 pub fn init() {
     supervisor::register();
     crate::monitor::health::register(health::check);
 }
 
-/// Runs `body` with the rights to read and write the tables of pipelines.
-fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
+/// Runs `body` as a superuser, to access the pipeline tables. It must not evaluate user code.
+fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
     server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
 }
 
-/// Raises what SQL that was run here says besides errors, which raise by themselves.
+/// Raises the errors that SPI returns as values.
 fn done<T>(result: Result<T, spi::Error>) -> T {
     result.map_err(|error| OrochiError::Internal(format!("could not read or write pipelines: {error}"))).or_raise()
 }

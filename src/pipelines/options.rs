@@ -1,4 +1,4 @@
-//! What can be said of a source and a format. Names that are unknown are errors; what is missing is told when the pipeline is to start.
+//! Pipeline options. Unknown names are errors; missing required options are reported when the pipeline starts.
 
 use serde_json::{Map, Value};
 use std::fmt;
@@ -16,6 +16,8 @@ pub enum SourceType {
 pub enum Format {
     Json,
     Csv,
+    Parquet,
+    Avro,
 }
 
 impl SourceType {
@@ -53,6 +55,8 @@ impl Format {
         match name.to_ascii_lowercase().as_str() {
             "json" => Some(Self::Json),
             "csv" => Some(Self::Csv),
+            "parquet" => Some(Self::Parquet),
+            "avro" => Some(Self::Avro),
             _ => None,
         }
     }
@@ -62,13 +66,25 @@ impl Format {
         match self {
             Self::Json => "json",
             Self::Csv => "csv",
+            Self::Parquet => "parquet",
+            Self::Avro => "avro",
         }
     }
 
-    fn options(self) -> &'static [Spec] {
+    /// Fails if the source cannot deliver this format.
+    pub fn check_source(self, source: SourceType) -> Result<(), String> {
+        match (self, source) {
+            (Self::Parquet, SourceType::Kafka) => Err("format parquet is not supported for Kafka pipelines".into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn options(self, source: SourceType) -> &'static [Spec] {
         match self {
             Self::Json => JSON,
             Self::Csv => CSV,
+            Self::Avro if source == SourceType::Kafka => AVRO_MESSAGES,
+            Self::Parquet | Self::Avro => TYPED_FILES,
         }
     }
 }
@@ -84,10 +100,14 @@ enum Kind {
     AnyText,
     /// The absolute path of a file on the server.
     Path,
+    /// An HTTP or HTTPS URL without credentials, query or fragment.
+    Url,
     /// true or false.
     Flag,
     /// A list of texts, or one text with commas.
     List,
+    /// Any JSON value, which `transform::Config` checks.
+    Json,
     /// One of some words.
     Word(&'static [&'static str]),
 }
@@ -108,7 +128,11 @@ const fn required(name: &'static str, kind: Kind) -> Spec {
     Spec { name, kind, required: true, aliases: &[] }
 }
 
-const FILE: &[Spec] = &[required("path", Kind::Path), option("on_replace", REPLACED)];
+const FILE: &[Spec] = &[
+    required("path", Kind::Path),
+    option("on_replace", REPLACED),
+    option("last_line", Kind::Word(&["auto", "wait", "load"])),
+];
 
 const REPLACED: Kind = Kind::Word(&["stop", "restart"]);
 
@@ -138,6 +162,17 @@ const FIELDS: Kind = Kind::Word(&["ignore", "error"]);
 const DATES: Kind = Kind::Word(&["dmy", "mdy", "ymd"]);
 const JSON: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES), option("encoding", Kind::Text)];
 
+const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES)];
+
+const AVRO_MESSAGES: &[Spec] = &[
+    Spec { name: "schema_registry", kind: Kind::Url, required: true, aliases: &["schema_registry_url"] },
+    option("schema_registry_username", Kind::Text),
+    option("schema_registry_password_file", Kind::Path),
+    option("schema_registry_ca_file", Kind::Path),
+    option("extra_fields", FIELDS),
+    option("dates", DATES),
+];
+
 const CSV: &[Spec] = &[
     option("columns", Kind::List),
     option("header", Kind::Flag),
@@ -150,9 +185,21 @@ const CSV: &[Spec] = &[
     option("encoding", Kind::Text),
 ];
 
-/// Something is wrong with options.
+/// Options of every pipeline: how messages become rows, and how rows are written.
+const TRANSFORM: &[Spec] = &[
+    option("mapping", Kind::Json),
+    option("fields", Kind::Json),
+    option("filter", Kind::Text),
+    option("epoch", Kind::Json),
+    option("mode", Kind::Word(&["insert", "upsert"])),
+    option("key", Kind::List),
+    option("delete_when", Kind::Text),
+    option("envelope", Kind::Word(&["debezium"])),
+];
+
+/// An invalid option.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct OptionError {
     pub what: String,
     pub hint: String,
 }
@@ -163,10 +210,10 @@ pub struct Options(Map<String, Value>);
 
 impl Options {
     /// Checks what a user has written. What is null counts as not said.
-    pub fn check(source: SourceType, format: Format, given: &Value) -> Result<Self, Mistake> {
+    pub fn check(source: SourceType, format: Format, given: &Value) -> Result<Self, OptionError> {
         let Value::Object(given) = given else {
-            return Err(Mistake {
-                what: "options of a pipeline are a JSON object".into(),
+            return Err(OptionError {
+                what: "pipeline options must be a JSON object".into(),
                 hint: "For example: {\"path\": \"/data/orders.json\"}".into(),
             });
         };
@@ -178,14 +225,14 @@ impl Options {
             if value.is_null() {
                 continue;
             }
-            let value = spec.kind.read(value).ok_or_else(|| Mistake {
+            let value = spec.kind.read(value).ok_or_else(|| OptionError {
                 what: format!("invalid value for option \"{written}\""),
-                hint: format!("It has to be {}.", spec.kind),
+                hint: format!("The value must be {}.", spec.kind),
             })?;
             if found.insert(spec.name.into(), value).is_some() {
-                return Err(Mistake {
-                    what: format!("option \"{}\" is given twice", spec.name),
-                    hint: "It has several names, of which one is enough.".into(),
+                return Err(OptionError {
+                    what: format!("option \"{}\" is specified more than once", spec.name),
+                    hint: "Use only one of its aliases.".into(),
                 });
             }
         }
@@ -198,7 +245,7 @@ impl Options {
     }
 
     /// These with changes, of which null takes an option away.
-    pub fn changed(&self, source: SourceType, format: Format, given: &Value) -> Result<Self, Mistake> {
+    pub fn changed(&self, source: SourceType, format: Format, given: &Value) -> Result<Self, OptionError> {
         let mut changed = self.0.clone();
         changed.extend(Self::check(source, format, given)?.0);
         for (written, _) in given.as_object().into_iter().flatten().filter(|(_, value)| value.is_null()) {
@@ -229,10 +276,20 @@ impl Options {
     /// Whether the server has to read files for it, or what its own keys open.
     pub fn need_server(&self, source: SourceType) -> bool {
         source == SourceType::S3
+            || self.0.contains_key("schema_registry")
             || source.options().iter().any(|spec| matches!(spec.kind, Kind::Path) && self.0.contains_key(spec.name))
     }
 
-    /// The value of an option that is a text.
+    /// Whether any option depends on the columns of the target.
+    pub fn has_transform(&self) -> bool {
+        TRANSFORM.iter().any(|spec| self.0.contains_key(spec.name))
+    }
+
+    pub fn json(&self, name: &str) -> Option<&Value> {
+        self.0.get(name)
+    }
+
+    /// The value of a string option.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str()
     }
@@ -254,7 +311,7 @@ impl Options {
 }
 
 fn specs(source: SourceType, format: Format) -> impl Iterator<Item = &'static Spec> {
-    source.options().iter().chain(format.options())
+    source.options().iter().chain(format.options(source)).chain(TRANSFORM)
 }
 
 /// The option that a user means.
@@ -263,13 +320,13 @@ fn find(source: SourceType, format: Format, written: &str) -> Option<&'static Sp
     specs(source, format).find(|spec| spec.name == name || spec.aliases.contains(&name.as_str()))
 }
 
-fn unknown(source: SourceType, format: Format, name: &str) -> Mistake {
-    let what = format!("unknown option \"{name}\" of a pipeline from {} as {}", source.name(), format.name());
+fn unknown(source: SourceType, format: Format, name: &str) -> OptionError {
+    let what = format!("unknown option \"{name}\" for source {} and format {}", source.name(), format.name());
     let hint = match name.to_lowercase().contains("password") {
-        true => "A password is not written into options, which dumps and logs have: \"sasl_password_file\" names a file on the server.".into(),
-        false => format!("There are {}.", specs(source, format).map(|spec| spec.name).collect::<Vec<_>>().join(", ")),
+        true => "Options appear in dumps and logs. Put the password into a server file, and set \"sasl_password_file\" or \"schema_registry_password_file\".".into(),
+        false => format!("Valid options are {}.", specs(source, format).map(|spec| spec.name).collect::<Vec<_>>().join(", ")),
     };
-    Mistake { what, hint }
+    OptionError { what, hint }
 }
 
 impl Kind {
@@ -278,8 +335,13 @@ impl Kind {
         let text = value.as_str();
         match self {
             Self::Text => text.filter(|text| !text.is_empty()).map(Value::from),
+            Self::Json => Some(value.clone()),
             Self::AnyText => text.map(Value::from),
             Self::Path => text.filter(|text| text.starts_with('/')).map(Value::from),
+            Self::Url => text
+                .filter(|text| text.starts_with("http://") || text.starts_with("https://"))
+                .filter(|text| !text.contains(['@', '?', '#']))
+                .map(Value::from),
             Self::Character => match text? {
                 "\\t" => Some("\t".into()),
                 text if text.len() == 1 && !["\r", "\n"].contains(&text) => Some(text.into()),
@@ -309,12 +371,14 @@ impl Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text => f.write_str("a text that is not empty"),
-            Self::AnyText => f.write_str("a text"),
+            Self::Text => f.write_str("a non-empty string"),
+            Self::AnyText => f.write_str("a string"),
+            Self::Json => f.write_str("a JSON value"),
             Self::Character => f.write_str("one ASCII character"),
             Self::Path => f.write_str("an absolute path on the server"),
+            Self::Url => f.write_str("an http or https URL without credentials or a query"),
             Self::Flag => f.write_str("true or false"),
-            Self::List => f.write_str("a list of texts"),
+            Self::List => f.write_str("an array of strings"),
             Self::Word(words) => f.write_str(&words.join(" or ")),
         }
     }
@@ -325,7 +389,7 @@ mod unit {
     use super::*;
     use serde_json::json;
 
-    fn check(given: Value) -> Result<Options, Mistake> {
+    fn check(given: Value) -> Result<Options, OptionError> {
         Options::check(SourceType::Kafka, Format::Json, &given)
     }
 

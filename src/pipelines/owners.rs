@@ -1,6 +1,6 @@
 //! Statements on roles that have to reach their pipelines, as they reach jobs.
 
-use super::{as_keeper, done};
+use super::{as_superuser, done};
 use crate::jobs::owners::{Change, change};
 use crate::pg::error::OrochiError;
 use crate::pg::server::database;
@@ -19,7 +19,7 @@ pub unsafe fn before(statement: *mut pg_sys::Node) {
         return;
     }
     let query = "SELECT string_agg(format('owner of pipeline %s (%s)', pipeline_id, name), E'\\n' ORDER BY pipeline_id) FROM orochi.pipelines WHERE owner = ANY ($1)";
-    if let Some(pipelines) = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
+    if let Some(pipelines) = done(as_superuser(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
         OrochiError::NotDone {
             what: "the role cannot be dropped because some pipelines depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
@@ -40,7 +40,7 @@ pub unsafe fn after(statement: *mut pg_sys::Node) {
     if matches!(change, Change::Drop(_)) || !database::has_extension(workers::EXTENSION) {
         return;
     }
-    done(as_keeper(|| match change {
+    done(as_superuser(|| match change {
         Change::Reassign(roles, new) => {
             let statement = "UPDATE orochi_internal.pipeline SET owner = $2::regrole WHERE owner = ANY ($1)";
             Spi::run_with_args(statement, &[roles.into(), new.into()])

@@ -53,9 +53,25 @@ CREATE TABLE orochi_internal.pipeline_dead_letter (
     sqlstate    text NOT NULL,
     error       text NOT NULL,
     detail      text,
-    rejected_at timestamptz NOT NULL DEFAULT clock_timestamp()
+    rejected_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+    -- For replay: the message's metadata, and its file's header, delimiter and encoding.
+    key          bytea,
+    partition    int,
+    timestamp_ms bigint,
+    layout       bytea,
+    -- `queued`, or `impossible` for a message that was not stored whole.
+    replay       text
 );
 CREATE INDEX ON orochi_internal.pipeline_dead_letter (pipeline_id);
+CREATE INDEX ON orochi_internal.pipeline_dead_letter (pipeline_id, letter_id) WHERE replay = 'queued';
+
+-- The high watermark of a partition, or the size of a file or object, as the worker last saw it. Not dumped.
+CREATE TABLE orochi_internal.pipeline_source_end (
+    pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
+    source      text NOT NULL,
+    position    bigint NOT NULL,
+    PRIMARY KEY (pipeline_id, source)
+) WITH (fillfactor = 70);
 
 -- Makes the process that calls it that of a pipeline, unless it is not wanted or there is another one.
 CREATE FUNCTION orochi_internal.begin_pipeline(begun bigint, role oid) RETURNS SETOF orochi_internal.pipeline
@@ -129,10 +145,10 @@ COMMENT ON VIEW orochi.pipelines IS 'pipelines of the database';
 
 -- Whoever has the rights of a pipeline's owner may also delete its letters.
 CREATE VIEW orochi.pipeline_dead_letters WITH (security_barrier) AS
-    SELECT d.letter_id, d.pipeline_id, d.source, d.position, d.message, d.raw, d.sqlstate, d.error, d.detail, d.rejected_at
+    SELECT d.letter_id, d.pipeline_id, d.source, d.position, d.message, d.raw, d.sqlstate, d.error, d.detail, d.rejected_at, d.key, d.replay
     FROM orochi_internal.pipeline_dead_letter d
     WHERE EXISTS (SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id AND pg_catalog.pg_has_role(p.owner, 'USAGE'));
-COMMENT ON VIEW orochi.pipeline_dead_letters IS 'messages of pipelines that their targets did not take';
+COMMENT ON VIEW orochi.pipeline_dead_letters IS 'messages that pipelines could not load';
 
 -- What pipeline_checkpoints() and pipeline_stats() may tell the current user.
 CREATE VIEW orochi_internal.pipeline_progress WITH (security_barrier) AS
@@ -147,7 +163,7 @@ CREATE FUNCTION orochi.pipeline_status(pipeline_id bigint, OUT name text, OUT st
 BEGIN ATOMIC
     SELECT p.name, p.status, p.detail, p.missing, p.pid, p.started_at FROM orochi.pipelines p WHERE p.pipeline_id = pipeline_status.pipeline_id;
 END;
-COMMENT ON FUNCTION orochi.pipeline_status(bigint) IS 'how a pipeline is, and what it lacks';
+COMMENT ON FUNCTION orochi.pipeline_status(bigint) IS 'the status of a pipeline, its error and its missing options';
 
 CREATE FUNCTION orochi.pipeline_checkpoints(pipeline_id bigint, OUT source text, OUT "position" bigint, OUT messages bigint, OUT rows bigint, OUT rejected bigint,
         OUT updated_at timestamptz) RETURNS SETOF record
@@ -156,7 +172,7 @@ BEGIN ATOMIC
     SELECT c.source, c.position, c.messages, c.rows, c.rejected, c.updated_at
         FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_checkpoints.pipeline_id ORDER BY c.source;
 END;
-COMMENT ON FUNCTION orochi.pipeline_checkpoints(bigint) IS 'how far a pipeline is in each file, partition or object';
+COMMENT ON FUNCTION orochi.pipeline_checkpoints(bigint) IS 'the committed position of a pipeline in each file, object or partition';
 
 CREATE FUNCTION orochi.pipeline_stats(pipeline_id bigint, OUT messages bigint, OUT rows bigint, OUT rejected bigint, OUT bytes bigint, OUT last_message_at timestamptz)
     RETURNS record
@@ -166,7 +182,23 @@ BEGIN ATOMIC
             max(c.updated_at) FILTER (WHERE c.messages > 0)
         FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_stats.pipeline_id;
 END;
-COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'what a pipeline has processed since it was made';
+COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative counts of a pipeline';
+
+CREATE VIEW orochi_internal.pipeline_positions WITH (security_barrier) AS
+    SELECT p.pipeline_id, s.source, s.position, s.end_position
+    FROM orochi_internal.pipeline p
+    JOIN (SELECT pipeline_id, source, COALESCE(c.position, 0) AS position, e.position AS end_position
+        FROM orochi_internal.pipeline_checkpoint c FULL JOIN orochi_internal.pipeline_source_end e USING (pipeline_id, source)) s USING (pipeline_id)
+    WHERE pg_catalog.pg_has_role(p.owner, 'USAGE');
+GRANT SELECT ON orochi_internal.pipeline_positions TO PUBLIC;
+
+CREATE FUNCTION orochi.pipeline_lag(pipeline_id bigint, OUT source text, OUT "position" bigint, OUT end_position bigint, OUT lag bigint) RETURNS SETOF record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT p.source, p.position, p.end_position, p.end_position - LEAST(p.position, p.end_position)
+        FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id ORDER BY p.source;
+END;
+COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'how far a pipeline is behind in each file, object or partition';
 
 REVOKE EXECUTE ON FUNCTION orochi_internal.begin_pipeline(bigint, oid), orochi_internal.advance_pipeline(bigint, jsonb),
     orochi_internal.trouble_pipeline(bigint, text, boolean), orochi_internal.pipeline_to_start() FROM PUBLIC;

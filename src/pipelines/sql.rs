@@ -1,8 +1,9 @@
-//! Functions that make, change, start and stop pipelines.
+//! SQL functions that create, alter, start, stop and drop pipelines.
 
+use super::catalog::{self, Definition, invalid};
 use super::format::Encoding;
-use super::options::{Format, Mistake, Options, SourceType};
-use super::{as_keeper, done, process};
+use super::options::{OptionError, Options};
+use super::{done, process};
 use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::frame::NotNull;
@@ -14,47 +15,29 @@ use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
 use pgrx::datum::JsonB;
 use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
+use std::time::{Duration, Instant};
 
-fn invalid<T>(mistake: Mistake) -> T {
-    OrochiError::InvalidOption { what: mistake.what, hint: mistake.hint }.raise()
-}
+const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-fn source_type(name: &str) -> SourceType {
-    SourceType::named(name).unwrap_or_else(|| {
-        invalid(Mistake {
-            what: format!("unknown source type \"{name}\""),
-            hint: "There are file, kafka and s3.".into(),
-        })
-    })
-}
-
-fn format(name: &str) -> Format {
-    Format::named(name).unwrap_or_else(|| match name.to_ascii_lowercase().as_str() {
-        "avro" | "parquet" => OrochiError::Unsupported {
-            what: format!("pipelines do not read {name}"),
-            hint: Some("They read json and csv."),
-        }
-        .raise(),
-        _ => invalid(Mistake { what: format!("unknown format \"{name}\""), hint: "There are json and csv.".into() }),
-    })
-}
-
-fn options(source: SourceType, format: Format, given: &serde_json::Value) -> Options {
-    let options = Options::check(source, format, given).unwrap_or_else(invalid);
-    if let Some(encoding) = options.text("encoding").filter(|name| !Encoding::is_known(name)) {
-        invalid::<()>(Mistake {
+/// Checks what the options refer to: the encoding, and the target's columns.
+fn validate(definition: &Definition) {
+    if let Some(encoding) = definition.options.text("encoding").filter(|name| !Encoding::is_known(name)) {
+        invalid::<()>(OptionError {
             what: format!("unknown encoding \"{encoding}\""),
-            hint: "PostgreSQL's encodings can be used, and UTF-16.".into(),
+            hint: "Use the name of a PostgreSQL encoding, or UTF-16.".into(),
         });
     }
-    options
+    if definition.options.has_transform() {
+        definition.inspect(|_| ());
+    }
 }
 
-/// Makes a pipeline, which belongs to the current user. It runs when it is started.
+/// Creates a pipeline owned by the current user, without starting it.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.create_pipeline(name text, source_type text, target regclass, format text, options jsonb, OUT pipeline_id bigint) RETURNS bigint
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.create_pipeline(text, text, regclass, text, jsonb) IS 'makes a pipeline that writes what comes from a source to a table';
+COMMENT ON FUNCTION orochi.create_pipeline(text, text, regclass, text, jsonb) IS 'creates a pipeline that loads a table from files, Kafka or S3';
 "#)]
 fn create_pipeline(
     name: NotNull<&str>,
@@ -64,13 +47,22 @@ fn create_pipeline(
     given: NotNull<JsonbArgument>,
 ) -> i64 {
     server::forbid_if_read_only(c"orochi.create_pipeline()");
-    let (source, format) = (source_type(source.0), format(format_name.0));
-    let options = options(source, format, &given.0.parse("options").or_raise());
+    let (source, format) = catalog::kinds(source.0, format_name.0).unwrap_or_else(invalid);
+    format.check_source(source).map_err(|what| OrochiError::Unsupported { what, hint: None }).or_raise();
+    let options = Options::check(source, format, &given.0.parse("options").or_raise()).unwrap_or_else(invalid);
     let user = server::current_user();
     if !server::can_log_in(user) {
         OrochiError::Forbidden { what: "the owner of a pipeline must be permitted to log in".into() }.raise();
     }
     check_target(target.0.0);
+    validate(&Definition {
+        name: name.0.into(),
+        owner: user,
+        source,
+        target: target.0.0,
+        format,
+        options: options.clone(),
+    });
     let missing = options.missing(source, format);
     let statement = "INSERT INTO orochi_internal.pipeline (name, owner, source_type, target, format, options, missing)
         VALUES ($1, $2::regrole, $3, $4::regclass, $5, $6, $7) ON CONFLICT (name) DO NOTHING RETURNING pipeline_id";
@@ -83,19 +75,10 @@ fn create_pipeline(
         JsonB(options.to_value()).into(),
         missing.into(),
     ];
-    first(statement, &arguments).unwrap_or_else(|| {
+    server::begin_writing();
+    catalog::query(statement, &arguments, |row| row.get(1)).pop().flatten().unwrap_or_else(|| {
         OrochiError::AlreadyThere { what: format!("pipeline \"{}\" already exists", name.0) }.raise()
     })
-}
-
-/// The first value of a statement that is run as the keeper of pipelines.
-fn first<T: FromDatum + IntoDatum>(statement: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Option<T> {
-    done(as_keeper(|| {
-        Spi::connect_mut(|client| {
-            let found = client.update(statement, Some(1), arguments)?;
-            if found.is_empty() { Ok(None) } else { found.first().get_one::<T>() }
-        })
-    }))
 }
 
 /// Raises an error unless the current user may insert rows into a table.
@@ -108,65 +91,91 @@ fn check_target(target: pg_sys::Oid) {
     }
 }
 
-/// A pipeline as its functions see it.
-struct Known {
-    source: SourceType,
-    format: Format,
-    options: Options,
+pub struct Pipeline {
+    id: i64,
+    pub definition: Definition,
+    pub state: String,
     missing: Vec<String>,
-    state: String,
     process: Option<i32>,
 }
 
-/// Finds and locks a pipeline, whose owner's rights the current user must have.
-fn find(pipeline: i64) -> Known {
-    let query = "SELECT p.owner::oid, p.source_type, p.format, p.options, p.missing, p.state, CASE WHEN orochi_internal.pipeline_lives(p.pid, p.started_at) THEN p.pid END
-        FROM orochi_internal.pipeline p WHERE p.pipeline_id = $1 AND pg_table_is_visible(p.target) IS NOT NULL FOR NO KEY UPDATE";
-    let found = done(as_keeper(|| {
-        Spi::connect_mut(|client| {
-            let found = client.update(query, Some(1), &[pipeline.into()])?;
-            if found.is_empty() {
-                return Ok::<_, spi::Error>(None);
-            }
-            let row = found.first();
-            let known = Known {
-                source: source_type(&row.get::<String>(2)?.unwrap_or_default()),
-                format: format(&row.get::<String>(3)?.unwrap_or_default()),
-                options: Options::checked(row.get::<JsonB>(4)?.map(|options| options.0).unwrap_or_default()),
-                missing: row.get::<Vec<String>>(5)?.unwrap_or_default(),
-                state: row.get::<String>(6)?.unwrap_or_default(),
-                process: row.get::<i32>(7)?,
-            };
-            Ok(row.get::<pg_sys::Oid>(1)?.map(|owner| (owner, known)))
+/// Looks up a pipeline. The current user must have its owner's privileges.
+pub fn find(id: i64) -> Pipeline {
+    read(id, "")
+}
+
+/// The same, and locks it against other changes and against the start of a worker.
+pub fn lock(id: i64) -> Pipeline {
+    server::begin_writing();
+    // pipeline_lives() must see a worker that has started during this transaction.
+    catalog::execute("SELECT pg_stat_clear_snapshot()", &[]);
+    read(id, "FOR NO KEY UPDATE")
+}
+
+fn read(id: i64, locking: &str) -> Pipeline {
+    let query = format!(
+        "SELECT {}, state, missing, CASE WHEN orochi_internal.pipeline_lives(pid, started_at) THEN pid END
+        FROM orochi_internal.pipeline WHERE pipeline_id = $1 AND pg_table_is_visible(target) IS NOT NULL {locking}",
+        Definition::COLUMNS
+    );
+    let mut found = catalog::query(&query, &[id.into()], |row| {
+        let definition = Definition::read(&row)?.unwrap_or_else(invalid);
+        Ok(Pipeline {
+            id,
+            definition,
+            state: row.get(7)?.unwrap_or_default(),
+            missing: row.get(8)?.unwrap_or_default(),
+            process: row.get(9)?,
         })
-    }));
-    let Some((owner, known)) = found else {
+    });
+    let Some(pipeline) = found.pop() else {
         OrochiError::NoSuchObject {
-            what: format!("pipeline {pipeline} does not exist"),
-            hint: "orochi.pipelines lists them.",
+            what: format!("pipeline {id} does not exist"),
+            hint: "orochi.pipelines lists all pipelines.",
         }
         .raise()
     };
-    if !server::has_rights_of(owner) {
-        OrochiError::Forbidden { what: format!("must be owner of pipeline {pipeline}") }.raise();
+    if !server::has_rights_of(pipeline.definition.owner) {
+        OrochiError::Forbidden { what: format!("must be owner of pipeline {id}") }.raise();
     }
-    known
+    pipeline
 }
 
-impl Known {
-    /// Ends the process when the current transaction is committed. What it has begun is rolled back.
+impl Pipeline {
+    /// Terminates the worker when this transaction commits. Its current batch is rolled back.
     fn end_process(&self) {
         if let Some(pid) = self.process {
             register_xact_callback(PgXactCallbackEvent::Commit, move || end(pid));
         }
     }
 
-    /// Ends it at once. Should the transaction be rolled back, it is started again.
+    /// Terminates it at once. It is restarted if this transaction rolls back.
     fn end_process_now(&self) {
         self.process.into_iter().for_each(end);
     }
 
-    /// Says that a pipeline cannot run yet.
+    /// Terminates the worker and waits for its exit, after which the checkpoints do not move until this transaction ends.
+    pub fn restart_worker(&self) {
+        self.end_process_now();
+        let started = Instant::now();
+        while self.process.is_some_and(is_worker) {
+            if started.elapsed() > WORKER_EXIT_TIMEOUT {
+                OrochiError::NotDone {
+                    what: format!("could not stop the worker of pipeline {}", self.id),
+                    sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
+                    detail: format!("It has not exited within {} seconds.", WORKER_EXIT_TIMEOUT.as_secs()),
+                    hint: Some("orochi.health() reports what it is waiting for."),
+                }
+                .raise();
+            }
+            server::process::wait(POLL_INTERVAL);
+        }
+        let statement = "UPDATE orochi_internal.pipeline SET pid = NULL, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
+        catalog::execute(statement, &[self.id.into()]);
+        workers::ask_at_commit();
+    }
+
+    /// Warns about missing options.
     fn warn(&self, pipeline: i64) {
         if !self.missing.is_empty() {
             let what = format!("pipeline {pipeline} lacks options: {}", self.missing.join(", "));
@@ -177,15 +186,19 @@ impl Known {
     }
 }
 
+fn is_worker(pid: i32) -> bool {
+    server::process::background_worker_kind(pid).as_deref() == Some(process::KIND)
+}
+
 fn end(pid: i32) {
-    if server::process::background_worker_kind(pid).as_deref() == Some(process::KIND) {
+    if is_worker(pid) {
         server::process::terminate(pid);
     }
 }
 
-/// Wants a pipeline to be in a state; `from` lists those that it may be in now.
-fn change(pipeline: i64, state: &str, from: &[&str]) -> Known {
-    let known = find(pipeline);
+/// Sets the desired state. `from` lists the states that allow it.
+fn change(pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
+    let known = lock(pipeline);
     if known.state == state {
         return known;
     }
@@ -200,7 +213,7 @@ fn change(pipeline: i64, state: &str, from: &[&str]) -> Known {
     }
     let statement = "UPDATE orochi_internal.pipeline SET state = $2, wanted_at = clock_timestamp(), next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL,
         waiting = false WHERE pipeline_id = $1";
-    done(as_keeper(|| Spi::run_with_args(statement, &[pipeline.into(), state.into()])));
+    catalog::execute(statement, &[pipeline.into(), state.into()]);
     if state == "running" {
         workers::ask_at_commit();
     } else {
@@ -209,46 +222,45 @@ fn change(pipeline: i64, state: &str, from: &[&str]) -> Known {
     known
 }
 
-/// Has a pipeline run from now on, also after the server has been restarted. It goes on where it was.
+/// The pipeline keeps running across server restarts.
 #[pg_extern(volatile, parallel_unsafe)]
 fn start_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.start_pipeline()");
     change(pipeline_id, "running", &["created", "stopped", "paused"]).warn(pipeline_id);
 }
 
-/// Has a pipeline rest for a while.
 #[pg_extern(volatile, parallel_unsafe)]
 fn pause_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.pause_pipeline()");
     change(pipeline_id, "paused", &["running"]);
 }
 
-/// Has a pipeline go on that was paused.
 #[pg_extern(volatile, parallel_unsafe)]
 fn resume_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.resume_pipeline()");
     change(pipeline_id, "running", &["paused"]).warn(pipeline_id);
 }
 
-/// Ends a pipeline until it is started again.
 #[pg_extern(volatile, parallel_unsafe)]
 fn stop_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.stop_pipeline()");
     change(pipeline_id, "stopped", &["running", "paused", "created"]);
 }
 
-/// Changes options of a pipeline. Those that are not named stay, those that are null go.
+/// Options that are not named stay, and null removes one.
 #[pg_extern(volatile, parallel_unsafe)]
 fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
     server::forbid_if_read_only(c"orochi.alter_pipeline()");
     let (pipeline, given) = (pipeline_id, options.parse("options").or_raise());
-    let known = find(pipeline);
-    let changed = known.options.changed(known.source, known.format, &given).unwrap_or_else(invalid);
-    let changed = self::options(known.source, known.format, &changed.to_value());
-    let missing = changed.missing(known.source, known.format);
+    let mut known = lock(pipeline);
+    let Definition { source, format, .. } = known.definition;
+    let changed = known.definition.options.changed(source, format, &given).unwrap_or_else(invalid);
+    known.definition.options = changed.clone();
+    validate(&known.definition);
+    let missing = changed.missing(source, format);
     let statement = "UPDATE orochi_internal.pipeline SET options = $2, missing = $3, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
     let arguments = [pipeline.into(), JsonB(changed.to_value()).into(), missing.into()];
-    done(as_keeper(|| Spi::run_with_args(statement, &arguments)));
+    catalog::execute(statement, &arguments);
     known.end_process();
     workers::ask_at_commit();
 }
@@ -257,22 +269,20 @@ fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn drop_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.drop_pipeline()");
-    let known = find(pipeline_id);
+    let known = lock(pipeline_id);
     // It may hold the pipeline, and wait for this session.
     known.end_process_now();
-    done(as_keeper(|| {
-        Spi::run_with_args("DELETE FROM orochi_internal.pipeline WHERE pipeline_id = $1", &[pipeline_id.into()])
-    }));
+    catalog::execute("DELETE FROM orochi_internal.pipeline WHERE pipeline_id = $1", &[pipeline_id.into()]);
 }
 
 extension_sql!(
     r#"
-COMMENT ON FUNCTION orochi.alter_pipeline(bigint, jsonb) IS 'changes options of a pipeline';
-COMMENT ON FUNCTION orochi.start_pipeline(bigint) IS 'has a pipeline run from now on';
-COMMENT ON FUNCTION orochi.pause_pipeline(bigint) IS 'has a pipeline rest for a while';
-COMMENT ON FUNCTION orochi.resume_pipeline(bigint) IS 'has a pipeline go on that was paused';
-COMMENT ON FUNCTION orochi.stop_pipeline(bigint) IS 'ends a pipeline until it is started again';
-COMMENT ON FUNCTION orochi.drop_pipeline(bigint) IS 'removes a pipeline with its dead letters';
+COMMENT ON FUNCTION orochi.alter_pipeline(bigint, jsonb) IS 'changes the options of a pipeline';
+COMMENT ON FUNCTION orochi.start_pipeline(bigint) IS 'starts a pipeline at its checkpoints';
+COMMENT ON FUNCTION orochi.pause_pipeline(bigint) IS 'pauses a running pipeline';
+COMMENT ON FUNCTION orochi.resume_pipeline(bigint) IS 'resumes a paused pipeline';
+COMMENT ON FUNCTION orochi.stop_pipeline(bigint) IS 'stops a pipeline until it is started again';
+COMMENT ON FUNCTION orochi.drop_pipeline(bigint) IS 'drops a pipeline with its checkpoints and dead letters';
 "#,
     name = "pipeline_functions",
     requires = [alter_pipeline, start_pipeline, pause_pipeline, resume_pipeline, stop_pipeline, drop_pipeline]

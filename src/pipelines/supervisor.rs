@@ -1,6 +1,6 @@
 //! The look of the maintenance worker at pipelines: it starts the processes of those that have to run and have none.
 
-use super::{as_keeper, done, process};
+use super::{as_superuser, done, process};
 use crate::pg::select;
 use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -55,5 +55,5 @@ CREATE FUNCTION orochi_internal.pipeline_lives(pid int, since timestamptz) RETUR
 fn pipeline_lives(pid: Option<i32>, since: Option<TimestampWithTimeZone>) -> bool {
     let (Some(pid), Some(since)) = (pid, since) else { return false };
     let query = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND backend_type = $2 AND datname = current_database() AND backend_start <= $3)";
-    done(as_keeper(|| select::one::<bool>(query, &[pid.into(), process::KIND.into(), since.into()]))) == Some(true)
+    done(as_superuser(|| select::one::<bool>(query, &[pid.into(), process::KIND.into(), since.into()]))) == Some(true)
 }

@@ -71,13 +71,14 @@ class Broker:
             done.result(30)
 
     def produce(self, topic, messages, partition=None):
-        """Sends messages, and returns when the broker has them."""
+        """Sends messages, each a value or a (key, value) tuple, and returns when the broker has them."""
         producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0})
         options = {} if partition is None else {"partition": partition}
         for message in messages:
+            key, value = message if isinstance(message, tuple) else (None, message)
             while True:
                 try:
-                    producer.produce(topic, message, **options)
+                    producer.produce(topic, value, key, **options)
                     break
                 except BufferError:
                     producer.poll(0.1)

@@ -212,3 +212,15 @@ pub unsafe fn insert_index_entries(
         pg_sys::ExecInsertIndexTuples(info, slot, estate, false, false, conflict, arbiters, false)
     }
 }
+
+/// The OID and modifier of a type name. Raises an error if there is no such type.
+pub fn parse_type(name: &std::ffi::CStr) -> (pg_sys::Oid, i32) {
+    #[cfg(feature = "pg15")]
+    let soft_errors = false;
+    #[cfg(not(feature = "pg15"))]
+    let soft_errors = std::ptr::null_mut();
+    let (mut oid, mut typmod) = (pg_sys::InvalidOid, -1);
+    // SAFETY: the name is terminated, and the function fills in the two variables.
+    unsafe { pg_sys::parseTypeString(name.as_ptr(), &mut oid, &mut typmod, soft_errors) };
+    (oid, typmod)
+}

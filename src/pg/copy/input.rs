@@ -1,5 +1,6 @@
 //! The input: PostgreSQL opens it, speaks with the client, converts encodings, and finds lines and fields.
 
+use super::feed::Feed;
 use super::place::Clipped;
 use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
@@ -7,6 +8,7 @@ use crate::pg::Rel;
 use crate::pg::compat::copy::CopyState;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::new_context;
+use crate::pg::row_feed::Blame;
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
 
@@ -47,7 +49,9 @@ impl Line<'_> {
 
 /// The input of a COPY FROM, open.
 pub struct CopyInput {
+    /// Null with a feed, which supports `next_values` but not `next_row` or `next_line`.
     state: pg_sys::CopyFromState,
+    feed: Option<&'static Feed<'static>>,
     columns: usize,
     known: bool,
     /// The memory for what reading a line leaves behind.
@@ -62,6 +66,11 @@ impl CopyInput {
     pub unsafe fn begin(statement: &Statement, table: Rel, parse: &ParseState, columns: usize) -> Self {
         // SAFETY: the caller's promise.
         unsafe {
+            let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
+            if let Some(feed) = statement.feed.as_ref() {
+                assert!(feed.table().oid() == table.oid(), "the name of the COPY target now means another table");
+                return Self { state: std::ptr::null_mut(), feed: Some(feed), columns, known: false, scratch };
+            }
             let raw = &*statement.raw();
             let null = std::ptr::null_mut();
             let state = pg_sys::BeginCopyFrom(
@@ -75,8 +84,7 @@ impl CopyInput {
                 raw.options,
             );
             let known = (*state.cast::<CopyState>()).is_known(table, columns);
-            let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
-            Self { state, columns, known, scratch }
+            Self { state, feed: None, columns, known, scratch }
         }
     }
 
@@ -107,8 +115,13 @@ impl CopyInput {
     /// # Safety
     /// The slot must be virtual and empty, and for rows of the table; the current memory context has to live as long as the values.
     pub unsafe fn next_values(&mut self, context: *mut pg_sys::ExprContext, slot: *mut pg_sys::TupleTableSlot) -> bool {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::NextCopyFrom(self.state, context, (*slot).tts_values, (*slot).tts_isnull) }
+        // SAFETY: both write one value for each attribute of the table, which the slot has room for.
+        unsafe {
+            match self.feed {
+                Some(feed) => feed.next(context, slot),
+                None => pg_sys::NextCopyFrom(self.state, context, (*slot).tts_values, (*slot).tts_isnull),
+            }
+        }
     }
 
     /// Whether the row last read is a wrong one that ON_ERROR leaves out. It is counted then.
@@ -136,7 +149,7 @@ impl CopyInput {
 
     /// Runs `body`, whose errors say where COPY is.
     pub fn in_context<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> R {
-        in_context(self.state, || body(self))
+        if self.feed.is_some() { body(self) } else { in_context(self.state, || body(self)) }
     }
 
     /// The state, if its layout is known.
@@ -147,16 +160,28 @@ impl CopyInput {
 
     /// Whether defaults may look at the table, as far as can be told.
     pub fn has_volatile_defaults(&mut self) -> bool {
+        if let Some(feed) = self.feed {
+            return feed.has_volatile_defaults;
+        }
         self.known_state().is_none_or(|state| state.volatile_defexprs)
     }
 
     /// Number and bytes of the line last read.
     pub fn place(&mut self) -> (u64, usize) {
+        if let Some(feed) = self.feed {
+            return feed.position();
+        }
         self.known_state().map_or((0, 0), |state| (state.cur_lineno, usize::try_from(state.line_buf.len).unwrap_or(0)))
     }
 
     /// Runs `body`, whose errors are those of the lines that it names, and not of the one last read.
     pub fn at_lines(&mut self, body: impl FnOnce(&mut dyn FnMut(u64))) {
+        if let Some(feed) = self.feed {
+            let before = feed.blame(Blame::Unknown);
+            body(&mut |line| _ = feed.blame(Blame::Row(line as usize)));
+            feed.blame(before);
+            return;
+        }
         let before = self.known_state().map(|state| (state.cur_lineno, std::mem::take(&mut state.line_buf_valid)));
         body(&mut |line| {
             if let Some(state) = self.known_state() {
@@ -170,6 +195,12 @@ impl CopyInput {
 
     /// Runs `body` as if an earlier line had been read last.
     pub fn at_line(&mut self, line: u64, body: impl FnOnce(&mut Self)) {
+        if let Some(feed) = self.feed {
+            let before = feed.blame(Blame::Row(line as usize));
+            body(self);
+            feed.blame(before);
+            return;
+        }
         let before = self
             .known_state()
             .map(|state| (std::mem::replace(&mut state.cur_lineno, line), std::mem::take(&mut state.line_buf_valid)));
@@ -224,7 +255,9 @@ impl CopyInput {
     pub fn end(self) {
         // SAFETY: opened in `begin`, closed once.
         unsafe {
-            pg_sys::EndCopyFrom(self.state);
+            if self.feed.is_none() {
+                pg_sys::EndCopyFrom(self.state);
+            }
             pg_sys::MemoryContextDelete(self.scratch);
         }
     }

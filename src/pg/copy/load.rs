@@ -1,4 +1,4 @@
-//! Rows on their way into a partitioned table: each finds its partition, and is stored there together with others, as PostgreSQL's COPY does it.
+//! Multi-row inserts into a table or its partitions, with triggers, constraints and indexes, as in PostgreSQL's COPY.
 
 use super::input::CopyInput;
 use super::statement::ParseState;
@@ -30,7 +30,7 @@ struct Batch {
     lines: Vec<u64>,
 }
 
-/// A partitioned table that is being filled, with what its statement needs of the executor.
+/// A table that is being filled, with what its statement needs of the executor.
 pub struct Load {
     table: Rel,
     estate: *mut EState,
@@ -57,7 +57,7 @@ impl Load {
     /// Begins the statement, and runs the triggers before it. `waits` says that defaults do not look at the table.
     ///
     /// # Safety
-    /// `parse` must be for `table`, which is partitioned; both must outlive the value.
+    /// `parse` must be for `table`, a plain or partitioned table; both must outlive the value.
     pub unsafe fn begin(table: Rel, parse: &ParseState, command: pg_sys::CommandId, waits: bool) -> Self {
         // SAFETY: the caller's promise; nodes are zeroed and get their type.
         unsafe {
@@ -67,6 +67,9 @@ impl Load {
             let root = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
             (*root).type_ = pg_sys::NodeTag::T_ResultRelInfo;
             pg_sys::ExecInitResultRelation(estate, root, 1);
+            if !table.is_partitioned() {
+                pg_sys::ExecOpenIndices(root, false);
+            }
             let statement = pg_sys::palloc0(size_of::<ModifyTableState>()).cast::<ModifyTableState>();
             (*statement).ps.type_ = pg_sys::NodeTag::T_ModifyTableState;
             (*statement).ps.state = estate;
@@ -161,21 +164,31 @@ impl Load {
     /// Stores the row that was read last, soon.
     pub fn store(&mut self, routing: &Routing, input: &mut CopyInput) {
         // SAFETY: made in `begin`; the slot holds a row.
+        self.store_in(unsafe { routing.partition(self.root, self.slot) }, input);
+    }
+
+    /// The same for a table that is neither partitioned nor a partition.
+    pub fn store_unrouted(&mut self, input: &mut CopyInput) {
+        self.store_in(self.root, input);
+    }
+
+    fn store_in(&mut self, partition: *mut ResultRelInfo, input: &mut CopyInput) {
+        let is_routed = partition != self.root;
+        // SAFETY: `partition` is the root or comes from this statement's routing, and the slot holds a row.
         unsafe {
             let (line, bytes) = input.place();
-            let partition = routing.partition(self.root, self.slot);
             let triggered = has_before_triggers(partition);
             if triggered {
                 // They may look at the rows before.
                 self.flush(input);
             }
             let capture = (*self.statement).mt_transition_capture;
-            if let Some(capture) = capture.as_mut() {
+            if let Some(capture) = capture.as_mut().filter(|_| is_routed) {
                 capture.tcs_original_insert_tuple = if triggered { std::ptr::null_mut() } else { self.slot };
             }
             let number = self.batch(partition, input);
             let row = self.batches[number].next_slot(self.estate);
-            let map = compat::root_to_partition(partition, self.estate);
+            let map = if is_routed { compat::root_to_partition(partition, self.estate) } else { std::ptr::null_mut() };
             match map.as_ref() {
                 Some(map) => {
                     pg_sys::execute_attr_map_slot(map.attrMap, self.slot, row);
@@ -199,7 +212,7 @@ impl Load {
                     pg_sys::ExecConstraints(partition, row, self.estate);
                 }
             }
-            if triggered {
+            if triggered && is_routed {
                 pg_sys::ExecPartitionCheck(partition, row, self.estate, true);
             }
             pg_sys::ExecMaterializeSlot(row);
@@ -264,13 +277,13 @@ impl Load {
     }
 
     /// Runs the triggers behind the statement, and returns how many rows there were. No row may be waiting.
-    pub fn end(self, mut routing: Routing) -> u64 {
+    pub fn end(self, routing: impl Into<Option<Routing>>) -> u64 {
         // SAFETY: made in `begin`, ended once.
         unsafe {
             pg_sys::ExecASInsertTriggers(self.estate, self.root, (*self.statement).mt_transition_capture);
             pg_sys::AfterTriggerEndQuery(self.estate);
             pg_sys::ExecResetTupleTable((*self.estate).es_tupleTable, false);
-            routing.end();
+            routing.into().iter_mut().for_each(Routing::end);
             pg_sys::ExecCloseResultRelations(self.estate);
             pg_sys::ExecCloseRangeTableRelations(self.estate);
             pg_sys::FreeExecutorState(self.estate);

@@ -2,6 +2,7 @@
 
 mod convert;
 mod deferred;
+mod feed;
 mod input;
 mod load;
 mod place;
@@ -12,6 +13,7 @@ mod target;
 
 pub use convert::Converter;
 pub use deferred::{Deferred, catch};
+pub use feed::{Feed, can_replace_insert};
 pub use input::CopyInput;
 pub use load::{ExecComputeStoredGenerated, Load, Router};
 pub use place::Place;

@@ -1,5 +1,6 @@
 //! The statement: what it asks for, and who asks.
 
+use super::feed::Feed;
 use crate::pg::{OpenRel, Rel, compat};
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_char};
@@ -20,6 +21,8 @@ pub struct Statement {
     raw: *mut pg_sys::CopyStmt,
     text: *const c_char,
     environment: *mut pg_sys::QueryEnvironment,
+    /// Replaces the file or client as the input, unless it is null.
+    pub(super) feed: *const Feed<'static>,
 }
 
 impl Statement {
@@ -30,7 +33,13 @@ impl Statement {
         text: *const c_char,
         environment: *mut pg_sys::QueryEnvironment,
     ) -> Self {
-        Self { raw, text, environment }
+        Self { raw, text, environment, feed: std::ptr::null() }
+    }
+
+    /// # Safety
+    /// `raw` must be a COPY FROM without options. It and `feed` must outlive the value and its input.
+    pub(super) unsafe fn with_feed(raw: *mut pg_sys::CopyStmt, feed: &Feed) -> Self {
+        Self { raw, text: c"".as_ptr(), environment: std::ptr::null_mut(), feed: std::ptr::from_ref(feed).cast() }
     }
 
     fn get(&self) -> &pg_sys::CopyStmt {

@@ -1,96 +1,121 @@
-//! Encodings of files. A byte-order mark says which it is, else an option; without either it is UTF-8.
+//! Text encodings. A byte-order mark takes precedence over the option; the default is UTF-8.
 
 use super::Malformed;
 use crate::pg::encoding;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// How text is stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Stands for a non-ASCII code unit in [`Encoding::ascii_view`].
+const PLACEHOLDER: u8 = b'\x80';
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Encoding {
     Utf8,
-    /// UTF-16, by the order of its bytes.
+    /// UTF-8 for lack of other information: an invalid byte suggests a missing option rather than a damaged message.
+    AssumedUtf8,
     Utf16 {
-        big: bool,
+        big_endian: bool,
     },
-    /// One that PostgreSQL knows by this name. ASCII characters are themselves in all of them.
+    /// One of PostgreSQL's encodings.
     Named(String),
 }
 
 impl Encoding {
-    /// By the name in an option.
-    pub fn named(name: Option<&str>) -> Self {
-        let Some(name) = name else { return Self::Utf8 };
-        match name.to_lowercase().replace(['-', '_', ' '], "").as_str() {
+    pub(super) fn named(name: &str) -> Self {
+        let name = name.to_lowercase().replace(['-', '_', ' '], "");
+        match name.as_str() {
             "utf8" | "unicode" => Self::Utf8,
-            "utf16" | "utf16le" => Self::Utf16 { big: false },
-            "utf16be" => Self::Utf16 { big: true },
-            _ => Self::Named(name.into()),
+            "utf16" | "utf16le" => Self::Utf16 { big_endian: false },
+            "utf16be" => Self::Utf16 { big_endian: true },
+            _ => Self::Named(name),
         }
     }
 
-    /// True if there is one of the name.
     pub fn is_known(name: &str) -> bool {
-        match Self::named(Some(name)) {
+        match Self::named(name) {
             Self::Named(name) => encoding::is_known(&name),
             _ => true,
         }
     }
 
-    /// Of a file, with the length of its byte-order mark.
-    pub fn of_file(name: Option<&str>, head: &[u8]) -> (Self, usize) {
-        match head {
-            [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
-            [0xff, 0xfe, ..] => (Self::Utf16 { big: false }, 2),
-            [0xfe, 0xff, ..] => (Self::Utf16 { big: true }, 2),
-            _ => (Self::named(name), 0),
+    /// The encoding of a file and the length of its byte-order mark.
+    pub(super) fn detect(option: Option<&str>, head: &[u8]) -> (Self, usize) {
+        match (head, option) {
+            ([0xef, 0xbb, 0xbf, ..], _) => (Self::Utf8, 3),
+            ([0xff, 0xfe, ..], _) => (Self::Utf16 { big_endian: false }, 2),
+            ([0xfe, 0xff, ..], _) => (Self::Utf16 { big_endian: true }, 2),
+            (_, Some(name)) => (Self::named(name), 0),
+            ([1..=127, 0, 1..=127, 0, ..], None) => (Self::Utf16 { big_endian: false }, 0),
+            ([0, 1..=127, 0, 1..=127, ..], None) => (Self::Utf16 { big_endian: true }, 0),
+            _ => (Self::AssumedUtf8, 0),
         }
     }
 
-    /// Text in which ASCII characters can be looked for. A part of a file may end within a character.
-    pub fn readable<'a>(&self, part: &'a [u8]) -> Cow<'a, [u8]> {
-        let Self::Utf16 { big } = self else { return Cow::Borrowed(part) };
-        let (units, _) = part.as_chunks::<2>();
-        let mut units: Vec<u16> =
-            units.iter().map(|unit| if *big { u16::from_be_bytes(*unit) } else { u16::from_le_bytes(*unit) }).collect();
-        // The second half of the last character may not be there yet.
-        units.pop_if(|last| (0xd800..0xdc00).contains(last));
-        Cow::Owned(String::from_utf16_lossy(&units).into_bytes())
+    /// Confirms UTF-8 if most non-ASCII sequences in a sample are valid, which is unlikely in any other encoding.
+    pub(super) fn confirm(&mut self, sample: &[u8]) {
+        if *self != Self::AssumedUtf8 || sample.is_ascii() {
+            return;
+        }
+        let (mut valid, mut invalid) = (0, 0);
+        for chunk in sample.utf8_chunks() {
+            valid += chunk.valid().bytes().filter(|byte| *byte >= 0xc0).count();
+            invalid += usize::from(!chunk.invalid().is_empty());
+        }
+        if valid > invalid {
+            *self = Self::Utf8;
+        }
     }
 
-    /// Bytes that readable text has in the file.
-    pub fn stored_length(&self, text: &[u8]) -> usize {
+    /// Bytes per code unit.
+    pub(super) fn unit(&self) -> usize {
+        if matches!(self, Self::Utf16 { .. }) { 2 } else { 1 }
+    }
+
+    /// One byte per code unit, in which only ASCII characters look like ASCII, so that delimiters can be searched.
+    pub(super) fn ascii_view<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         match self {
-            Self::Utf16 { .. } => 2 * String::from_utf8_lossy(text).encode_utf16().count(),
-            _ => text.len(),
-        }
-    }
-
-    /// Places in readable text, in order, as places in the file.
-    pub fn stored_places(&self, text: &[u8], mut places: Vec<usize>) -> Vec<usize> {
-        if matches!(self, Self::Utf16 { .. }) {
-            let (mut before, mut stored) = (0, 0);
-            for place in &mut places {
-                stored += self.stored_length(&text[before..*place]);
-                (before, *place) = (*place, stored);
+            Self::Utf16 { big_endian } => {
+                utf16_units(bytes, *big_endian).map(|unit| u8::try_from(unit).unwrap_or(PLACEHOLDER)).collect()
             }
+            Self::Named(name) if !bytes.is_ascii() => {
+                // In SJIS, GBK and BIG5 a trailing byte can be a backslash, a bracket or a vertical bar.
+                let (lengths, mut trailing) = (encoding::character_lengths(name), 0);
+                let mask = |byte: &u8| {
+                    let is_trailing = trailing > 0 && *byte >= b'0';
+                    trailing = if is_trailing { trailing } else { lengths[usize::from(*byte)] } - 1;
+                    if is_trailing { PLACEHOLDER } else { *byte }
+                };
+                bytes.iter().map(mask).collect()
+            }
+            _ => Cow::Borrowed(bytes),
         }
-        places
     }
 
-    /// A message as UTF-8. Within a transaction.
-    pub fn text<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, str>, Malformed> {
+    pub(super) fn decode<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, str>, Malformed> {
         match self {
-            Self::Utf8 => std::str::from_utf8(message).map(Cow::Borrowed).map_err(|error| {
-                let at = error.valid_up_to();
-                Malformed::Bytes { encoding: "UTF8", byte: message[at], at }
+            Self::Utf16 { big_endian } => char::decode_utf16(utf16_units(bytes, *big_endian))
+                .collect::<Result<Cow<str>, _>>()
+                .ok()
+                .filter(|_| bytes.len().is_multiple_of(2))
+                .ok_or_else(|| Malformed::Invalid("invalid byte sequence for encoding \"UTF-16\"".into())),
+            Self::Named(name) if !bytes.is_ascii() => encoding::to_utf8(name, bytes)
+                .map(Cow::Owned)
+                .map_err(|at| invalid_byte(&name.to_uppercase(), bytes.get(at).copied().unwrap_or_default())),
+            _ => std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| match bytes[error.valid_up_to()] {
+                byte if *self == Self::AssumedUtf8 => Malformed::UnknownEncoding { byte },
+                byte => invalid_byte("UTF8", byte),
             }),
-            Self::Utf16 { .. } => match String::from_utf8(self.readable(message).into_owned()) {
-                Ok(text) if !text.contains('\u{fffd}') => Ok(Cow::Owned(text)),
-                _ => Err(Malformed::Text("invalid UTF-16".into())),
-            },
-            Self::Named(name) => Ok(Cow::Owned(encoding::to_utf8(name, message))),
         }
     }
+}
+
+pub(super) fn invalid_byte(encoding: &str, byte: u8) -> Malformed {
+    Malformed::Invalid(format!("invalid byte sequence for encoding \"{encoding}\": 0x{byte:02x}"))
+}
+
+fn utf16_units(bytes: &[u8], big_endian: bool) -> impl Iterator<Item = u16> {
+    let convert = if big_endian { u16::from_be_bytes } else { u16::from_le_bytes };
+    bytes.as_chunks::<2>().0.iter().map(move |unit| convert(*unit))
 }
 
 #[cfg(test)]
@@ -98,14 +123,13 @@ mod unit {
     use super::*;
 
     #[test]
-    fn places_in_utf_16_are_found() {
-        let text = "ä\n𝄞b\nc";
+    fn utf_16_has_one_byte_per_code_unit() {
+        let text = "\u{10a}\n𝄞b\nc";
         let stored: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let encoding = Encoding::Utf16 { big: false };
-        let readable = encoding.readable(&stored);
-        assert_eq!(readable.as_ref(), text.as_bytes());
-        assert_eq!(encoding.stored_places(&readable, vec![3, 9]), [4, 12]);
-        assert_eq!(encoding.readable(&stored[..7]).as_ref(), "ä\n".as_bytes());
-        assert_eq!(encoding.text(&stored).as_deref(), Ok(text));
+        let encoding = Encoding::Utf16 { big_endian: false };
+        assert_eq!(encoding.ascii_view(&stored).as_ref(), b"\x80\n\x80\x80b\nc");
+        assert_eq!(encoding.ascii_view(&stored[..7]).as_ref(), b"\x80\n\x80");
+        assert_eq!(encoding.decode(&stored).as_deref(), Ok(text));
+        assert!(encoding.decode(&stored[..6]).is_err());
     }
 }

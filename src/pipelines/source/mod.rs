@@ -1,55 +1,96 @@
-//! Where messages come from.
+//! Sources: files, S3 objects and Kafka topics, read as batches of messages. See docs/pipeline-sources.md.
+//!
+//! An *origin* is one file, object or partition. Each has its own checkpoint, and an error in one never blocks another.
 
-mod bucket;
-mod file;
-mod glob;
+mod batch;
+mod checkpoint;
+mod cursor;
+mod files;
 mod kafka;
-mod renamed;
-mod stretch;
+mod s3;
 
-use super::columns::Columns;
+use super::format::Fields;
 use super::options::{Format, Options, SourceType};
-use super::record::{Checkpoints, Record, Trouble};
+pub use batch::{Batch, Origin, Payload};
+pub use checkpoint::{Checkpoint, Checkpoints, Seek};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Messages that a pipeline has in memory at once: so many, or so many bytes and one message.
-const MOST_MESSAGES: usize = 10_000;
-const MOST_BYTES: usize = 4 << 20;
-
-/// What a source has to know of its pipeline.
+/// What a source needs to know about its pipeline.
 pub struct Context {
     pub name: String,
     pub format: Format,
     pub options: Options,
-    pub columns: Rc<Columns>,
+    pub fields: Rc<Fields>,
 }
 
-/// What a poll has found.
+impl Context {
+    fn restarts_on_replace(&self) -> bool {
+        self.options.text("on_replace") == Some("restart")
+    }
+}
+
 pub enum Found {
-    /// The next messages, behind those that are committed; none if there are none now.
-    Messages(Vec<Record>),
-    /// Where new places begin, or old ones go on. It is kept before anything is read there.
-    Starts(Checkpoints),
+    Batch(Batch),
+    /// Checkpoints that move without messages. They must be committed before the next poll.
+    Checkpoints(Checkpoints),
+    Nothing,
 }
 
-/// A place that messages come from, for as long as a process runs a pipeline.
 pub trait Source {
-    /// Looks for messages, and waits for a second or so at most. Called when all that it has returned before is committed.
+    /// Continues from `checkpoints`, so messages that were returned but not committed come again. An error affects the
+    /// whole source, which retries at the next call.
     fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble>;
 
-    /// How long to wait after a poll that has found nothing.
+    /// How long to wait after [`Found::Nothing`].
     fn pause(&self) -> Duration;
 
-    /// Everything that was returned has been committed.
+    /// Called after each commit.
     fn committed(&mut self, _checkpoints: &Checkpoints) {}
+
+    /// Stops reading an origin until it changes.
+    fn block(&mut self, origin: &str, trouble: Trouble);
+
+    /// What blocks single origins.
+    fn trouble(&self) -> Option<Trouble>;
+
+    /// The end positions of origins that have changed since the last call. Does no I/O.
+    fn take_ends(&mut self) -> Vec<(String, i64)>;
 }
 
-/// Opens the source of a pipeline.
 pub fn open(source: SourceType, context: Context) -> Result<Box<dyn Source>, Trouble> {
     match source {
-        SourceType::File => Ok(Box::new(file::Files::new(context))),
-        SourceType::S3 => Ok(Box::new(bucket::Bucket::new(context)?)),
+        SourceType::File => Ok(Box::new(files::Files::new(context))),
+        SourceType::S3 => Ok(Box::new(s3::Bucket::new(context)?)),
         SourceType::Kafka => Ok(Box::new(kafka::Topic::new(context)?)),
+    }
+}
+
+/// Why messages cannot be read or written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Trouble {
+    pub what: String,
+    /// Whether it is transient.
+    pub waiting: bool,
+}
+
+impl Trouble {
+    /// It needs the user's action.
+    pub fn failing(what: impl Into<String>) -> Self {
+        Self { what: what.into().replace('\0', " "), waiting: false }
+    }
+
+    /// It may resolve itself.
+    pub fn waiting(what: impl Into<String>) -> Self {
+        Self { waiting: true, ..Self::failing(what) }
+    }
+
+    /// The first of the most serious ones, with the number of the others.
+    fn summarize<'a>(all: impl Iterator<Item = &'a Self> + Clone) -> Option<Self> {
+        let worst = all.clone().min_by_key(|trouble| trouble.waiting)?;
+        Some(match all.count() - 1 {
+            0 => worst.clone(),
+            others => Self { what: format!("{} (and {others} more)", worst.what), waiting: worst.waiting },
+        })
     }
 }

@@ -12,70 +12,12 @@ import pytest
 from harness import process, settings
 from harness.broker import Broker
 from harness.objects import BUCKET, ObjectServer
+from harness.pipelines import start, wait_for, write
 from harness.session import ok, perform
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers"), pytest.mark.once]
 
-OLD = time.time() - 3600
 PROCESSES = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'orochi pipeline' AND datname = current_database()"
-
-
-@pytest.fixture(name="db")
-def connection(server, database):
-    """A session in a database of its own."""
-    session = server.connect(database)
-    yield session
-    session.close()
-
-
-@pytest.fixture(name="folder")
-def folder_for_files(server, tmp_path_factory):
-    """A directory that the server can read."""
-    del tmp_path_factory
-    path = server.root / f"files-{random.randrange(1 << 30)}"
-    path.mkdir(mode=0o755)
-    return path
-
-
-@pytest.fixture(name="broker", scope="module")
-def broker_for_module():
-    """A Kafka broker."""
-    broker = Broker()
-    try:
-        yield broker.start()
-    finally:
-        broker.destroy()
-
-
-def write(path, content, old=True):
-    """Writes a file, which nobody has touched for a while."""
-    path.write_bytes(content if isinstance(content, bytes) else content.encode())
-    path.chmod(0o644)
-    if old:
-        os.utime(path, (OLD, OLD))
-
-
-def wait_for(session, query, expected, seconds=30):
-    """Waits until a query gives some rows."""
-    found = []
-
-    def look():
-        found[:] = ok(session, query)
-        return found == expected
-    try:
-        process.wait_until(look, seconds, f"{query} gives {expected}", 0.05)
-    except TimeoutError as error:
-        status = ok(session, "SELECT status, detail, missing FROM orochi.pipelines")
-        letters = ok(session, "SELECT source, position, message, error FROM orochi.pipeline_dead_letters LIMIT 5")
-        raise TimeoutError(f"{error}, not {found[:20]}; {status}; {letters}") from None
-
-
-def start(session, source, target, form="json", name="p", **options):
-    """Makes and starts a pipeline, and returns its number."""
-    (number,), = ok(session, "SELECT pipeline_id FROM orochi.create_pipeline(%s, %s, %s::regclass, %s, %s::jsonb)",
-                    (name, source, target, form, json.dumps(options)))
-    ok(session, f"SELECT orochi.start_pipeline({number})")
-    return int(number)
 
 
 def test_life(db):
@@ -99,7 +41,7 @@ def test_mistakes(db):
     """Mistakes leave no pipeline behind."""
     ok(db, "CREATE TABLE t (id int)")
     for arguments, code in [
-        ("'p', 'pigeon', 't', 'json', '{}'", "22023"), ("'p', 'file', 't', 'xml', '{}'", "22023"), ("'p', 'file', 't', 'avro', '{}'", "0A000"),
+        ("'p', 'pigeon', 't', 'json', '{}'", "22023"), ("'p', 'file', 't', 'xml', '{}'", "22023"), ("'p', 'kafka', 't', 'parquet', '{}'", "0A000"),
         ("'p', 'file', 't', 'json', '{\"pth\": \"/x\"}'", "22023"), ("'p', 'file', 't', 'json', '{\"path\": \"x\"}'", "22023"),
         ("'p', 'kafka', 't', 'json', '{\"sasl_password\": \"x\"}'", "22023"), ("'p', 'file', 't', 'json', '{\"encoding\": \"x\"}'", "22023"),
         ("NULL, 'file', 't', 'json', '{}'", "22004"), ("'p', 'file', 0, 'json', '{}'", "42P01"), ("'p', 'file', 't', 'json', '[]'", "22023"),
@@ -333,7 +275,7 @@ def test_lost_messages(db, broker):
     wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{10,15,16,17,18,19}",)])
 
 
-def test_topic_made_anew(db, broker):
+def test_recreated_topic(db, broker):
     """Its offsets mean other messages, also when it has come as far as the old one."""
     ok(db, "CREATE TABLE t (id int)")
     broker.create_topic("anew")
@@ -345,7 +287,7 @@ def test_topic_made_anew(db, broker):
     broker.create_topic("anew")
     broker.produce("anew", [json.dumps({"id": i}) for i in range(3, 8)])
     ok(db, f"SELECT orochi.resume_pipeline({pipeline})")
-    wait_for(db, f"SELECT status, detail LIKE '%made anew%' FROM orochi.pipeline_status({pipeline})", [("failing", "t")])
+    wait_for(db, f"SELECT status, detail LIKE '%recreated%' FROM orochi.pipeline_status({pipeline})", [("failing", "t")])
     ok(db, f"SELECT orochi.alter_pipeline({pipeline}, '{{\"on_loss\": \"skip\"}}')")
     wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{0,1,2,3,4,5,6,7}",)])
 
@@ -502,11 +444,12 @@ def test_stuck(server, database, db, folder, broker):
     start(db, "file", "hung", name="hung", path=f"{folder}/*.json")
     start(db, "kafka", "silent", name="silent", brokers=broker.address, topic="silent")
     start(db, "file", "locked", name="locked", path=f"{folder}/*.json")
-    start(db, "file", "locked", name="folder", path=str(folder))
+    os.mkfifo(folder / "fifo")
+    start(db, "file", "locked", name="fifo", path=f"{folder}/fifo")
     write(folder / "a.json", '{"id": 1}\n')
     broker.produce("silent", ['{"id": 1}'])
     wait_for(db, "SELECT count(*) FROM hung, silent, locked", [("1",)])
-    wait_for(db, "SELECT status FROM orochi.pipelines WHERE name = 'folder'", [("failing",)])
+    wait_for(db, "SELECT status FROM orochi.pipelines WHERE name = 'fifo'", [("failing",)])
     pid = int(ok(db, "SELECT pid FROM orochi.pipelines WHERE name = 'hung'")[0][0])
     other = server.connect(database, autocommit=False)
     stopped = (pid, broker.program.pid)
@@ -520,11 +463,11 @@ def test_stuck(server, database, db, folder, broker):
         found = {name.split()[2]: (detail, hint) for name, detail, hint in ok(db, look)}
         assert "no sign of life" in found["(hung)"][0] and f"kill -CONT {pid}" in found["(hung)"][1], found
         assert "waits for its source" in found["(silent)"][0] and "for a lock" in found["(locked)"][0], found
-        assert ok(db, "SELECT status, detail LIKE '%directory%/*%' FROM orochi.pipelines WHERE name = 'folder'") == [("failing", "t")]
+        assert ok(db, "SELECT status, detail LIKE '%not a regular file%' FROM orochi.pipelines WHERE name = 'fifo'") == [("failing", "t")]
     finally:
         other.close()
         for number in stopped:
             process.send(number, signal.SIGCONT)
-    ok(db, "SELECT orochi.drop_pipeline(pipeline_id) FROM orochi.pipelines WHERE name = 'folder'")
+    ok(db, "SELECT orochi.drop_pipeline(pipeline_id) FROM orochi.pipelines WHERE name = 'fifo'")
     wait_for(db, look, [])
     wait_for(db, "SELECT (SELECT count(*) FROM hung), (SELECT count(*) FROM locked)", [("2", "2")])

@@ -1,0 +1,173 @@
+//! Reads and writes the tables that describe pipelines. Everything here needs a transaction.
+
+use super::options::{Format, OptionError, Options, SourceType};
+use super::source::{self, Checkpoint, Checkpoints, Source, Trouble};
+use super::transform::{Config, Mapping};
+use super::write::Target;
+use super::{as_superuser, done, format};
+use crate::pg::error::OrochiError;
+use crate::pg::{catalog, select, server};
+use pgrx::datum::DatumWithOid;
+use pgrx::prelude::*;
+use pgrx::spi::SpiHeapTupleData;
+use std::rc::Rc;
+
+/// Runs a statement as a superuser and returns the number of its rows.
+pub fn execute(statement: &str, arguments: &[DatumWithOid]) -> usize {
+    done(as_superuser(|| Spi::connect_mut(|client| Ok(client.update(statement, None, arguments)?.len()))))
+}
+
+/// Runs a query as a superuser. It can write and lock only if the transaction has an ID.
+pub fn query<T>(query: &str, arguments: &[DatumWithOid], read: impl Fn(SpiHeapTupleData) -> spi::Result<T>) -> Vec<T> {
+    done(as_superuser(|| Spi::connect(|client| client.select(query, None, arguments)?.map(read).collect())))
+}
+
+/// Whether ALTER EXTENSION has added what lag and replay need.
+pub fn is_upgraded() -> bool {
+    catalog::relation_exists(Some("orochi_internal"), "pipeline_source_end")
+}
+
+pub struct Definition {
+    pub name: String,
+    pub owner: pg_sys::Oid,
+    pub source: SourceType,
+    pub target: pg_sys::Oid,
+    pub format: Format,
+    pub options: Options,
+}
+
+impl Definition {
+    /// The first columns of a row for [`Self::read`].
+    pub const COLUMNS: &str = "name, owner::oid, source_type, target::oid, format, options";
+
+    pub fn read(row: &SpiHeapTupleData) -> spi::Result<Result<Self, OptionError>> {
+        let text = |column| row.get::<String>(column).map(Option::unwrap_or_default);
+        let oid = |column| row.get::<pg_sys::Oid>(column).map(Option::unwrap_or_default);
+        let options = Options::checked(row.get::<pgrx::JsonB>(6)?.map(|options| options.0).unwrap_or_default());
+        let (name, owner, target) = (text(1)?, oid(2)?, oid(4)?);
+        Ok(kinds(&text(3)?, &text(5)?).map(|(source, format)| Self { name, owner, source, target, format, options }))
+    }
+
+    /// Fails unless the current user may read the source.
+    pub fn check_privileges(&self) -> Result<(), Trouble> {
+        if self.options.need_server(self.source) && !server::may_read_files() {
+            return Err(Trouble::failing(
+                "permission denied to read the source: the pipeline's owner needs the privileges of role pg_read_server_files",
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn open_source(&self, fields: Rc<format::Fields>) -> Result<Box<dyn Source>, Trouble> {
+        let (name, options) = (self.name.clone(), self.options.clone());
+        source::open(self.source, source::Context { name, format: self.format, options, fields })
+    }
+
+    /// The settings of the owner and the database that affect conversion and expressions. Later ones take precedence.
+    pub fn settings(&self) -> Vec<(String, String)> {
+        let configured = "SELECT lower(o.option_name), o.option_value FROM pg_db_role_setting s, pg_options_to_table(s.setconfig) o
+            WHERE s.setrole IN (0, $1) AND s.setdatabase IN (0, $2) AND lower(o.option_name) IN ('datestyle', 'intervalstyle', 'timezone', 'search_path')
+            ORDER BY s.setrole, s.setdatabase";
+        let mut settings = query(configured, &[self.owner.into(), server::database::current().into()], |row| {
+            Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))
+        });
+        settings.extend(self.options.text("dates").map(|order| ("datestyle".into(), order.into())));
+        settings
+    }
+
+    /// Whether the order of day and month was chosen on purpose. The server's DateStyle may be an installer's default.
+    pub fn knows_dates(&self) -> bool {
+        self.settings().iter().any(|(name, _)| name == "datestyle")
+    }
+
+    /// Locks the target and binds the options to it. The current user must be the owner.
+    pub fn with_mapping<R>(&self, lock: u32, knows_dates: bool, body: impl FnOnce(&Mapping) -> R) -> R {
+        let config = Config::parse(&self.options, self.format).unwrap_or_else(invalid);
+        let target = Target::open(self.target, lock);
+        let target = if config.is_upsert { target.with_key(config.key.as_deref()) } else { target };
+        body(&Mapping::new(&config, &target, knows_dates))
+    }
+
+    /// The same in a client's session: as the owner, with the owner's settings, and in a security-restricted operation.
+    pub fn inspect<R>(&self, body: impl FnOnce(&Mapping) -> R) -> R {
+        let (settings, knows_dates) = (self.settings(), self.knows_dates());
+        server::as_owner(self.owner, || {
+            let defaults = ["datestyle", "intervalstyle", "timezone"].map(|name| (name.to_owned(), None));
+            for (name, value) in
+                defaults.into_iter().chain(settings.into_iter().map(|(name, value)| (name, Some(value))))
+            {
+                done(select::one::<String>("SELECT pg_catalog.set_config($1, $2, true)", &[name.into(), value.into()]));
+            }
+            self.with_mapping(pg_sys::AccessShareLock, knows_dates, body)
+        })
+    }
+}
+
+/// Parses the names of a source type and a format.
+pub fn kinds(source: &str, format: &str) -> Result<(SourceType, Format), OptionError> {
+    let unknown = |kind, name, valid| OptionError {
+        what: format!("unknown {kind} \"{name}\""),
+        hint: format!("Valid {kind}s are {valid}."),
+    };
+    Ok((
+        SourceType::named(source).ok_or_else(|| unknown("source type", source, "file, kafka and s3"))?,
+        Format::named(format).ok_or_else(|| unknown("format", format, "json, csv, parquet and avro"))?,
+    ))
+}
+
+pub fn invalid<T>(error: OptionError) -> T {
+    OrochiError::InvalidOption { what: error.what, hint: error.hint }.raise()
+}
+
+pub fn checkpoints(pipeline: i64) -> Checkpoints {
+    let stored = "SELECT source, position, mark FROM orochi_internal.pipeline_checkpoint WHERE pipeline_id = $1";
+    Checkpoints::from_iter(query(stored, &[pipeline.into()], |row| {
+        Ok((
+            row.get(1)?.unwrap_or_default(),
+            Checkpoint { position: row.get(2)?.unwrap_or_default(), mark: row.get(3)? },
+        ))
+    }))
+}
+
+/// What one transaction adds to a source's statistics.
+#[derive(Default, Clone, Copy)]
+pub struct Counts {
+    pub messages: usize,
+    pub rows: usize,
+    pub rejected: usize,
+    pub bytes: usize,
+}
+
+pub struct Progress {
+    pub source: String,
+    pub checkpoint: Checkpoint,
+    pub counts: Counts,
+}
+
+/// Stores checkpoints. Raises an error unless this process still runs the pipeline and the stored positions are those in `before`.
+pub fn advance(pipeline: i64, before: &Checkpoints, progress: &[Progress]) {
+    let describe = |Progress { source, checkpoint, counts }: &Progress| {
+        serde_json::json!({
+            "source": source, "position": checkpoint.position, "mark": checkpoint.mark, "previous": before.get(source).map(|known| known.position),
+            "messages": counts.messages, "rows": counts.rows, "rejected": counts.rejected, "bytes": counts.bytes,
+        })
+    };
+    let arguments = [pipeline.into(), pgrx::JsonB(progress.iter().map(describe).collect()).into()];
+    if execute("SELECT WHERE orochi_internal.advance_pipeline($1, $2)", &arguments) == 0 {
+        superseded(format!("pipeline {pipeline} was stopped or is run by another process"));
+    }
+}
+
+/// Aborts a batch that conflicts with a concurrent change.
+pub fn superseded(what: String) -> ! {
+    let sqlstate = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
+    OrochiError::NotDone { what, sqlstate, detail: "The current batch was rolled back.".into(), hint: None }.raise()
+}
+
+/// Stores the end positions that lag is measured against.
+pub fn store_ends(pipeline: i64, ends: &std::collections::HashMap<String, i64>) {
+    let statement = "INSERT INTO orochi_internal.pipeline_source_end AS e (pipeline_id, source, position) SELECT $1, * FROM unnest($2, $3)
+        ON CONFLICT (pipeline_id, source) DO UPDATE SET position = excluded.position WHERE e.position <> excluded.position";
+    let (sources, positions): (Vec<&str>, Vec<i64>) = ends.iter().map(|(source, end)| (source.as_str(), *end)).unzip();
+    execute(statement, &[pipeline.into(), sources.into(), positions.into()]);
+}

@@ -1,0 +1,76 @@
+//! Stores rejected messages with what is needed to replay them.
+
+use super::catalog;
+use super::format::Malformed;
+use super::message::{Input, LoadError, Outcome};
+use super::source::Payload;
+use crate::pg::session_settings;
+use pgrx::IntoDatum;
+use pgrx::datum::DatumWithOid;
+
+/// Errors quote the bad value, which the letter contains anyway.
+const MAX_ERROR_CHARS: usize = 2000;
+
+type Rejection<'a> = (&'a Input<'a>, &'a LoadError);
+
+/// Inserts a dead letter for each failed outcome, in one statement.
+pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
+    let failed = inputs.iter().zip(outcomes).filter_map(|(input, outcome)| Some((input, &**outcome.as_ref().err()?)));
+    let letters: Vec<Rejection> = failed.collect();
+    if letters.is_empty() {
+        return;
+    }
+    let is_utf8 = session_settings::equals(c"server_encoding", c"UTF8");
+    let printable = |text: &str| -> String {
+        text.chars()
+            .take(MAX_ERROR_CHARS)
+            .map(|c| if c != '\0' && (is_utf8 || c.is_ascii()) { c } else { '?' })
+            .collect()
+    };
+    let mut columns = vec![
+        ("source", array(&letters, |(input, _)| input.source)),
+        ("position", array(&letters, |(input, _)| input.position)),
+        ("message", array(&letters, |(input, _)| as_text(input, is_utf8))),
+        ("raw", array(&letters, |(input, _)| input.bytes().filter(|_| as_text(input, is_utf8).is_none()))),
+        ("sqlstate", array(&letters, |(_, error)| error.sqlstate.as_str())),
+        ("error", array(&letters, |(_, error)| printable(&error.message))),
+        ("detail", array(&letters, |(_, error)| error.detail.as_deref().map(printable))),
+    ];
+    if catalog::is_upgraded() {
+        let mut saved = std::collections::HashMap::new();
+        let layout = |(input, _): Rejection| {
+            saved.entry(std::ptr::from_ref(input.layout)).or_insert_with(|| input.layout.save().into_bytes()).clone()
+        };
+        columns.extend([
+            ("key", array(&letters, |(input, _)| input.key)),
+            ("partition", array(&letters, |(input, _)| input.partition)),
+            ("timestamp_ms", array(&letters, |(input, _)| input.timestamp)),
+            ("layout", array(&letters, layout)),
+            ("replay", array(&letters, |(input, _)| (!is_replayable(input)).then_some("impossible"))),
+        ]);
+    }
+    let (names, mut arguments): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+    let values: Vec<_> = (1..=names.len()).map(|number| format!("unnest(${number})")).collect();
+    arguments.push(pipeline.into());
+    let (names, values, last) = (names.join(", "), values.join(", "), arguments.len());
+    catalog::execute(
+        &format!("INSERT INTO orochi_internal.pipeline_dead_letter ({names}, pipeline_id) SELECT {values}, ${last}"),
+        &arguments,
+    );
+}
+
+fn array<'a, T: IntoDatum>(letters: &[Rejection<'a>], value: impl FnMut(Rejection<'a>) -> T) -> DatumWithOid<'a> {
+    letters.iter().copied().map(value).collect::<Vec<T>>().into()
+}
+
+/// The message without its line ending, if it is valid text in this database.
+fn as_text<'a>(input: &Input<'a>, is_utf8: bool) -> Option<&'a str> {
+    let text =
+        std::str::from_utf8(input.bytes()?).ok().filter(|text| !text.contains('\0') && (is_utf8 || text.is_ascii()));
+    text.map(|text| text.trim_end_matches(['\r', '\n']))
+}
+
+/// What a source rejects is truncated or undecoded, unless it was only skipped.
+fn is_replayable(input: &Input) -> bool {
+    !matches!(input.payload, Payload::Rejected { error, .. } if !matches!(error, Malformed::Skipped))
+}

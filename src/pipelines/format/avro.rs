@@ -1,0 +1,151 @@
+//! Avro container files and single values, converted to JSON. Unions are unwrapped and logical types resolved.
+
+use super::blob::Content;
+use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
+use super::reader::{Records, catch_panic};
+use super::{MAX_MESSAGE_BYTES, MAX_NESTING, Malformed};
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::{Name, ResolvedSchema};
+use apache_avro::types::Value;
+use apache_avro::{Reader, Schema, util};
+use std::collections::HashMap;
+use std::io::{self, BufReader, Read};
+
+fn set_limits() {
+    util::max_allocation_bytes(MAX_MESSAGE_BYTES);
+    util::max_decode_recursion_depth(MAX_NESTING);
+}
+
+fn invalid(error: apache_avro::Error) -> io::Error {
+    io::Error::other(format!("invalid Avro data: {:.300}", error.to_string().replace('\0', " ")))
+}
+
+/// A writer's schema.
+pub struct AvroSchema {
+    root: Schema,
+    /// Schemas that `root` refers to, dependencies first.
+    references: Vec<Schema>,
+    named: HashMap<Name, Schema>,
+}
+
+impl AvroSchema {
+    pub fn parse(root: &str, references: &[String]) -> io::Result<Self> {
+        set_limits();
+        catch_panic(|| {
+            let (root, references) = Schema::parse_str_with_list(root, references).map_err(invalid)?;
+            Self::new(root, references)
+        })
+    }
+
+    fn new(root: Schema, references: Vec<Schema>) -> io::Result<Self> {
+        let resolved =
+            ResolvedSchema::new_with_schemata(references.iter().chain([&root]).collect()).map_err(invalid)?;
+        let named = resolved.get_names().iter().map(|(name, schema)| (name.clone(), Schema::clone(schema))).collect();
+        Ok(Self { root, references, named })
+    }
+
+    /// Converts one binary-encoded value to JSON.
+    pub fn to_json(&self, mut datum: &[u8]) -> Result<Vec<u8>, Malformed> {
+        let mut decode = || {
+            let schemas = self.references.iter().chain([&self.root]).collect();
+            GenericDatumReader::builder(&self.root).writer_schemata(schemas)?.build()?.read_value(&mut datum)
+        };
+        let value = catch_panic(|| decode().map_err(invalid)).map_err(|error| Malformed::Invalid(error.to_string()))?;
+        if !datum.is_empty() {
+            return Err(Malformed::Invalid("invalid Avro data: the message is longer than its schema".into()));
+        }
+        let mut out = JsonWriter::default();
+        self.write(&value, &self.root, &mut out);
+        out.error().map_or(Ok(out.bytes), Err)
+    }
+
+    /// Recursion is bounded by the decoder's nesting limit. The schema supplies the scale of decimals.
+    fn write(&self, value: &Value, schema: &Schema, out: &mut JsonWriter) {
+        let schema = if let Schema::Ref { name } = schema { self.named.get(name).unwrap_or(schema) } else { schema };
+        match (value, schema) {
+            (Value::Null, _) => out.value(()),
+            (Value::Boolean(value), _) => out.value(value),
+            (Value::Int(value), _) => out.value(value),
+            (Value::Long(value), _) => out.value(value),
+            (Value::Float(value), _) => out.float(*value),
+            (Value::Double(value), _) => out.float(*value),
+            (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => out.binary(bytes),
+            (Value::String(text) | Value::Enum(_, text), _) => out.value(text),
+            (Value::Uuid(uuid), _) => out.raw(format_args!("\"{uuid}\"")),
+            (Value::Date(days), _) => out.date(*days),
+            (Value::TimeMillis(ticks), _) => out.time((*ticks).into(), MILLIS, false),
+            (Value::TimeMicros(ticks), _) => out.time(*ticks, MICROS, false),
+            (Value::TimestampMillis(ticks), _) => out.timestamp(*ticks, MILLIS, true),
+            (Value::TimestampMicros(ticks), _) => out.timestamp(*ticks, MICROS, true),
+            (Value::TimestampNanos(ticks), _) => out.timestamp(*ticks, NANOS, true),
+            (Value::LocalTimestampMillis(ticks), _) => out.timestamp(*ticks, MILLIS, false),
+            (Value::LocalTimestampMicros(ticks), _) => out.timestamp(*ticks, MICROS, false),
+            (Value::LocalTimestampNanos(ticks), _) => out.timestamp(*ticks, NANOS, false),
+            (Value::Duration(duration), _) => out.interval(&<[u8; 12]>::from(*duration)),
+            (Value::BigDecimal(decimal), _) => {
+                let (unscaled, scale) = decimal.as_bigint_and_exponent();
+                out.decimal(&unscaled.to_signed_bytes_be(), scale);
+            }
+            (Value::Decimal(decimal), Schema::Decimal(schema)) => match Vec::try_from(decimal) {
+                Ok(unscaled) => out.decimal(&unscaled, i64::try_from(schema.scale).unwrap_or(i64::MAX)),
+                Err(_) => out.fail("invalid Avro decimal"),
+            },
+            (Value::Union(index, value), Schema::Union(union)) => {
+                self.write(value, union.variants().get(*index as usize).unwrap_or(schema), out);
+            }
+            (Value::Array(items), Schema::Array(array)) => {
+                out.open(b'[');
+                items.iter().for_each(|item| self.write(item, &array.items, out));
+                out.close(b']');
+            }
+            (Value::Map(entries), Schema::Map(map)) => {
+                let mut entries: Vec<_> = entries.iter().collect();
+                entries.sort_unstable_by_key(|(key, _)| *key);
+                out.open(b'{');
+                for (key, value) in entries {
+                    out.key(key);
+                    self.write(value, &map.types, out);
+                }
+                out.close(b'}');
+            }
+            (Value::Record(values), Schema::Record(record)) => {
+                out.open(b'{');
+                for ((name, value), field) in values.iter().zip(&record.fields) {
+                    out.key(name);
+                    self.write(value, &field.schema, out);
+                }
+                out.close(b'}');
+            }
+            _ => out.fail("Avro value does not match its schema"),
+        }
+    }
+}
+
+/// An object container file, which includes its schema.
+pub(super) struct AvroFile {
+    reader: Reader<'static, BufReader<Box<dyn Read>>>,
+    schema: AvroSchema,
+}
+
+impl AvroFile {
+    pub fn open(content: &Content, first_row: i64) -> io::Result<Self> {
+        set_limits();
+        content.verified_size()?;
+        let mut reader = Reader::new(BufReader::new(content.stream(0)?)).map_err(invalid)?;
+        let schema = AvroSchema::new(reader.writer_schema().clone(), Vec::new())?;
+        reader.by_ref().take(first_row.max(0) as usize).try_for_each(|row| row.map(drop)).map_err(invalid)?;
+        Ok(Self { reader, schema })
+    }
+}
+
+impl Records for AvroFile {
+    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool> {
+        let Some(value) = self.reader.next() else { return Ok(false) };
+        self.schema.write(&value.map_err(invalid)?, &self.schema.root, out);
+        Ok(true)
+    }
+
+    fn count(&self) -> Option<i64> {
+        None
+    }
+}

@@ -1,0 +1,143 @@
+//! How the messages of one file or partition are written.
+
+use super::csv_header::Csv;
+use super::{Encoding, Fields, json_framing, line_end};
+use crate::pipelines::options::{Format, Options};
+use serde::{Deserialize, Serialize};
+use std::rc::Rc;
+
+#[derive(Debug, Clone)]
+pub struct Layout {
+    pub(super) encoding: Encoding,
+    /// Option `encoding`, which a byte-order mark may have overruled.
+    declared: Option<Encoding>,
+    pub(super) syntax: Syntax,
+    /// Whether a field without a column is an error.
+    pub(super) strict: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Syntax {
+    /// `lines`: the file starts like JSON Lines.
+    Json {
+        lines: bool,
+    },
+    Csv(Rc<Csv>),
+}
+
+/// What was detected in the source, stored with dead letters. The rest comes from the options at replay.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    encoding: Encoding,
+    declared: Option<Encoding>,
+    csv: Option<Csv>,
+}
+
+impl Layout {
+    /// JSON in UTF-8.
+    pub fn json(strict: bool) -> Self {
+        Self { encoding: Encoding::Utf8, declared: None, syntax: Syntax::Json { lines: false }, strict }
+    }
+
+    fn from_options(format: Format, options: &Options) -> Self {
+        let strict = options.text("extra_fields").map_or(format == Format::Csv, |choice| choice == "error");
+        let declared = options.text("encoding").map(Encoding::named);
+        Self { encoding: declared.clone().unwrap_or(Encoding::Utf8), declared, ..Self::json(strict) }
+    }
+
+    fn with_csv(self, csv: Csv, fields: &Fields) -> Result<Self, String> {
+        fields.bind(&csv.names, self.strict)?;
+        Ok(Self { syntax: Syntax::Csv(Rc::new(csv)), ..self })
+    }
+
+    /// For messages that arrive already separated.
+    pub fn of_messages(format: Format, options: &Options, fields: &Fields) -> Result<Self, String> {
+        let layout = Self::from_options(format, options);
+        if format == Format::Csv { layout.with_csv(Csv::from_options(options, fields), fields) } else { Ok(layout) }
+    }
+
+    /// For a text file that starts with `head`, with the offset of its first message. `None` if no CSV header is found.
+    pub(super) fn detect(
+        format: Format,
+        options: &Options,
+        fields: &Fields,
+        head: &[u8],
+        at_end: bool,
+    ) -> Result<Option<(Self, usize)>, String> {
+        if let Some(actual) = binary_format(head) {
+            return Err(format!("it is {actual}, not {}", format.name()));
+        }
+        let (mut encoding, bom) = Encoding::detect(options.text("encoding"), head);
+        encoding.confirm(head);
+        let layout = Self { encoding, ..Self::from_options(format, options) };
+        if format != Format::Csv {
+            let lines = json_framing::is_json_lines(&layout.encoding.ascii_view(&head[bom..]));
+            return Ok(Some((Self { syntax: Syntax::Json { lines }, ..layout }, bom)));
+        }
+        let found = Csv::detect(options, fields, &layout.encoding, &head[bom..], at_end);
+        let Some((csv, body)) = found.map_err(|error| format!("invalid header: {error}"))? else { return Ok(None) };
+        Ok(Some((layout.with_csv(csv, fields)?, bom + body)))
+    }
+
+    pub fn save(&self) -> String {
+        let csv = if let Syntax::Csv(csv) = &self.syntax { Some(Csv::clone(csv)) } else { None };
+        serde_json::to_string(&Saved { encoding: self.encoding.clone(), declared: self.declared.clone(), csv })
+            .unwrap_or_default()
+    }
+
+    /// The layout of a dead letter, from [`Self::save`] and the current options.
+    pub fn restore(format: Format, options: &Options, fields: &Fields, saved: Option<&str>) -> Result<Self, String> {
+        let Some(saved) = saved else {
+            if format == Format::Csv && !Csv::is_named_by(options) {
+                return Err("the dead letter was stored without its CSV header. Set option \"columns\"".into());
+            }
+            let csv =
+                (format == Format::Csv).then(|| Csv { inline_header: false, ..Csv::from_options(options, fields) });
+            return Self::from_saved(
+                format,
+                options,
+                fields,
+                Saved { encoding: Encoding::AssumedUtf8, declared: None, csv },
+            );
+        };
+        let saved = serde_json::from_str(saved).map_err(|error| format!("invalid stored layout: {error}"))?;
+        Self::from_saved(format, options, fields, saved)
+    }
+
+    fn from_saved(format: Format, options: &Options, fields: &Fields, saved: Saved) -> Result<Self, String> {
+        let mut layout = Self::from_options(format, options);
+        if saved.encoding != Encoding::AssumedUtf8 && saved.declared == layout.declared {
+            layout.encoding = saved.encoding;
+        }
+        let Some(csv) = saved.csv else { return Ok(layout) };
+        let Csv { null, decimal, .. } = Csv::from_options(options, fields);
+        let names = options.list("columns").unwrap_or(csv.names);
+        layout.with_csv(Csv { null, decimal, names, ..csv }, fields)
+    }
+}
+
+pub(super) fn missing_header(head: &[u8]) -> String {
+    let head = head.trim_ascii_start();
+    let line = String::from_utf8_lossy(&head[..line_end(head, 0).unwrap_or(head.len())]).replace('\0', "");
+    format!(
+        "no header matches the columns of the target; the first line is: {:.200}. Set option \"columns\" to name the fields",
+        line.trim_end()
+    )
+}
+
+fn binary_format(head: &[u8]) -> Option<&'static str> {
+    const SIGNATURES: [(&[u8], &str); 9] = [
+        (b"PK\x03\x04", "a ZIP archive or a workbook"),
+        (b"\xd0\xcf\x11\xe0", "an Excel workbook"),
+        (b"PAR1\x15", "a Parquet file"),
+        (b"Obj\x01", "an Avro file"),
+        (b"BZh91AY", "compressed with bzip2"),
+        (b"\xfd7zXZ", "compressed with xz"),
+        (b"\x04\x22\x4d\x18", "compressed with LZ4"),
+        (b"\x1f\x8b", "compressed twice"),
+        (b"\xff\xfe\0\0", "UTF-32 text"),
+    ];
+    let is_tar = head.get(256..262) == Some(b"\0ustar");
+    let known = SIGNATURES.iter().find(|(magic, _)| head.starts_with(magic));
+    known.map(|(_, name)| *name).or(is_tar.then_some("a tar archive"))
+}

@@ -1,0 +1,185 @@
+//! Parquet files: assembles rows as JSON from the definition and repetition levels of their columns.
+//!
+//! The crate's own row API is not used, since it truncates INT96 timestamps and rejects intervals.
+
+use super::blob::Content;
+use super::json_writer::JsonWriter;
+use super::parquet_limits::CheckedFile;
+use super::parquet_values::{self, Column};
+use super::reader::Records;
+use parquet::basic::{ConvertedType, Repetition};
+use parquet::errors::{ParquetError, Result};
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::schema::types::Type;
+use std::io;
+use std::ops::Range;
+
+type Columns = [Box<dyn Column>];
+
+/// A field of the schema.
+struct Node {
+    name: String,
+    repetition: Repetition,
+    /// The definition level at which it is present, and the repetition level at which it repeats.
+    levels: (i16, i16),
+    /// Its leaves among the columns that are read.
+    leaves: Range<usize>,
+    shape: Shape,
+    children: Vec<Node>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    Leaf,
+    Struct,
+    /// A group of the LIST or MAP encoding that only wraps its child.
+    Wrapper,
+    MapEntry,
+}
+
+impl Node {
+    fn new(field: &Type, parent: ConvertedType, levels: (i16, i16), first_leaf: usize) -> Result<Self> {
+        let (repetition, annotation) = (field.get_basic_info().repetition(), field.get_basic_info().converted_type());
+        let is_repeated = repetition == Repetition::REPEATED;
+        let levels = (levels.0 + i16::from(repetition != Repetition::REQUIRED), levels.1 + i16::from(is_repeated));
+        let (mut children, mut end) = (Vec::new(), first_leaf + usize::from(field.is_primitive()));
+        for child in if field.is_group() { field.get_fields() } else { &[] } {
+            let child = Self::new(child, annotation, levels, end)?;
+            end = child.leaves.end;
+            children.push(child);
+        }
+        let name = field.name().to_owned();
+        let is_map = |annotation| matches!(annotation, ConvertedType::MAP | ConvertedType::MAP_KEY_VALUE);
+        // In the legacy two-level encoding of lists, the repeated group is the element itself.
+        let is_legacy_element = name == "array" || name.ends_with("_tuple");
+        let shape = match children.len() {
+            0 if field.is_primitive() => Shape::Leaf,
+            0 => return Err(ParquetError::General(format!("group \"{name}\" has no fields"))),
+            2 if is_repeated && is_map(parent) => Shape::MapEntry,
+            1 if annotation == ConvertedType::LIST || is_map(annotation) => Shape::Wrapper,
+            1 if is_repeated && parent == ConvertedType::LIST && !is_legacy_element => Shape::Wrapper,
+            _ => Shape::Struct,
+        };
+        Ok(Self { name, repetition, levels, leaves: first_leaf..end, shape, children })
+    }
+
+    fn write(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+        let mut is_present = columns[self.leaves.start].definition_level()? >= self.levels.0;
+        if !is_present {
+            columns[self.leaves.clone()].iter_mut().try_for_each(|column| column.skip_null())?;
+        }
+        if self.repetition == Repetition::REPEATED {
+            let [open, close] = if self.shape == Shape::MapEntry { *b"{}" } else { *b"[]" };
+            out.open(open);
+            while is_present {
+                self.write_value(columns, out)?;
+                is_present = columns[self.leaves.start].repetition_level() >= self.levels.1;
+            }
+            out.close(close);
+        } else if is_present {
+            self.write_value(columns, out)?;
+        } else {
+            out.value(());
+        }
+        Ok(())
+    }
+
+    fn write_value(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+        match self.shape {
+            Shape::Leaf => columns[self.leaves.start].write(out),
+            Shape::Struct => write_struct(&self.children, columns, out),
+            Shape::Wrapper => self.children[0].write(columns, out),
+            Shape::MapEntry => {
+                let mut key = JsonWriter::default();
+                self.children[0].write(columns, &mut key)?;
+                if let Some(error) = key.error() {
+                    out.fail(&error.to_string());
+                }
+                let key = String::from_utf8_lossy(&key.bytes);
+                out.key(serde_json::from_str::<String>(&key).as_deref().unwrap_or(&key));
+                self.children[1].write(columns, out)
+            }
+        }
+    }
+}
+
+fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+    out.open(b'{');
+    for field in fields {
+        out.key(&field.name);
+        field.write(columns, out)?;
+    }
+    out.close(b'}');
+    Ok(())
+}
+
+pub struct ParquetFile {
+    file: SerializedFileReader<CheckedFile>,
+    fields: Vec<Node>,
+    /// The file's index of each column that is read.
+    projection: Vec<usize>,
+    columns: Vec<Box<dyn Column>>,
+    next_group: usize,
+    rows_left_in_group: i64,
+    rows_to_skip: i64,
+}
+
+impl ParquetFile {
+    /// Reads only the top-level fields for which `is_wanted` holds.
+    pub fn open(content: &Content, is_wanted: impl Fn(&str) -> bool, first_row: i64) -> io::Result<Self> {
+        let file = SerializedFileReader::new(CheckedFile::new(content.blob.clone())?)?;
+        let schema = file.metadata().file_metadata().schema_descr();
+        let projection =
+            (0..schema.num_columns()).filter(|leaf| is_wanted(schema.get_column_root(*leaf).name())).collect();
+        let mut fields: Vec<Node> = Vec::new();
+        for field in schema.root_schema().get_fields().iter().filter(|field| is_wanted(field.name())) {
+            fields.push(Node::new(
+                field,
+                ConvertedType::NONE,
+                (0, 0),
+                fields.last().map_or(0, |last| last.leaves.end),
+            )?);
+        }
+        if fields.is_empty() && file.metadata().file_metadata().num_rows() != 0 {
+            return Err(io::Error::other("the target has no column for any field of the Parquet schema"));
+        }
+        let rows_to_skip = first_row.max(0);
+        Ok(Self { file, fields, projection, columns: Vec::new(), next_group: 0, rows_left_in_group: 0, rows_to_skip })
+    }
+
+    fn open_next_group(&mut self) -> Result<()> {
+        let group = self.file.get_row_group(self.next_group)?;
+        let rows = group.metadata().num_rows();
+        if rows < 0 {
+            return Err(ParquetError::General("negative row count".into()));
+        }
+        let skipped = self.rows_to_skip.min(rows);
+        self.next_group += 1;
+        self.rows_to_skip -= skipped;
+        self.rows_left_in_group = rows - skipped;
+        self.columns.clear();
+        for leaf in self.projection.iter().filter(|_| skipped < rows) {
+            let descriptor = group.metadata().column(*leaf).column_descr();
+            self.columns.push(parquet_values::open(group.get_column_reader(*leaf)?, descriptor, skipped as usize)?);
+        }
+        Ok(())
+    }
+}
+
+impl Records for ParquetFile {
+    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool> {
+        while self.rows_left_in_group == 0 {
+            if self.next_group == self.file.num_row_groups() || self.fields.is_empty() {
+                return Ok(false);
+            }
+            self.open_next_group()?;
+        }
+        self.rows_left_in_group -= 1;
+        write_struct(&self.fields, &mut self.columns, out)?;
+        Ok(true)
+    }
+
+    fn count(&self) -> Option<i64> {
+        Some(self.file.metadata().file_metadata().num_rows())
+    }
+}

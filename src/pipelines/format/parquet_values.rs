@@ -1,0 +1,214 @@
+//! Reads one Parquet column and writes its values according to their logical type.
+
+use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::{DataType, Int96};
+use parquet::errors::{ParquetError, Result};
+use parquet::schema::types::ColumnDescriptor;
+use serde_json::value::RawValue;
+
+/// Rows decoded at once. Few, because each value may pin its page in memory.
+const BATCH_ROWS: usize = 32;
+const UNIX_EPOCH_JULIAN_DAY: i64 = 2_440_588;
+
+/// A cursor over the entries of a column chunk.
+pub trait Column {
+    fn definition_level(&mut self) -> Result<i16>;
+    /// 0 at the start of a row and after the last one.
+    fn repetition_level(&self) -> i16;
+    fn skip_null(&mut self) -> Result<()>;
+    /// Writes the current value and advances.
+    fn write(&mut self, out: &mut JsonWriter) -> Result<()>;
+}
+
+#[derive(Clone, Copy)]
+enum Logical {
+    None,
+    Unsigned,
+    Decimal { scale: i64 },
+    Date,
+    Time { per_second: i64, is_utc: bool },
+    Timestamp { per_second: i64, is_utc: bool },
+    Interval,
+    String,
+    Json,
+    Uuid,
+    Float16,
+}
+
+impl Logical {
+    fn of(column: &ColumnDescriptor) -> Self {
+        use ConvertedType as Legacy;
+        let per_second = |unit: &TimeUnit| match unit {
+            TimeUnit::MILLIS => MILLIS,
+            TimeUnit::MICROS => MICROS,
+            TimeUnit::NANOS => NANOS,
+        };
+        match (column.logical_type_ref(), column.converted_type()) {
+            (Some(LogicalType::Time(time)), _) => {
+                Self::Time { per_second: per_second(&time.unit), is_utc: time.is_adjusted_to_u_t_c }
+            }
+            (Some(LogicalType::Timestamp(time)), _) => {
+                Self::Timestamp { per_second: per_second(&time.unit), is_utc: time.is_adjusted_to_u_t_c }
+            }
+            (Some(LogicalType::Uuid), _) => Self::Uuid,
+            (Some(LogicalType::Float16), _) => Self::Float16,
+            (_, Legacy::UINT_8 | Legacy::UINT_16 | Legacy::UINT_32 | Legacy::UINT_64) => Self::Unsigned,
+            (_, Legacy::DECIMAL) => Self::Decimal { scale: column.type_scale().into() },
+            (_, Legacy::DATE) => Self::Date,
+            (_, Legacy::TIME_MILLIS) => Self::Time { per_second: MILLIS, is_utc: true },
+            (_, Legacy::TIME_MICROS) => Self::Time { per_second: MICROS, is_utc: true },
+            (_, Legacy::TIMESTAMP_MILLIS) => Self::Timestamp { per_second: MILLIS, is_utc: true },
+            (_, Legacy::TIMESTAMP_MICROS) => Self::Timestamp { per_second: MICROS, is_utc: true },
+            (_, Legacy::INTERVAL) => Self::Interval,
+            (_, Legacy::UTF8 | Legacy::ENUM) => Self::String,
+            (_, Legacy::JSON) => Self::Json,
+            _ => Self::None,
+        }
+    }
+
+    fn write_int32(self, value: &i32, out: &mut JsonWriter) {
+        match self {
+            Self::Unsigned => out.value(value.cast_unsigned()),
+            Self::Date => out.date(*value),
+            _ => self.write_int64(&i64::from(*value), out),
+        }
+    }
+
+    fn write_int64(self, value: &i64, out: &mut JsonWriter) {
+        match self {
+            Self::Unsigned => out.value(value.cast_unsigned()),
+            Self::Decimal { scale } => out.decimal(&value.to_be_bytes(), scale),
+            Self::Time { per_second, is_utc } => out.time(*value, per_second, is_utc),
+            Self::Timestamp { per_second, is_utc } => out.timestamp(*value, per_second, is_utc),
+            _ => out.value(value),
+        }
+    }
+
+    /// The legacy timestamp of Spark and Hive: nanoseconds and a Julian day.
+    fn write_int96(self, value: &Int96, out: &mut JsonWriter) {
+        let [low, high, day] = [0, 1, 2].map(|word| i64::from(value.data()[word]));
+        out.timestamp_from_day(day - UNIX_EPOCH_JULIAN_DAY, high << 32 | low, NANOS, true);
+    }
+
+    fn write_bytes(self, bytes: &[u8], out: &mut JsonWriter) {
+        match (self, bytes) {
+            (Self::String, _) => match std::str::from_utf8(bytes) {
+                Ok(text) => out.value(text),
+                Err(_) => out.fail("Parquet string is not valid UTF-8"),
+            },
+            (Self::Json, _) => match serde_json::from_slice::<&RawValue>(bytes) {
+                Ok(json) => out.value(json),
+                Err(error) => out.fail(&format!("invalid JSON: {error}")),
+            },
+            (Self::Uuid, _) => match apache_avro::Uuid::from_slice(bytes) {
+                Ok(uuid) => out.raw(format_args!("\"{uuid}\"")),
+                Err(_) => out.fail("invalid UUID"),
+            },
+            (Self::Decimal { scale }, _) => out.decimal(bytes, scale),
+            (Self::Interval, _) => out.interval(bytes),
+            (Self::Float16, [low, high]) => out.float(half::f16::from_le_bytes([*low, *high]).to_f64()),
+            _ => out.binary(bytes),
+        }
+    }
+}
+
+/// Opens a column chunk after its first `skip` rows.
+pub fn open(reader: ColumnReader, column: &ColumnDescriptor, skip: usize) -> Result<Box<dyn Column>> {
+    use ColumnReader::*;
+    match reader {
+        BoolColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.value(value)),
+        Int32ColumnReader(reader) => typed(reader, column, skip, Logical::write_int32),
+        Int64ColumnReader(reader) => typed(reader, column, skip, Logical::write_int64),
+        Int96ColumnReader(reader) => typed(reader, column, skip, Logical::write_int96),
+        FloatColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.float(*value)),
+        DoubleColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.float(*value)),
+        ByteArrayColumnReader(reader) => {
+            typed(reader, column, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+        }
+        FixedLenByteArrayColumnReader(reader) => {
+            typed(reader, column, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+        }
+    }
+}
+
+fn typed<T: DataType>(
+    mut reader: ColumnReaderImpl<T>,
+    column: &ColumnDescriptor,
+    skip: usize,
+    write: fn(Logical, &T::T, &mut JsonWriter),
+) -> Result<Box<dyn Column>> {
+    reader.skip_records(skip)?;
+    Ok(Box::new(TypedColumn {
+        reader,
+        write,
+        logical: Logical::of(column),
+        max_definition: column.max_def_level(),
+        definitions: Vec::new(),
+        repetitions: Vec::new(),
+        values: Vec::new(),
+        entries: 0..0,
+        next_value: 0,
+    }))
+}
+
+struct TypedColumn<T: DataType> {
+    reader: ColumnReaderImpl<T>,
+    write: fn(Logical, &T::T, &mut JsonWriter),
+    logical: Logical,
+    max_definition: i16,
+    /// Levels of whole rows. Empty if the maximum level is 0.
+    definitions: Vec<i16>,
+    repetitions: Vec<i16>,
+    values: Vec<T::T>,
+    /// The unconsumed levels.
+    entries: std::ops::Range<usize>,
+    next_value: usize,
+}
+
+impl<T: DataType> TypedColumn<T> {
+    fn advance(&mut self, expects_value: bool) -> Result<()> {
+        if (self.definition_level()? == self.max_definition) != expects_value {
+            return Err(ParquetError::General("inconsistent definition levels".into()));
+        }
+        self.entries.start += 1;
+        Ok(())
+    }
+}
+
+fn truncated() -> ParquetError {
+    ParquetError::General("a column has fewer rows than its row group".into())
+}
+
+impl<T: DataType> Column for TypedColumn<T> {
+    fn definition_level(&mut self) -> Result<i16> {
+        if self.entries.is_empty() {
+            let Self { reader, definitions, repetitions, values, .. } = self;
+            definitions.clear();
+            repetitions.clear();
+            values.clear();
+            let (_, _, levels) = reader.read_records(BATCH_ROWS, Some(definitions), Some(repetitions), values)?;
+            if levels == 0 {
+                return Err(truncated());
+            }
+            (self.entries, self.next_value) = (0..levels, 0);
+        }
+        Ok(self.definitions.get(self.entries.start).copied().unwrap_or(0))
+    }
+
+    fn repetition_level(&self) -> i16 {
+        self.repetitions.get(self.entries.start).copied().unwrap_or(0)
+    }
+
+    fn skip_null(&mut self) -> Result<()> {
+        self.advance(false)
+    }
+
+    fn write(&mut self, out: &mut JsonWriter) -> Result<()> {
+        self.advance(true)?;
+        (self.write)(self.logical, self.values.get(self.next_value).ok_or_else(truncated)?, out);
+        self.next_value += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads the messages of a file or object in any format, starting at a position.
+//!
+//! A position is an offset in the decompressed text for CSV and JSON, and a row number for Parquet and Avro.
+
+use super::avro::AvroFile;
+use super::blob::Content;
+use super::json_writer::JsonWriter;
+use super::parquet::ParquetFile;
+use super::text_reader::TextReader;
+use super::{EXCERPT_BYTES, Fields, Layout, MAX_MESSAGE_BYTES, Malformed};
+use crate::pipelines::options::{Format, Options};
+use std::io;
+use std::ops::Range;
+use std::panic::{self, AssertUnwindSafe};
+
+/// Receives messages.
+pub trait Sink {
+    fn is_full(&self) -> bool;
+
+    /// Adds the message at `positions`, which is a dead letter if there is an `error`.
+    fn push(&mut self, positions: Range<i64>, bytes: &[u8], error: Option<Malformed>);
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// The sink is full.
+    More,
+    /// The file ends within a message, which its writer may still complete.
+    Incomplete,
+    Finished,
+}
+
+pub trait Reader {
+    /// Messages delivered before an error are valid.
+    fn read(&mut self, sink: &mut dyn Sink) -> io::Result<Progress>;
+
+    fn layout(&self) -> &Layout;
+
+    /// The position after the last message, if it is known in advance.
+    fn end(&self) -> Option<i64>;
+}
+
+/// Whether positions count rows instead of bytes.
+pub fn counts_rows(format: Format) -> bool {
+    matches!(format, Format::Parquet | Format::Avro)
+}
+
+/// `is_complete`: nothing will be appended, so the last line needs no terminator.
+pub fn open(
+    format: Format,
+    options: &Options,
+    fields: &Fields,
+    content: &Content,
+    position: i64,
+    is_complete: bool,
+) -> io::Result<Box<dyn Reader>> {
+    if !counts_rows(format) || content.blob.size() == 0 {
+        return Ok(Box::new(TextReader::open(format, options, fields, content, position.max(0) as u64, is_complete)?));
+    }
+    let layout = Layout::of_messages(format, options, fields).map_err(io::Error::other)?;
+    let is_wanted = |name: &str| layout.strict || !fields.whole.is_empty() || !fields.matches(name).is_empty();
+    let records = catch_panic(|| -> io::Result<Box<dyn Records>> {
+        Ok(match format {
+            Format::Parquet => Box::new(ParquetFile::open(content, is_wanted, position)?),
+            _ => Box::new(AvroFile::open(content, position)?),
+        })
+    })?;
+    Ok(Box::new(RecordReader { records, layout, position }))
+}
+
+/// A file of typed records.
+pub(super) trait Records {
+    /// Writes the next record as JSON. False at the end.
+    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool>;
+
+    fn count(&self) -> Option<i64>;
+}
+
+struct RecordReader {
+    records: Box<dyn Records>,
+    layout: Layout,
+    position: i64,
+}
+
+impl Reader for RecordReader {
+    fn read(&mut self, sink: &mut dyn Sink) -> io::Result<Progress> {
+        let mut out = JsonWriter::default();
+        while !sink.is_full() {
+            out.clear();
+            if !catch_panic(|| self.records.next(&mut out))? {
+                return Ok(Progress::Finished);
+            }
+            let length = if out.bytes.len() > MAX_MESSAGE_BYTES { EXCERPT_BYTES } else { out.bytes.len() };
+            sink.push(self.position..self.position + 1, &out.bytes[..length], out.error());
+            self.position += 1;
+        }
+        Ok(Progress::More)
+    }
+
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    fn end(&self) -> Option<i64> {
+        self.records.count()
+    }
+}
+
+/// The decoding libraries panic on some corrupt input, which must fail only that input. PostgreSQL's errors also
+/// unwind, but with other payloads, and pass through.
+pub(super) fn catch_panic<T>(decode: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    panic::catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|payload| {
+        match payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied()) {
+            Some(message) => Err(io::Error::other(format!("corrupt data: {message:.200}"))),
+            None => panic::resume_unwind(payload),
+        }
+    })
+}

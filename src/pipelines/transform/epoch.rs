@@ -1,0 +1,98 @@
+//! Numbers that count time since the Unix epoch or since midnight, as input for PostgreSQL's date and time types.
+
+const SECOND: i128 = 1_000_000;
+const DAY: i128 = 86_400 * SECOND;
+/// The years 1 to 9999, in microseconds. A time outside them means that the unit is wrong.
+pub const PLAUSIBLE: std::ops::Range<i128> = -719_162 * DAY..2_932_897 * DAY;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    Days,
+    Seconds,
+    Milliseconds,
+    Microseconds,
+    Nanoseconds,
+}
+
+impl Unit {
+    pub fn named(name: &str) -> Option<Self> {
+        match name.to_ascii_lowercase().as_str() {
+            "days" => Some(Self::Days),
+            "s" | "seconds" => Some(Self::Seconds),
+            "ms" | "milliseconds" => Some(Self::Milliseconds),
+            "us" | "microseconds" => Some(Self::Microseconds),
+            "ns" | "nanoseconds" => Some(Self::Nanoseconds),
+            _ => None,
+        }
+    }
+}
+
+/// An exact decimal number.
+#[derive(Clone, Copy)]
+pub struct Number {
+    digits: i128,
+    exponent: i32,
+}
+
+impl Number {
+    #[inline]
+    pub fn parse(text: &str) -> Option<Self> {
+        // Most values are ISO dates.
+        if matches!(text.as_bytes(), [_, _, _, b'0'..=b'9', b'-', ..]) {
+            return None;
+        }
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let fraction = &fraction[..fraction.len().min(18)];
+        let digits = [whole, fraction].concat().parse().ok()?;
+        Some(Self { digits, exponent: i32::from(exponent.parse::<i16>().ok()?) - fraction.len() as i32 })
+    }
+
+    /// Rounds down. `None` beyond 64 bits.
+    pub fn microseconds(self, unit: Unit) -> Option<i128> {
+        let (factor, shift) = match unit {
+            Unit::Days => (86_400, 6),
+            Unit::Seconds => (1, 6),
+            Unit::Milliseconds => (1, 3),
+            Unit::Microseconds => (1, 0),
+            Unit::Nanoseconds => (1, -3),
+        };
+        let (digits, exponent) = (self.digits.checked_mul(factor)?, self.exponent + shift);
+        let power = 10_i128.checked_pow(exponent.unsigned_abs())?;
+        let result = if exponent < 0 { digits.div_euclid(power) } else { digits.checked_mul(power)? };
+        i64::try_from(result).is_ok().then_some(result)
+    }
+}
+
+/// A time in UTC, which `timestamp` and `date` accept too.
+pub fn timestamp(microseconds: i128) -> String {
+    let (date, era) = civil_date(microseconds);
+    format!("{date} {}+00{era}", time(microseconds.rem_euclid(DAY)))
+}
+
+pub fn date(microseconds: i128) -> String {
+    let (date, era) = civil_date(microseconds);
+    date + era
+}
+
+/// A time of day or an interval.
+pub fn time(microseconds: i128) -> String {
+    let sign = if microseconds < 0 { "-" } else { "" };
+    let (seconds, fraction) = ((microseconds.abs() / SECOND) as u64, (microseconds.abs() % SECOND) as u32);
+    format!("{sign}{:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// The proleptic Gregorian date and its era suffix, counted in 400-year cycles that start on March 1.
+fn civil_date(microseconds: i128) -> (String, &'static str) {
+    let days = microseconds.div_euclid(DAY) as i64 + 719_468;
+    let (cycle, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let (day, year) = (day - (153 * month + 2) / 5 + 1, cycle * 400 + year + month / 10);
+    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
+    (format!("{year:04}-{:02}-{day:02}", (month + 2) % 12 + 1), era)
+}

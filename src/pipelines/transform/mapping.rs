@@ -1,0 +1,237 @@
+//! Binds the options to the target's columns: which fields to extract from a message, and how each column gets its value.
+
+use super::coercion::Coercion;
+use super::config::{Config, Rule};
+use crate::pg::columns::Type;
+use crate::pg::error::OrochiError;
+use crate::pg::row_feed::Expression;
+use crate::pg::{catalog, subtransaction};
+use crate::pipelines::format::{Field, Fields, Kind, Selector};
+use crate::pipelines::write::Target;
+use pgrx::pg_sys;
+use std::rc::Rc;
+
+#[derive(Clone, Copy)]
+pub enum Metadata {
+    Source,
+    Partition,
+    Offset,
+    Timestamp,
+    Key,
+    KeyBytes,
+    Op,
+    Envelope,
+}
+
+const METADATA: [(&str, Metadata, pg_sys::Oid); 8] = [
+    ("_source", Metadata::Source, pg_sys::TEXTOID),
+    ("_partition", Metadata::Partition, pg_sys::INT4OID),
+    ("_offset", Metadata::Offset, pg_sys::INT8OID),
+    ("_timestamp", Metadata::Timestamp, pg_sys::TIMESTAMPTZOID),
+    ("_key", Metadata::Key, pg_sys::TEXTOID),
+    ("_key_bytes", Metadata::KeyBytes, pg_sys::BYTEAOID),
+    ("_op", Metadata::Op, pg_sys::TEXTOID),
+    ("_envelope", Metadata::Envelope, pg_sys::JSONBOID),
+];
+/// Variables are numbered in this order: metadata, `_message`, columns, declared fields.
+const MESSAGE: usize = METADATA.len();
+const FIRST_COLUMN: usize = MESSAGE + 1;
+
+/// A named input of the mapping.
+pub struct Variable {
+    name: String,
+    /// What errors call it.
+    pub label: String,
+    pub kind: Type,
+    pub coercion: Coercion,
+    pub metadata: Option<Metadata>,
+    selector: Selector,
+    /// Its index in the parser's fields, if it is extracted from the message.
+    pub slot: Option<usize>,
+}
+
+pub struct Formula {
+    /// What errors call it.
+    pub label: String,
+    pub expression: Expression,
+}
+
+pub enum Assignment {
+    Variable(usize),
+    Formula(Formula),
+    Default,
+}
+
+/// Valid within one transaction.
+pub struct Mapping<'a> {
+    pub config: &'a Config,
+    pub target: &'a Target,
+    pub variables: Vec<Variable>,
+    /// One for each column of the target.
+    pub assignments: Vec<Assignment>,
+    pub filter: Option<Formula>,
+    pub delete_when: Option<Formula>,
+    /// The extracted variables that the key depends on.
+    pub key_variables: Vec<usize>,
+    pub fields: Rc<Fields>,
+}
+
+impl<'a> Mapping<'a> {
+    /// Raises an error if the options do not fit the target. May run functions in expressions, as the current user.
+    pub fn new(config: &'a Config, target: &'a Target, knows_dates: bool) -> Self {
+        config.mapping.keys().for_each(|name| _ = target.column(name, "mapping"));
+        let mut variables = variables(config, target);
+        let formula = |label: String, text: &str, result, own: Option<usize>| {
+            // A computed column is visible only to its own expression, where the name means the field.
+            let is_hidden = |index: usize| {
+                let Some(column) = index.checked_sub(FIRST_COLUMN).and_then(|column| target.columns.get(column)) else {
+                    return false;
+                };
+                let is_computed = matches!(config.mapping.get(&column.name), Some(Rule::Sql(_)));
+                is_computed && own != Some(index) && !config.fields.contains_key(&column.name)
+            };
+            let name = |index: usize| if is_hidden(index) { "" } else { variables[index].name.as_str() };
+            let scope: Vec<_> =
+                variables.iter().enumerate().map(|(index, variable)| (name(index), variable.kind)).collect();
+            let hint =
+                "Expressions can use metadata, columns that are not computed, and the names in option \"fields\".";
+            let expression =
+                checked(&format!("expression for {label}"), hint, || Expression::compile(text, &scope, result));
+            Formula { label, expression }
+        };
+        let assignments: Vec<_> = (FIRST_COLUMN..)
+            .zip(&target.columns)
+            .map(|(own, column)| match config.mapping.get(&column.name) {
+                Some(Rule::Sql(text)) => {
+                    Assignment::Formula(formula(format!("column \"{}\"", column.name), text, column.kind, Some(own)))
+                }
+                Some(Rule::Default) => Assignment::Default,
+                Some(Rule::Path(_)) | None => Assignment::Variable(own),
+            })
+            .collect();
+        let [filter, delete_when] =
+            [("filter", &config.filter), ("delete_when", &config.delete_when)].map(|(option, text)| {
+                Some(formula(format!("option \"{option}\""), text.as_ref()?, Type::of(pg_sys::BOOLOID), None))
+            });
+
+        let mut is_used = vec![false; variables.len()];
+        let conditions = filter.iter().chain(&delete_when).flat_map(|formula| &formula.expression.variables);
+        assignments.iter().flat_map(Assignment::variables).chain(conditions).for_each(|index| is_used[*index] = true);
+        let mut fields = Vec::new();
+        for (variable, is_used) in variables.iter_mut().zip(is_used).skip(MESSAGE) {
+            if is_used || config.fields.contains_key(&variable.name) {
+                variable.slot = Some(fields.len());
+                fields.push(Field {
+                    name: variable.name.clone(),
+                    selector: variable.selector.clone(),
+                    kind: field_kind(variable.kind),
+                });
+            }
+        }
+        for name in config.epochs.keys() {
+            if !variables
+                .iter()
+                .any(|variable| variable.name == *name && variable.slot.is_some() && variable.coercion.is_temporal())
+            {
+                invalid(
+                    format!("\"{name}\" in option \"epoch\" is not a date or time field"),
+                    "Name a column or a declared field of type timestamptz, timestamp, date, time or interval.",
+                );
+            }
+        }
+        let is_in_key =
+            |index: &usize| target.key.iter().any(|column| assignments[*column].variables().contains(index));
+        let key_variables = (MESSAGE..variables.len()).filter(is_in_key).collect();
+        let fields = Rc::new(Fields::new(fields, knows_dates));
+        Self { config, target, variables, assignments, filter, delete_when, key_variables, fields }
+    }
+
+    pub fn formulas(&self) -> impl Iterator<Item = &Formula> {
+        let computed = self.assignments.iter().filter_map(|assignment| match assignment {
+            Assignment::Formula(formula) => Some(formula),
+            _ => None,
+        });
+        computed.chain(&self.filter).chain(&self.delete_when)
+    }
+}
+
+impl Variable {
+    pub fn is_whole_message(&self) -> bool {
+        matches!(&self.selector, Selector::Path(path) if path.is_empty())
+    }
+}
+
+impl Assignment {
+    pub fn variables(&self) -> &[usize] {
+        match self {
+            Self::Variable(index) => std::slice::from_ref(index),
+            Self::Formula(formula) => &formula.expression.variables,
+            Self::Default => &[],
+        }
+    }
+}
+
+fn variables(config: &Config, target: &Target) -> Vec<Variable> {
+    let variable = |noun: &str, name: &str, kind, path: Option<&Vec<String>>| Variable {
+        name: name.into(),
+        label: format!("{noun} \"{name}\""),
+        kind,
+        coercion: Coercion::new(name, kind, config),
+        metadata: None,
+        selector: path.cloned().map_or(Selector::Name, Selector::Path),
+        slot: None,
+    };
+    let mut all = Vec::from(METADATA.map(|(name, metadata, oid)| Variable {
+        metadata: Some(metadata),
+        ..variable("metadata", name, Type::of(oid), None)
+    }));
+    all.push(variable("metadata", "_message", Type::of(pg_sys::JSONBOID), Some(&Vec::new())));
+    for column in &target.columns {
+        let path = if let Some(Rule::Path(path)) = config.mapping.get(&column.name) { Some(path) } else { None };
+        all.push(variable("column", &column.name, column.kind.base(), path));
+    }
+    for (name, field) in &config.fields {
+        let kind = checked(&format!("type for field \"{name}\""), "Use a type that a column can have.", || {
+            Type::named(&field.type_name)
+        });
+        let declared = variable("field", name, kind, field.path.as_ref());
+        match all.iter().position(|variable| variable.name == *name) {
+            None => all.push(declared),
+            Some(index @ FIRST_COLUMN..) if matches!(config.mapping.get(name), Some(Rule::Sql(_) | Rule::Default)) => {
+                all[index] = declared
+            }
+            Some(_) => invalid(
+                format!("field \"{name}\" conflicts with a column or metadata name"),
+                "Give the field another name and a path, or map the column to an expression.",
+            ),
+        }
+    }
+    all
+}
+
+fn field_kind(kind: Type) -> Kind {
+    let base = kind.base();
+    match base.category() {
+        _ if matches!(base.oid, pg_sys::JSONOID | pg_sys::JSONBOID) => Kind::Json,
+        _ if catalog::element_type(base.oid) != pg_sys::InvalidOid => Kind::Array,
+        _ if matches!(base.oid, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID) => Kind::Integer,
+        pg_sys::TYPCATEGORY_NUMERIC => Kind::Number,
+        pg_sys::TYPCATEGORY_DATETIME => Kind::Date,
+        pg_sys::TYPCATEGORY_TIMESPAN | pg_sys::TYPCATEGORY_BOOLEAN => Kind::NeverEmpty,
+        _ => Kind::Plain,
+    }
+}
+
+/// Runs `parse`, and adds to its error which part of the options it is about.
+fn checked<T>(subject: &str, hint: &'static str, parse: impl FnOnce() -> T) -> T {
+    subtransaction::attempt(parse).unwrap_or_else(|failure| {
+        let what = format!("invalid {subject}: {}", failure.message);
+        let detail =
+            failure.detail.unwrap_or_else(|| "Names are resolved with the search path of the pipeline's owner.".into());
+        OrochiError::NotDone { what, sqlstate: failure.sqlstate, detail, hint: Some(hint) }.raise()
+    })
+}
+
+fn invalid(what: String, hint: &str) -> ! {
+    OrochiError::InvalidOption { what, hint: hint.into() }.raise()
+}
