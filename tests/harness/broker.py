@@ -1,5 +1,6 @@
 """A Kafka broker of a test's own, on loopback. Its program and its client come from PyPI; `scripts/setup tests` puts them into .build/python."""
 
+import ctypes
 import os
 import shutil
 import subprocess
@@ -70,9 +71,9 @@ class Broker:
         for done in admin.delete_topics([name]).values():
             done.result(30)
 
-    def produce(self, topic, messages, partition=None):
+    def produce(self, topic, messages, partition=None, **config):
         """Sends messages, each a value or a (key, value) tuple, and returns when the broker has them."""
-        producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0})
+        producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0, **config})
         options = {} if partition is None else {"partition": partition}
         for message in messages:
             key, value = message if isinstance(message, tuple) else (None, message)
@@ -103,3 +104,26 @@ class Broker:
         """Ends it and removes every trace."""
         self.stop()
         shutil.rmtree(self.root, ignore_errors=True)
+
+
+class MockCluster:
+    """librdkafka's mock broker, in this process and on loopback. It has topic IDs and leader epochs, and can inject errors."""
+
+    produce = Broker.produce
+
+    def __init__(self):
+        self.kafka = client()
+        self._library = library = ctypes.CDLL(str(next((_PACKAGES / "confluent_kafka.libs").glob("librdkafka*"))))
+        library.rd_kafka_new.restype = library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
+        library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
+        self._owner = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))
+        self._cluster = ctypes.c_void_p(library.rd_kafka_mock_cluster_new(self._owner, 1))
+        self.address = self.call("cluster_bootstraps").decode()
+
+    def call(self, name, *arguments):
+        """Calls rd_kafka_mock_NAME."""
+        return getattr(self._library, f"rd_kafka_mock_{name}")(self._cluster, *arguments)
+
+    def destroy(self):
+        self.call("cluster_destroy")
+        self._library.rd_kafka_destroy(self._owner)

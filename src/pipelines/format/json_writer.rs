@@ -140,6 +140,12 @@ impl JsonWriter {
         self.raw(format_args!("\"{date}T{time}{}\"", date.era()));
     }
 
+    /// A length of time, as an interval.
+    pub fn duration(&mut self, ticks: i64, per_second: i64) {
+        let sign = if ticks < 0 { "-" } else { "" };
+        self.raw(format_args!("\"{sign}{}\"", Time { ticks: ticks.saturating_abs(), per_second, is_utc: false }));
+    }
+
     /// Months, days and milliseconds as little-endian integers, as in both Parquet and Avro.
     pub fn interval(&mut self, bytes: &[u8]) {
         let ([months, days, millis], []) = bytes.as_chunks::<4>() else { return self.fail("invalid interval") };

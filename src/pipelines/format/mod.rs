@@ -16,6 +16,7 @@ mod layout;
 mod locale;
 mod parquet;
 mod parquet_limits;
+mod parquet_pages;
 mod parquet_values;
 mod parser;
 pub mod reader;

@@ -5,9 +5,11 @@
 use super::blob::Content;
 use super::json_writer::JsonWriter;
 use super::parquet_limits::CheckedFile;
-use super::parquet_values::{self, Column};
+use super::parquet_pages::CheckedPages;
+use super::parquet_values::{self, Column, Logical};
 use super::reader::Records;
 use parquet::basic::{ConvertedType, Repetition};
+use parquet::column::reader::get_column_reader;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::schema::types::Type;
@@ -116,8 +118,8 @@ fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut JsonWriter) ->
 pub struct ParquetFile {
     file: SerializedFileReader<CheckedFile>,
     fields: Vec<Node>,
-    /// The file's index of each column that is read.
-    projection: Vec<usize>,
+    /// The file's index and the type of each column that is read.
+    projection: Vec<(usize, Logical)>,
     columns: Vec<Box<dyn Column>>,
     next_group: usize,
     rows_left_in_group: i64,
@@ -129,8 +131,9 @@ impl ParquetFile {
     pub fn open(content: &Content, is_wanted: impl Fn(&str) -> bool, first_row: i64) -> io::Result<Self> {
         let file = SerializedFileReader::new(CheckedFile::new(content.blob.clone())?)?;
         let schema = file.metadata().file_metadata().schema_descr();
+        let types = Logical::of_columns(file.metadata().file_metadata());
         let projection =
-            (0..schema.num_columns()).filter(|leaf| is_wanted(schema.get_column_root(*leaf).name())).collect();
+            types.into_iter().enumerate().filter(|(leaf, _)| is_wanted(schema.get_column_root(*leaf).name())).collect();
         let mut fields: Vec<Node> = Vec::new();
         for field in schema.root_schema().get_fields().iter().filter(|field| is_wanted(field.name())) {
             fields.push(Node::new(
@@ -158,9 +161,11 @@ impl ParquetFile {
         self.rows_to_skip -= skipped;
         self.rows_left_in_group = rows - skipped;
         self.columns.clear();
-        for leaf in self.projection.iter().filter(|_| skipped < rows) {
-            let descriptor = group.metadata().column(*leaf).column_descr();
-            self.columns.push(parquet_values::open(group.get_column_reader(*leaf)?, descriptor, skipped as usize)?);
+        for (leaf, logical) in self.projection.iter().filter(|_| skipped < rows) {
+            let column = group.metadata().column(*leaf).column_descr_ptr();
+            let pages = CheckedPages { pages: group.get_column_page_reader(*leaf)?, column: column.clone() };
+            let reader = get_column_reader(column.clone(), Box::new(pages));
+            self.columns.push(parquet_values::open(reader, &column, *logical, skipped as usize)?);
         }
         Ok(())
     }

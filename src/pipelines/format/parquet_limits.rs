@@ -5,6 +5,7 @@
 
 use super::MAX_NESTING;
 use super::blob::{Blob, Cursor};
+use parquet::errors::Result;
 use parquet::file::reader::{ChunkReader, Length};
 use std::io::{self, BufReader, Read};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const DATA_VALUES: &[i64] = &[5, 1];
 const DICTIONARY_VALUES: &[i64] = &[7, 1];
 const DATA_V2_VALUES: &[i64] = &[8, 1];
 
-fn require(condition: bool, problem: &str) -> io::Result<()> {
+pub fn require(condition: bool, problem: &str) -> io::Result<()> {
     if condition { Ok(()) } else { Err(io::Error::other(problem)) }
 }
 
@@ -88,7 +89,7 @@ impl ChunkReader for CheckedFile {
     type T = BufReader<Cursor>;
 
     /// The crate calls this for the trailer and for each page header.
-    fn get_read(&self, start: u64) -> parquet::errors::Result<Self::T> {
+    fn get_read(&self, start: u64) -> Result<Self::T> {
         if start + TRAILER_BYTES != self.len() {
             require(start < self.footer_start, "Parquet page offset is out of range")?;
             self.check_page_header(start)?;
@@ -96,7 +97,7 @@ impl ChunkReader for CheckedFile {
         Ok(self.reader(start))
     }
 
-    fn get_bytes(&self, start: u64, length: usize) -> parquet::errors::Result<bytes::Bytes> {
+    fn get_bytes(&self, start: u64, length: usize) -> Result<bytes::Bytes> {
         require(length as u64 <= self.len().saturating_sub(start), "Parquet page offset is out of range")?;
         Ok(self.blob.read_range(start, length)?.into())
     }
@@ -157,7 +158,7 @@ fn byte(input: &mut dyn Read) -> io::Result<u8> {
     require(input.read(&mut byte)? == 1, CORRUPT).map(|()| byte[0])
 }
 
-fn varint(input: &mut dyn Read) -> io::Result<u64> {
+pub fn varint(input: &mut dyn Read) -> io::Result<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let byte = byte(input)?;
@@ -169,6 +170,6 @@ fn varint(input: &mut dyn Read) -> io::Result<u64> {
     Err(io::Error::other(CORRUPT))
 }
 
-fn zigzag(input: &mut dyn Read) -> io::Result<i64> {
+pub fn zigzag(input: &mut dyn Read) -> io::Result<i64> {
     varint(input).map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
 }

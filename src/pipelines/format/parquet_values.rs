@@ -5,6 +5,7 @@ use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::{DataType, Int96};
 use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::FileMetaData;
 use parquet::schema::types::ColumnDescriptor;
 use serde_json::value::RawValue;
 
@@ -23,7 +24,7 @@ pub trait Column {
 }
 
 #[derive(Clone, Copy)]
-enum Logical {
+pub enum Logical {
     None,
     Unsigned,
     Decimal { scale: i64 },
@@ -31,6 +32,7 @@ enum Logical {
     Time { per_second: i64, is_utc: bool },
     Timestamp { per_second: i64, is_utc: bool },
     Interval,
+    Duration { per_second: i64 },
     String,
     Json,
     Uuid,
@@ -38,6 +40,30 @@ enum Logical {
 }
 
 impl Logical {
+    /// The type of each column. Parquet has no durations, so pandas stores integers and notes their unit in its metadata.
+    pub fn of_columns(file: &FileMetaData) -> Vec<Self> {
+        let pandas = file.key_value_metadata().into_iter().flatten().find(|entry| entry.key == "pandas");
+        let pandas: serde_json::Value =
+            pandas.and_then(|entry| serde_json::from_str(entry.value.as_deref()?).ok()).unwrap_or_default();
+        let mut durations = std::collections::HashMap::new();
+        for column in pandas["columns"].as_array().into_iter().flatten() {
+            let mut parts = column["numpy_type"].as_str().unwrap_or_default().split(['[', ']']);
+            let per_second = match (matches!(parts.next(), Some("timedelta64" | "duration")), parts.next()) {
+                (true, Some("s")) => 1,
+                (true, Some("ms")) => MILLIS,
+                (true, Some("us")) => MICROS,
+                (true, Some("ns")) => NANOS,
+                _ => continue,
+            };
+            durations.insert(column["field_name"].as_str().unwrap_or_default(), per_second);
+        }
+        let of = |column: &ColumnDescriptor| match (Self::of(column), durations.get(column.path().string().as_str())) {
+            (Self::Time { per_second, .. }, Some(_)) | (Self::None, Some(&per_second)) => Self::Duration { per_second },
+            (logical, _) => logical,
+        };
+        file.schema_descr().columns().iter().map(|column| of(column)).collect()
+    }
+
     fn of(column: &ColumnDescriptor) -> Self {
         use ConvertedType as Legacy;
         let per_second = |unit: &TimeUnit| match unit {
@@ -82,6 +108,7 @@ impl Logical {
             Self::Decimal { scale } => out.decimal(&value.to_be_bytes(), scale),
             Self::Time { per_second, is_utc } => out.time(*value, per_second, is_utc),
             Self::Timestamp { per_second, is_utc } => out.timestamp(*value, per_second, is_utc),
+            Self::Duration { per_second } => out.duration(*value, per_second),
             _ => out.value(value),
         }
     }
@@ -115,20 +142,20 @@ impl Logical {
 }
 
 /// Opens a column chunk after its first `skip` rows.
-pub fn open(reader: ColumnReader, column: &ColumnDescriptor, skip: usize) -> Result<Box<dyn Column>> {
+pub fn open(reader: ColumnReader, column: &ColumnDescriptor, logical: Logical, skip: usize) -> Result<Box<dyn Column>> {
     use ColumnReader::*;
     match reader {
-        BoolColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.value(value)),
-        Int32ColumnReader(reader) => typed(reader, column, skip, Logical::write_int32),
-        Int64ColumnReader(reader) => typed(reader, column, skip, Logical::write_int64),
-        Int96ColumnReader(reader) => typed(reader, column, skip, Logical::write_int96),
-        FloatColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.float(*value)),
-        DoubleColumnReader(reader) => typed(reader, column, skip, |_, value, out| out.float(*value)),
+        BoolColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.value(value)),
+        Int32ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int32),
+        Int64ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int64),
+        Int96ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int96),
+        FloatColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.float(*value)),
+        DoubleColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.float(*value)),
         ByteArrayColumnReader(reader) => {
-            typed(reader, column, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+            typed(reader, column, logical, skip, |logical, value, out| logical.write_bytes(value.data(), out))
         }
         FixedLenByteArrayColumnReader(reader) => {
-            typed(reader, column, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+            typed(reader, column, logical, skip, |logical, value, out| logical.write_bytes(value.data(), out))
         }
     }
 }
@@ -136,6 +163,7 @@ pub fn open(reader: ColumnReader, column: &ColumnDescriptor, skip: usize) -> Res
 fn typed<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
     column: &ColumnDescriptor,
+    logical: Logical,
     skip: usize,
     write: fn(Logical, &T::T, &mut JsonWriter),
 ) -> Result<Box<dyn Column>> {
@@ -143,7 +171,7 @@ fn typed<T: DataType>(
     Ok(Box::new(TypedColumn {
         reader,
         write,
-        logical: Logical::of(column),
+        logical,
         max_definition: column.max_def_level(),
         definitions: Vec::new(),
         repetitions: Vec::new(),
