@@ -57,15 +57,13 @@ impl TextReader {
         for length in HEAD_BYTES {
             head = content.read_range(0, length)?;
             let at_end = is_complete && head.len() as u64 >= size;
-            if let Some((layout, body)) =
-                Layout::detect(format, options, fields, &head, at_end).map_err(io::Error::other)?
-            {
+            if let Some((layout, body)) = Layout::detect(format, options, fields, &head, at_end).map_err(unfit)? {
                 reader.start(content, layout, body as u64)?;
                 return Ok(reader);
             }
         }
         if is_complete || head.len() >= HEAD_BYTES[1] || memchr::memchr_iter(b'\n', &head).count() > 1 {
-            return Err(io::Error::other(missing_header(&head)));
+            return Err(unfit(missing_header(&head)));
         }
         Ok(Self { outcome: Some(Progress::Incomplete), ..reader })
     }
@@ -195,6 +193,11 @@ impl Reader for TextReader {
     fn end(&self) -> Option<i64> {
         Some(self.size as i64)
     }
+}
+
+/// An error that appending to the file would not fix.
+fn unfit(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, message)
 }
 
 /// Whether the short remainder of a file is whitespace in any encoding.

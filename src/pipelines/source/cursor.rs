@@ -73,6 +73,7 @@ struct Appender<'a> {
 
 impl Sink for Appender<'_> {
     fn is_full(&self) -> bool {
+        pgrx::check_for_interrupts!();
         self.batch.is_full()
     }
 

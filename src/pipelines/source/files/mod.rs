@@ -50,6 +50,8 @@ pub struct Files {
     next_scan: Instant,
     queue: VecDeque<Entry>,
     current: Option<Reading>,
+    /// Still set at the next poll if a cancel request has interrupted reading.
+    is_reading: bool,
     /// What the last batch has read.
     delivered: Vec<Delivered>,
     seen: HashMap<String, (Stat, Retry)>,
@@ -70,6 +72,7 @@ impl Files {
             next_scan: Instant::now(),
             queue: VecDeque::new(),
             current: None,
+            is_reading: false,
             delivered: Vec::new(),
             seen: HashMap::new(),
             outside: None,
@@ -228,7 +231,8 @@ impl Files {
         if is_gone || error.raw_os_error().is_some() {
             self.seen.remove(name);
         }
-        if self.seen.get(name).is_some_and(|(stat, _)| stat.idle_time() < SETTLE_TIME) {
+        let is_unfit = error.kind() == io::ErrorKind::InvalidInput;
+        if !is_unfit && self.seen.get(name).is_some_and(|(stat, _)| stat.idle_time() < SETTLE_TIME) {
             // A compressed or Parquet file is invalid until its writer is done.
             self.set_retry(name, Retry::WhenSettled);
         } else if !is_gone {
@@ -239,6 +243,10 @@ impl Files {
 
 impl Source for Files {
     fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble> {
+        if std::mem::take(&mut self.is_reading) {
+            self.seen.clear();
+            self.queue.clear();
+        }
         let mut updates = self.settle(checkpoints);
         if self.current.as_ref().is_some_and(Reading::is_stale) {
             self.abandon_current();
@@ -255,6 +263,7 @@ impl Source for Files {
             return Ok(Found::Checkpoints(updates));
         }
         let (mut batch, started) = (Batch::default(), Instant::now());
+        self.is_reading = true;
         while !batch.is_full() && self.delivered.len() < MAX_FILES_PER_BATCH && started.elapsed() < MAX_BATCH_TIME {
             if self.current.is_none() {
                 let Some(entry) = self.queue.pop_front() else { break };
@@ -264,6 +273,7 @@ impl Source for Files {
                 self.read(reading, &mut batch);
             }
         }
+        self.is_reading = false;
         Ok(match (batch.is_empty(), self.queue.is_empty()) {
             (false, _) => Found::Batch(batch),
             (true, false) => Found::Checkpoints(updates),

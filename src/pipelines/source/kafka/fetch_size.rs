@@ -17,6 +17,7 @@ const MIN_SAMPLE_BYTES: u64 = 256 << 10;
 /// Cumulative counters from librdkafka's statistics.
 #[derive(Default, Deserialize)]
 struct Counters {
+    rx: u64,
     rx_bytes: u64,
     rxmsgs: u64,
     rxmsg_bytes: u64,
@@ -25,12 +26,14 @@ struct Counters {
 pub struct FetchSize {
     pub current: u64,
     affordable: u64,
+    /// The mean size of responses, which large record batches push above `current`.
+    actual: u64,
     last: Counters,
 }
 
 impl Default for FetchSize {
     fn default() -> Self {
-        Self { current: MIN_BYTES, affordable: MIN_BYTES, last: Counters::default() }
+        Self { current: MIN_BYTES, affordable: MIN_BYTES, actual: 0, last: Counters::default() }
     }
 }
 
@@ -41,6 +44,7 @@ impl FetchSize {
         let expanded = memory(&now).saturating_sub(memory(&self.last));
         if expanded >= MIN_SAMPLE_BYTES {
             let received = now.rx_bytes.saturating_sub(self.last.rx_bytes);
+            self.actual = received / now.rx.saturating_sub(self.last.rx).max(1);
             self.affordable = (received.saturating_mul(BUDGET_BYTES) / expanded).clamp(MIN_BYTES, MAX_BYTES);
         }
         // Idle fetches must not count as incompressible data.
@@ -51,7 +55,8 @@ impl FetchSize {
 
     /// Changes the size if that is worth a new client.
     pub fn adapt(&mut self, is_starved: bool) -> bool {
-        let changes = self.affordable * 4 < self.current || is_starved && self.affordable > self.current * 4;
+        let changes =
+            self.affordable * 4 < self.current || is_starved && self.affordable > self.current.max(self.actual) * 4;
         if changes {
             (self.current, self.last) = (self.affordable, Counters::default());
         }

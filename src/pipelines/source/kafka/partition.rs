@@ -190,7 +190,7 @@ impl Partition {
             },
             (None, State::Reading) if self.reached > position => {
                 self.position = Some(self.reached);
-                return Ok(Some(Mark { topic_id, ..mark }.at(self.reached)));
+                return Ok(Some(Mark { topic_id, loaded_epoch: None, ..mark }.at(self.reached)));
             }
             _ => return Ok(None),
         };
@@ -256,7 +256,7 @@ impl Partition {
             _ if !self.is_reading() => {}
             PartitionEOF => {
                 self.resolve(offset);
-                (self.reached, self.trouble) = (offset, None);
+                (self.reached, self.trouble, self.mark.loaded_epoch) = (offset, None, None);
             }
             AutoOffsetReset | OffsetOutOfRange | LogTruncation => self.state = State::OutOfRange,
             // librdkafka continues after a corrupt record batch, which would lose its messages.
