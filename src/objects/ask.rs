@@ -51,7 +51,6 @@ impl Objects {
     }
 
     /// The same, but fails with [`Fault::Replaced`] unless the object has this ETag.
-    #[allow(dead_code, reason = "for pipelines")]
     pub fn get_if_match(&self, key: &str, range: Option<Range<u64>>, etag: &str) -> Result<Vec<u8>, Fault> {
         self.download(key, range, Some(etag.to_owned()).filter(|etag| !etag.is_empty()))
     }

@@ -96,7 +96,7 @@ impl Preview<'_> {
                     deadline = Instant::now() + NEXT_TIMEOUT;
                 }
                 Ok(Found::Nothing) | Err(Trouble { waiting: true, .. }) if may_wait => {
-                    _ = server::process::wait(RETRY_INTERVAL)
+                    server::process::wait(RETRY_INTERVAL)
                 }
                 other => match other.err().or_else(|| source.trouble()) {
                     Some(trouble) if self.lines.is_empty() => return Err(trouble),

@@ -73,7 +73,7 @@ fn decode_deltas(input: &mut &[u8], limit: u32, mut each: impl FnMut(i64)) -> io
         return Ok(());
     }
     let (block, miniblocks, count, mut value) = (varint(input)?, varint(input)?, varint(input)?, zigzag(input)?);
-    require(count <= limit.into() && (1..=block).contains(&miniblocks) && block <= u32::MAX.into(), CORRUPT)?;
+    require(count <= u64::from(limit) && (1..=block).contains(&miniblocks) && block <= u64::from(u32::MAX), CORRUPT)?;
     let Some(mut left) = count.checked_sub(1) else { return Ok(()) };
     each(value);
     let per_miniblock = block / miniblocks;
