@@ -10,6 +10,7 @@ mod bits;
 mod casts;
 mod distance;
 mod element;
+pub mod exact;
 mod functions;
 mod hnsw;
 mod indexed;

@@ -60,25 +60,8 @@ impl Decoder {
         max_raw: usize,
         recycled: Vector,
     ) -> Result<Vector> {
-        if bytes.len() != entry.stored_len as usize {
-            return Err(EncodingError::truncated(WHAT, entry.stored_len as usize, bytes.len()));
-        }
-        if checksum(bytes) != entry.checksum {
-            return Err(EncodingError::Checksum { what: WHAT });
-        }
-        let raw_len = entry.raw_len as usize;
-        if raw_len > max_raw {
-            return Err(EncodingError::TooLarge { what: WHAT, len: raw_len as u64, limit: max_raw as u64 });
-        }
-        let mut vector = recycled;
-        vector.physical = column.physical;
-        vector.rows = usize::from(entry.rows);
-        vector.null_count = usize::from(entry.null_count);
-        vector.base = 0;
-        vector.starts.clear();
-        vector.codes.clear();
-        vector.entries.clear();
-        vector.compressed = false;
+        verify(entry, bytes, max_raw)?;
+        let mut vector = reset(recycled, column, entry);
         let mut payload = std::mem::take(&mut self.payload);
         let result = self.fill(&mut vector, entry, bytes, max_raw, &mut payload);
         self.payload = payload;
@@ -94,18 +77,13 @@ impl Decoder {
         buffer: &mut AlignedBuf,
     ) -> Result<()> {
         let raw_len = entry.raw_len as usize;
-        vector.nulls.clear();
-        if entry.encoding != Encoding::Decimal || vector.null_count == vector.rows {
-            vector.decimals = None;
-        }
         if vector.null_count == vector.rows {
             return if raw_len == 0 { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "its NULLs have bytes")) };
         }
         let bitmap = bitmap_len(vector.rows, vector.null_count);
         if entry.encoding.is_plain() {
             decompress(entry.compression, bytes, vector.data.prepare(raw_len)?)?;
-            take_nulls(&mut vector.nulls, vector.data.as_slice(), bitmap, vector.rows, vector.null_count)?;
-            return plain(vector, bitmap);
+            return plain(vector);
         }
         let payload = if entry.compression == Method::None {
             bytes
@@ -232,6 +210,47 @@ impl Decoder {
     }
 }
 
+fn verify(entry: &VectorEntry, bytes: &[u8], max_raw: usize) -> Result<()> {
+    if bytes.len() != entry.stored_len as usize {
+        return Err(EncodingError::truncated(WHAT, entry.stored_len as usize, bytes.len()));
+    }
+    if checksum(bytes) != entry.checksum {
+        return Err(EncodingError::Checksum { what: WHAT });
+    }
+    if entry.raw_len as usize > max_raw {
+        return Err(EncodingError::TooLarge { what: WHAT, len: entry.raw_len.into(), limit: max_raw as u64 });
+    }
+    Ok(())
+}
+
+fn reset(mut vector: Vector, column: &ColumnType, entry: &VectorEntry) -> Vector {
+    vector.physical = column.physical;
+    vector.rows = usize::from(entry.rows);
+    vector.null_count = usize::from(entry.null_count);
+    vector.base = 0;
+    vector.starts.clear();
+    vector.codes.clear();
+    vector.entries.clear();
+    vector.nulls.clear();
+    vector.compressed = false;
+    if entry.encoding != Encoding::Decimal || vector.null_count == vector.rows {
+        vector.decimals = None;
+    }
+    vector
+}
+
+/// [`Decoder::decode`] without a copy, for verbatim bytes that were read into the vector's own buffer.
+pub(super) fn decode_in_place(
+    column: &ColumnType,
+    entry: &VectorEntry,
+    max_raw: usize,
+    vector: Vector,
+) -> Result<Vector> {
+    verify(entry, vector.data.as_slice(), max_raw)?;
+    let mut vector = reset(vector, column, entry);
+    plain(&mut vector).map(|()| vector)
+}
+
 fn misplaced() -> EncodingError {
     EncodingError::inconsistent(WHAT, "its encoding does not fit its type")
 }
@@ -253,8 +272,9 @@ fn take_nulls(nulls: &mut Vec<u8>, payload: &[u8], len: usize, rows: usize, null
 }
 
 /// Uses values where they lie behind the bitmap.
-fn plain(vector: &mut Vector, bitmap: usize) -> Result<()> {
-    let data = vector.data.as_slice();
+fn plain(vector: &mut Vector) -> Result<()> {
+    let (data, bitmap) = (vector.data.as_slice(), bitmap_len(vector.rows, vector.null_count));
+    take_nulls(&mut vector.nulls, data, bitmap, vector.rows, vector.null_count)?;
     if let Physical::Fixed { len } = vector.physical {
         vector.base = bitmap;
         let fits = data.len() == bitmap + vector.rows * stride(len);

@@ -90,6 +90,11 @@ pub struct VectorEntry {
 }
 
 impl VectorEntry {
+    /// Whether the stored bytes are the decoded bytes.
+    pub fn is_verbatim(&self) -> bool {
+        self.encoding.is_plain() && self.compression == Method::None && self.stored_len == self.raw_len
+    }
+
     /// Appends the entry; its offset and rows follow from its place.
     pub(super) fn encode(&self, order: Order, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.stored_len.to_le_bytes());

@@ -15,6 +15,9 @@ use super::values::{padding, skip_padding};
 use super::zone::{Zone, is_set, scaled_zone, zone_of};
 use super::{Encoding, Result};
 
+/// Values of this average size are compressed only if that saves an eighth.
+const WIDE_VALUE_BYTES: usize = 128;
+
 /// Values of a vector that is about to be closed.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
@@ -152,8 +155,9 @@ impl VectorEncoder {
         if let Some(sketch) = distinct {
             self.add_distinct(source, encoding, sketch);
         }
-        // Numbers that are packed well gain little, and every scan would pay for it.
-        let eighths = if encoding.is_packed() { 7 } else { 8 };
+        // Packed numbers and embeddings gain little, and every scan would pay for it.
+        let is_wide = self.payload.len() >= (source.rows - source.null_count) * WIDE_VALUE_BYTES;
+        let eighths = if encoding.is_packed() || is_wide { 7 } else { 8 };
         let limit = if habits.compression.tries() { self.payload.len() * eighths / 8 } else { 0 };
         let symbols_pay = !self.compressor.counts();
         let (method, stored) = self.compressor.compress(&self.payload, limit)?;

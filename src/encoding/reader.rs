@@ -92,8 +92,12 @@ pub fn read_vector<S: ByteSource>(
     max_raw: usize,
     scratch: &mut AlignedBuf,
     decoder: &mut Decoder,
-    recycled: Vector,
+    mut recycled: Vector,
 ) -> Result<Vector, S::Error> {
+    if entry.is_verbatim() && entry.null_count < entry.rows {
+        source.read(entry.offset, entry.stored_len as usize, &mut recycled.data)?;
+        return Ok(super::decode::decode_in_place(column, entry, max_raw, recycled)?);
+    }
     source.read(entry.offset, entry.stored_len as usize, scratch)?;
     Ok(decoder.decode(column, entry, scratch.as_slice(), max_raw, recycled)?)
 }

@@ -108,6 +108,11 @@ impl RowReader {
         &self.stripe
     }
 
+    /// The number of the open vector.
+    pub fn vector(&self) -> Option<u32> {
+        self.vector
+    }
+
     /// Transaction fields of the stripe's rows.
     pub fn system(&self) -> System {
         System { xmin: self.stripe.xmin, xmax: pg_sys::InvalidTransactionId, cid: 0 }

@@ -18,7 +18,7 @@ use crate::pg::{Rel, heap};
 use pgrx::pg_sys;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use parts::{next_part, part_column, part_rows};
+pub use parts::{next_part, part_column, part_rows, with_part_reader};
 
 /// A scan: core's part, then ours.
 #[repr(C)]

@@ -1,6 +1,7 @@
 //! What this backend has read of stripes lately: footers, directories, vectors. Stripes never change, so an entry is
 //! right for as long as its blob exists, and blob ids are never reused.
 
+use super::codes::Codes;
 use super::known_tombstones::Known;
 use super::pieces::Pieces;
 use crate::encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlock, Vector};
@@ -24,6 +25,8 @@ pub enum Part {
     Permutation,
     /// A vector of a column.
     Vector(u32, u32),
+    /// Quantized embeddings of a vector of a column.
+    Codes(u32, u32),
     /// The delete bitmap that the blob is.
     Deleted,
     /// What is known of the tombstones on the stripe's rows.
@@ -53,6 +56,8 @@ pub enum Entry {
     Permutation(Rc<Permutation>),
     /// See [`Part::Vector`].
     Vector(Rc<Vector>),
+    /// See [`Part::Codes`].
+    Codes(Codes),
     /// See [`Part::Deleted`].
     Deleted(Rc<DeleteBitmap>),
     /// See [`Part::Tombstones`].
@@ -72,6 +77,7 @@ impl Entry {
             Self::Rows(rows) => rows.memory(),
             Self::Permutation(permutation) => permutation.memory(),
             Self::Vector(vector) => vector.memory(),
+            Self::Codes(codes) => codes.memory(),
             Self::Deleted(deleted) => deleted.rows() as usize / 8,
             Self::Tombstones(known) => known.memory(),
             Self::Widths(widths) => size_of_val(widths.as_ref()),

@@ -2,6 +2,7 @@
 
 pub mod blob;
 mod cache;
+pub mod codes;
 pub mod columns;
 pub mod far;
 pub mod known_tombstones;

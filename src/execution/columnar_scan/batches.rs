@@ -1,5 +1,7 @@
 //! Batches of a columnar scan.
 
+pub mod nearest;
+
 use super::node::{self, State};
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::scan;
@@ -13,6 +15,7 @@ use crate::execution::expression::{Compiler, Gatherer, Input, Program, Root, is_
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::values;
+use nearest::{DistanceCall, Pruner, SharedSearch};
 use pgrx::pg_sys::{self, CustomScanState, TableScanDesc, TupleDesc};
 use std::rc::Rc;
 
@@ -28,6 +31,7 @@ pub struct Batches {
     last: (Vec<Option<Rc<Column>>>, usize),
     /// In the place of these.
     nothing: Rc<Column>,
+    pruner: Option<Pruner>,
 }
 
 impl Batches {
@@ -35,7 +39,11 @@ impl Batches {
     ///
     /// # Safety
     /// `node` must have begun, and `state` be its state; the current memory context must live as long as it.
-    unsafe fn new(node: *mut CustomScanState, state: &State) -> Result<Self, OrochiError> {
+    unsafe fn new(
+        node: *mut CustomScanState,
+        state: &State,
+        nearest: Option<(DistanceCall, SharedSearch)>,
+    ) -> Result<Self, OrochiError> {
         // SAFETY: the caller's promise.
         unsafe {
             let plan = (*node).ss.ps.plan;
@@ -56,8 +64,9 @@ impl Batches {
             for entry in pointers::<pg_sys::TargetEntry>((*plan).targetlist) {
                 output.push(compiler.add((*entry).expr.cast())?);
             }
+            let pruner = nearest.map(|(call, search)| Pruner::new(call, search, &mut compiler)).transpose()?;
             let nothing = Rc::new(Column::null(Kind::Truth));
-            Ok(Self { program: compiler.finish(), conditions, output, kinds, last: (Vec::new(), 0), nothing })
+            Ok(Self { program: compiler.finish(), conditions, output, kinds, last: (Vec::new(), 0), nothing, pruner })
         }
     }
 
@@ -166,7 +175,7 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
         node::prepare(node, state);
         if state.batches.is_none() {
             let old = pg_sys::MemoryContextSwitchTo((*(*node).ss.ps.state).es_query_cxt);
-            state.batches = Some(Batches::new(node, state)?);
+            state.batches = Some(Batches::new(node, state, None)?);
             pg_sys::MemoryContextSwitchTo(old);
         }
         let desc = (*node).ss.ss_currentScanDesc;
@@ -223,8 +232,15 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
             input.rows = rows;
             drop(filter);
             count_filtered(node, removed);
+            if let Some(pruner) = batches.pruner.as_ref().filter(|_| filtered && !rows.is_empty()) {
+                pruner.prune(&mut batches.program, &mut input)?;
+                rows = input.rows;
+            }
             if rows.is_empty() {
                 continue;
+            }
+            if let Some(pruner) = &batches.pruner {
+                pruner.record(&mut batches.program, &mut input)?;
             }
             let mut columns = Vec::with_capacity(batches.output.len());
             for (number, root) in batches.output.iter().enumerate() {

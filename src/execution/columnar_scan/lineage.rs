@@ -1,5 +1,6 @@
 //! Where a column that a node reads comes from, so that it can tell the scan which values it has no use for.
 
+pub use super::batches::nearest::{NearestSearch, SharedSearch};
 use super::node;
 use super::predicate::Finder;
 use super::zone_filter::{Condition, Owner, SharedFilter};

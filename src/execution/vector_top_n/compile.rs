@@ -8,7 +8,7 @@ use crate::columnar::stripe::columns;
 use crate::encoding::Order;
 use crate::execution::batch::Kind;
 use crate::execution::batch_source::Source;
-use crate::execution::columnar_scan::lineage::ScanColumn;
+use crate::execution::columnar_scan::lineage::{NearestSearch, ScanColumn};
 use crate::execution::columnar_scan::zone_filter::Owner;
 use crate::execution::expression::kind_of;
 use crate::execution::order::{SortKey, Way};
@@ -59,7 +59,14 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
         let bounded = if let Goal::OfEach(groups) = &goal { groups.len() } else { 0 };
         let origin = columns.get(bounded).and_then(|column| ScanColumn::of(child, column.place));
         let origin = origin.filter(|origin| keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
+        let nearest = match (&goal, columns.first()) {
+            (Goal::First(limit), Some(SortColumn { place, descending: false, nulls_first: false })) => {
+                NearestSearch::push_down(child, *place, *limit)?
+            }
+            _ => None,
+        };
         Ok(State {
+            nearest,
             source: Source::new(child, kinds, true),
             places: columns.iter().map(|column| column.place).collect(),
             keys,

@@ -43,6 +43,10 @@ pub unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, ancestors: *
         if (*out).analyze {
             let kilobytes = node::state(node).rows.memory().div_ceil(1024) as i64;
             ExplainPropertyInteger(c"Memory Usage".as_ptr(), c"kB".as_ptr(), kilobytes, out);
+            if let Some(search) = &node::state(node).nearest {
+                let skipped = search.borrow().skipped as i64;
+                ExplainPropertyInteger(c"Rows Removed by Distance Bound".as_ptr(), std::ptr::null(), skipped, out);
+            }
         }
     }
 }

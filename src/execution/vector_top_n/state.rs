@@ -10,7 +10,7 @@ use crate::execution::aggregate::Equality;
 use crate::execution::batch::Kind;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
-use crate::execution::columnar_scan::lineage::ScanColumn;
+use crate::execution::columnar_scan::lineage::{ScanColumn, SharedSearch};
 use crate::execution::columnar_scan::zone_filter::Owner;
 use crate::execution::order::{Best, Key, KeyColumn, Leaders, SortKey};
 use crate::execution::vector_aggregate::Server;
@@ -70,6 +70,8 @@ pub struct State {
     pub phase: Phase,
     /// Where the first key comes from that does not tell groups apart, if values lie there in its order, and by whom it is told what is not needed.
     pub origin: Option<(ScanColumn, Owner)>,
+    /// Set if the first key is a distance between embeddings, by which the scans skip rows.
+    pub nearest: Option<SharedSearch>,
     /// What is looked for now.
     pub pass: Pass,
     /// Whether PostgreSQL's sort gets all rows from the beginning.
@@ -184,6 +186,9 @@ impl State {
     /// # Safety
     /// As for [`Self::fill`].
     unsafe fn read(&mut self, memory: pg_sys::MemoryContext) -> Result<(), OrochiError> {
+        if let Some(search) = &self.nearest {
+            search.borrow_mut().restart();
+        }
         let places = self.places.clone();
         let is_key = move |column: usize| places.contains(&column);
         // SAFETY: the caller's promise.

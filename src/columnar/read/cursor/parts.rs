@@ -1,18 +1,18 @@
 //! Reading a scan in parts, for operators that work on many rows at once: vectors of stripes column by column, and rows of the row store.
 
 use super::{Cursor, Filter, Open, StripeCursor, Units};
+use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::key::{Item, Key, KeyRange, RowNumber};
 use crate::columnar::store::row_image::{Field, Layout};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, Stored, row};
-use crate::encoding::{Selection, Vector};
+use crate::encoding::Selection;
 use crate::pg::error::OrochiError;
 use crate::pg::keyscan::contains;
 use crate::pg::page;
 use crate::pg::snapshot::Snap;
 use crate::pg::tuple::View;
 use pgrx::pg_sys;
-use std::rc::Rc;
 
 /// What a scan has come to.
 #[derive(Debug, Clone, Copy)]
@@ -62,10 +62,10 @@ impl<F: Filter> Cursor<F> {
         }
     }
 
-    /// A column of the vector that the scan has come to. `None` if the stripe does not have it, because it was added later.
-    pub fn part_column(&mut self, store: &Store, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
+    /// The reader of the scan's current vector.
+    pub fn part_reader(&mut self) -> Result<&mut RowReader, OrochiError> {
         match &mut self.open {
-            Some(Open::Stripe(cursor)) => cursor.reader.column(store, column),
+            Some(Open::Stripe(cursor)) => Ok(&mut cursor.reader),
             _ => Err(OrochiError::Internal("a scan is not at a vector".into())),
         }
     }

@@ -2,6 +2,7 @@
 
 use super::{AnyCursor, ColumnarScan, ready};
 use crate::columnar::read::cursor::{Part, RowSink};
+use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::row_image::Layout;
 use crate::encoding::Vector;
@@ -30,8 +31,20 @@ pub unsafe fn next_part(scan: pg_sys::TableScanDesc) -> Result<Part, OrochiError
 /// # Safety
 /// As for [`next_part`].
 pub unsafe fn part_column(scan: pg_sys::TableScanDesc, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe { with_cursor(scan, |store, cursor| cursor.part_column(store, column)) }
+    // SAFETY: the scan is open.
+    unsafe { with_part_reader(scan, |store, reader| reader.column(store, column)) }
+}
+
+/// Calls `read` with the reader of the scan's current vector.
+///
+/// # Safety
+/// As for [`next_part`].
+pub unsafe fn with_part_reader<T>(
+    scan: pg_sys::TableScanDesc,
+    read: impl FnOnce(&Store, &mut RowReader) -> Result<T, OrochiError>,
+) -> Result<T, OrochiError> {
+    // SAFETY: the scan is open.
+    unsafe { with_cursor(scan, |store, cursor| read(store, cursor.part_reader()?)) }
 }
 
 /// Gives rows that the scan has come to to `sink`, until that has enough or there are no more. Returns those, counted from the first given, that do not
