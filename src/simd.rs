@@ -83,7 +83,6 @@ pub fn limit(most: Level) -> Level {
 
 /// Starts loading bytes into the CPU cache.
 #[inline(always)]
-#[allow(dead_code)]
 pub fn prefetch(bytes: &[u8]) {
     bytes.chunks(64).for_each(|line| prefetch_line(line.as_ptr()));
 }

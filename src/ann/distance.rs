@@ -3,7 +3,6 @@
 //! All instruction levels add in the same order. x86-64 without FMA rounds each product, so its results can differ in the last bits.
 
 mod integer_dot;
-#[allow(dead_code)]
 pub mod quantizer;
 mod register;
 
@@ -143,7 +142,6 @@ pub fn sum<E: Lane>(op: Op, a: &[E], b: &[E]) -> f32 {
 
 /// The cosine of the angle between two vectors, in one pass; NaN if either is zero.
 #[inline]
-#[allow(dead_code)]
 pub fn cosine_similarity<E: Lane>(a: &[E], b: &[E]) -> f64 {
     // SAFETY: `dispatch` chooses a function that this CPU supports.
     let [ab, aa, bb] = unsafe { dispatch::<E, COSINE, 3>()(cast_slice(a), cast_slice(b)) };

@@ -104,45 +104,6 @@ pub fn check_dimensions(expected: usize, found: usize) {
     }
 }
 
-/// A whole number that sessions set under the name that pgvector has for it.
-pub fn setting(name: &'static std::ffi::CStr, default: usize, most: usize) -> usize {
-    let Some(text) = index::foreign_setting(name) else { return default };
-    text.trim().parse().ok().filter(|value| (1..=most).contains(value)).unwrap_or_else(|| {
-        OrochiError::InvalidOption {
-            what: format!("invalid value for parameter \"{}\": \"{text}\"", name.to_string_lossy()),
-            hint: format!("It has to be a whole number between 1 and {most}."),
-        }
-        .raise()
-    })
-}
-
-/// What a scan does when more rows are asked for than a search has found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum More {
-    /// It ends.
-    Off,
-    /// It looks further, and leaves out what should have come before.
-    Strict,
-    /// It looks further; some rows may come later than they should.
-    Relaxed,
-}
-
-impl More {
-    /// As sessions set it under pgvector's name.
-    pub fn wanted(name: &'static std::ffi::CStr) -> Self {
-        match index::foreign_setting(name).as_deref() {
-            None | Some("relaxed_order") => Self::Relaxed,
-            Some("strict_order") => Self::Strict,
-            Some("off") => Self::Off,
-            Some(text) => OrochiError::InvalidOption {
-                what: format!("invalid value for parameter \"{}\": \"{text}\"", name.to_string_lossy()),
-                hint: "There are off, strict_order and relaxed_order.".into(),
-            }
-            .raise(),
-        }
-    }
-}
-
 /// The elements of a query vector in their stored form. NULL, passed as no bytes, becomes the zero vector.
 pub fn wanted(space: Space, mut vector: Vec<u8>) -> Vec<u8> {
     if vector.is_empty() {

@@ -133,6 +133,10 @@ impl Space {
         if self.metric != Metric::Cosine {
             return Some(vector.to_vec());
         }
+        let mut stored = vector.to_vec();
+        if let (false, Ok(numbers)) = (self.half, bytemuck::try_cast_slice_mut(&mut stored)) {
+            return normalize(numbers).then_some(stored);
+        }
         let mut numbers: Vec<f32> = self.numbers(vector).collect();
         normalize(&mut numbers).then(|| self.vector(numbers.into_iter()))
     }

@@ -1,7 +1,5 @@
 //! Table scans and progress reports for index builds.
 
-#![allow(dead_code)]
-
 pub mod parallel;
 
 use super::Rel;
@@ -88,14 +86,6 @@ unsafe extern "C-unwind" fn callback<F: FnMut(&Row)>(
             (*visit.cast::<F>())(&row);
         }
     }
-}
-
-/// [`Build::scan`] for an index with one column.
-///
-/// # Safety
-/// As for [`Build::new`].
-pub unsafe fn each<F: FnMut(Datum, ItemPointerData)>(table: Rel, index: Rel, info: *mut IndexInfo, mut take: F) -> f64 {
-    Build { table, index, info }.scan(|row| take(row.values[0], row.tid))
 }
 
 /// Sets the phase in `pg_stat_progress_create_index`, by its number in `ambuildphasename`. Phase 1 is "initializing".

@@ -1,6 +1,5 @@
 //! What PostgreSQL knows of an index of ours: its columns, operator class, scans and cost.
 
-#[allow(dead_code)]
 pub mod include;
 pub mod path;
 pub mod recheck;

@@ -1,10 +1,8 @@
 //! Pages of the vector indexes: their content is read under a lock and changed with a WAL record.
 
-#[allow(dead_code)]
 mod patch;
 mod recent;
 
-#[allow(unused_imports)]
 pub use patch::{Patch, patch, patch_pages};
 pub use recent::prefetch;
 
@@ -101,16 +99,16 @@ unsafe fn init(page: pg_sys::Page) {
 
 /// Makes the file at least so many blocks long.
 pub fn extend(index: Rel, blocks: u32) {
-    while_alone(index, || (index.physical_blocks()..blocks).for_each(|_| _ = add_block(index)));
+    with_extension_lock(index, || (index.physical_blocks()..blocks).for_each(|_| _ = add_block(index)));
 }
 
 /// Makes the file one block longer, and returns its number.
 pub fn extend_by_one(index: Rel) -> u32 {
-    while_alone(index, || add_block(index))
+    with_extension_lock(index, || add_block(index))
 }
 
 /// Does something while nobody else makes the file longer.
-fn while_alone<R>(index: Rel, act: impl FnOnce() -> R) -> R {
+pub fn with_extension_lock<R>(index: Rel, act: impl FnOnce() -> R) -> R {
     let lock = pg_sys::ExclusiveLock as pg_sys::LOCKMODE;
     // SAFETY: the index is open for writing. An error gives the lock back, as all of its transaction's.
     unsafe { pg_sys::LockRelationForExtension(index.raw(), lock) };

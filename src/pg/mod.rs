@@ -15,7 +15,6 @@ pub mod commit_guard;
 pub mod compat;
 pub mod constraints;
 pub mod copy;
-pub mod cost;
 pub mod counts;
 pub mod datum_sort;
 pub mod ddl;

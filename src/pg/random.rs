@@ -9,12 +9,6 @@ thread_local! {
     static STOCK: RefCell<(i32, Vec<u64>)> = const { RefCell::new((0, Vec::new())) };
 }
 
-/// A number from 0 up to 1.
-pub fn fraction() -> f64 {
-    // SAFETY: the state belongs to the process, which has one thread.
-    (unsafe { pg_sys::pg_prng_uint64(&raw mut pg_sys::pg_global_prng_state) } >> 11) as f64 / (1u64 << 53) as f64
-}
-
 /// A number of 64 bits that nobody else gets, in this process or another, and that cannot be guessed.
 pub fn number() -> u64 {
     // SAFETY: a variable of this process.

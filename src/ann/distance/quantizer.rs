@@ -91,16 +91,6 @@ kernel! {
     }
 }
 
-kernel! {
-    /// Writes the vector that a code approximates.
-    pub fn decode(code: &[u8], vector: &mut [f32]) {
-        let scale = Header::of(code).scale;
-        for (value, integer) in vector.iter_mut().zip(&code[HEADER..]) {
-            *value = f32::from(*integer as i8) * scale;
-        }
-    }
-}
-
 /// Upper bound of the L2 distance between the encoded and the decoded vector.
 #[inline]
 pub fn error(code: &[u8]) -> f32 {

@@ -23,5 +23,3 @@ mod placement;
 mod repair;
 mod scan;
 mod vacuum;
-
-pub use super::indexed::{Tid, cleanup, is_gone, tid_of};

@@ -1,103 +1,160 @@
-//! Making an index: centres from a sample of the rows, then all rows into the lists around them.
+//! Index builds: the leader clusters a sample, then it and the parallel workers assign all rows to lists.
+//!
+//! `maintenance_work_mem` first holds the sample and the centroids, and is then divided among the processes.
 
-use super::centers::{centers, nearest};
-use super::lists::{List, NONE, Page, center_pages, new_meta, wanted_lists};
-use crate::ann::hnsw::tid_of;
-use crate::ann::indexed::space_of;
-use crate::ann::stored::element_bytes;
-use crate::pg::index_pages::{CONTENT, append, log_all, write, write_initial};
-use crate::pg::{Rel, build_scan, random};
-use pgrx::pg_sys::{IndexBuildResult, IndexInfo, Relation};
+use super::centroids::Centroids;
+use super::kmeans::Sample;
+use super::lists::Lists;
+use super::loader::Loader;
+use crate::pg::Rel;
+use crate::pg::build_scan::parallel::{self, Participant};
+use crate::pg::build_scan::{self, Build};
+use crate::pg::error::OrochiError;
+use crate::pg::index_pages::{append, log_all, write_initial};
+use crate::pg::reloptions::{self, Choice};
+use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
+use pgrx::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
+use std::ffi::c_char;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-/// Vectors of the sample for each list.
-const SAMPLED: usize = 50;
-/// Bytes that the sample may take at most.
-const SAMPLE_BYTES: usize = 256 << 20;
+pub const OPTIONS: [Choice; 1] =
+    [Choice { name: c"lists", description: c"number of lists", default: 100, least: 1, most: 32_768 }];
+
+const SAMPLES_PER_LIST: usize = 50;
+const MIN_SAMPLES: usize = 10_000;
+/// With fewer samples per list, the user is told that memory limits the quality of the index.
+const FEW_SAMPLES_PER_LIST: usize = 10;
+
+const PHASE_INITIALIZING: u64 = 1;
+const PHASE_KMEANS: u64 = 2;
+const PHASE_ASSIGNING: u64 = 3;
+const PHASE_LOADING: u64 = 4;
+
+/// `ambuildphasename`.
+pub extern "C-unwind" fn phase_name(phase: i64) -> *mut c_char {
+    let name = match phase as u64 {
+        PHASE_INITIALIZING => c"initializing",
+        PHASE_KMEANS => c"performing k-means",
+        PHASE_ASSIGNING => c"assigning tuples",
+        PHASE_LOADING => c"loading tuples",
+        _ => return std::ptr::null_mut(),
+    };
+    name.as_ptr().cast_mut()
+}
+
+/// What the processes of a build share.
+struct Shared {
+    memory_per_process: usize,
+    expected_rows: usize,
+    entries: AtomicU64,
+}
 
 /// `ambuild`.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn build(table: Relation, index: Relation, info: *mut IndexInfo) -> *mut IndexBuildResult {
-    // SAFETY: core's arguments, which are valid until this returns.
-    let (table, index) = unsafe { (Rel::new(table), Rel::new(index)) };
-    let (_, space) = space_of(index);
-    new_meta(index, 0);
-    let lists = wanted_lists(index);
-    let room = (SAMPLED * lists).min(SAMPLE_BYTES / (space.bytes() + 64)).max(lists);
-    let (mut sample, mut seen) = (Vec::new(), 0usize);
-    // SAFETY: core's argument; values are of the index's only column.
-    unsafe {
-        build_scan::each(table, index, info, |value, _| {
-            let Some(vector) = space.stored(element_bytes(value)) else { return };
-            seen += 1;
-            // Each row has the same chance to be in the sample.
-            let place = (random::fraction() * seen as f64) as usize;
-            if sample.len() < room {
-                sample.push(vector);
-            } else if place < room {
-                sample[place] = vector;
-            }
-        });
-    }
-    let mut centers = centers(space, &sample, lists, random::fraction, || {
-        pgrx::check_for_interrupts!();
-    });
-    if centers.is_empty() {
-        // Rows will come: all of them into one list.
-        centers.push(vec![0; space.bytes()]);
-    }
-    drop(sample);
-    let mut described = vec![List { first: NONE, insert: NONE }; centers.len()];
-    let mut meta = vec![0; CONTENT];
-    let new = new_meta(index, centers.len() as u32);
-    meta[..size_of_val(&new)].copy_from_slice(bytemuck::bytes_of(&new));
-    append(index, &meta);
-    center_pages(space, &centers, &described).iter().for_each(|page| append(index, page));
+    // SAFETY: the arguments of `ambuild`, which are valid until it returns, and a setting of this process.
+    let (build, memory) =
+        unsafe { (Build::new(Rel::new(table), Rel::new(index), info), pg_sys::maintenance_work_mem as usize * 1024) };
+    build_scan::report_phase(PHASE_KMEANS);
+    let expected_rows = create_lists(&build, memory);
+    build_scan::report_phase(PHASE_ASSIGNING);
+    build_scan::report_total(expected_rows as u64);
 
-    let mut open: Vec<Option<Page<Vec<u8>>>> = centers.iter().map(|_| None).collect();
-    let finish = |list: usize, page: Page<Vec<u8>>, described: &mut [List]| {
-        let block = index.physical_blocks();
-        append(index, &page.1);
-        described[list] = List { first: block, insert: block };
-    };
-    let mut entries = 0u64;
-    // SAFETY: as above.
-    let rows = unsafe {
-        build_scan::each(table, index, info, |value, tid| {
-            pgrx::check_for_interrupts!();
-            let Some(vector) = space.stored(element_bytes(value)) else { return };
-            entries += 1;
-            let list = nearest(space, &centers, &vector);
-            if open[list].as_mut().is_some_and(|page| page.push(tid_of(tid), &vector)) {
-                return;
-            }
-            if let Some(full) = open[list].take() {
-                finish(list, full, &mut described);
-            }
-            let mut page = Page(space, vec![0; CONTENT]);
-            page.begin(list as u32, described[list].first);
-            page.push(tid_of(tid), &vector);
-            open[list] = Some(page);
-        })
-    };
-    for (list, page) in open.into_iter().enumerate() {
-        if let Some(page) = page {
-            finish(list, page, &mut described);
-        }
-    }
-    for (number, page) in center_pages(space, &centers, &described).iter().enumerate() {
-        write(index, 1 + number as u32, page);
-    }
-    log_all(index);
+    // Each process needs its own centroids, and gets at least as much again for entries.
+    let lists = Lists::open(build.index);
+    let max_processes = memory / (2 * lists.count() as usize * Centroids::bytes_each(lists.space));
+    let workers = if expected_rows == 0 { 0 } else { build.planned_workers().min(max_processes.saturating_sub(1)) };
+    let shared = Shared { memory_per_process: memory / (workers + 1), expected_rows, entries: AtomicU64::new(0) };
+    let (rows, entries) = build.run(
+        c"orochi_ivfflat_build_worker",
+        workers,
+        size_of::<Shared>(),
+        // SAFETY: the memory has the size and alignment of `Shared`.
+        |memory| unsafe { memory.as_mut_ptr().cast::<Shared>().write(shared) },
+        load_rows,
+        // SAFETY: initialized by the closure above.
+        |memory| unsafe { &*memory.as_ptr().cast::<Shared>() }.entries.load(Relaxed),
+    );
+    build_scan::report_done(entries);
+    log_all(build.index);
     build_scan::result(rows, entries)
 }
 
-/// `ambuildempty`: an unlogged index after a crash has one list.
+/// Samples the table and writes the directory. Returns the number of vectors in the table.
+fn create_lists(build: &Build, memory: usize) -> usize {
+    let lists = Lists::define(build.index);
+    let wanted = reloptions::values(build.index, &OPTIONS)[0] as usize;
+    let (per_sample, per_list) = (Sample::bytes_each(lists.space), Centroids::bytes_each(lists.space));
+    let max_lists = memory / (per_sample + per_list);
+    let full_size = (wanted * SAMPLES_PER_LIST).max(MIN_SAMPLES);
+    let capacity = full_size.min((memory - wanted.min(max_lists) * per_list) / per_sample);
+    let mut sample = Sample::new(lists.space, capacity);
+    // SAFETY: the scan yields rows of this index.
+    build.scan(|row| sample.offer(|| unsafe { lists.vector_of(row) }));
+
+    let (rows, name) = (sample.population, build.index.name());
+    let megabytes = |samples: usize| (samples.min(rows) * per_sample + wanted.min(rows) * per_list).div_ceil(1 << 20);
+    if wanted.min(rows) > max_lists {
+        OrochiError::NotDone {
+            what: format!("maintenance_work_mem is too small to build index \"{name}\""),
+            sqlstate: ERRCODE_PROGRAM_LIMIT_EXCEEDED,
+            detail: format!("{wanted} lists need at least {} MB.", megabytes(wanted)),
+            hint: Some("Increase maintenance_work_mem or use fewer lists."),
+        }
+        .raise();
+    }
+    if capacity < rows.min(wanted * FEW_SAMPLES_PER_LIST) {
+        let needed = megabytes(full_size);
+        pgrx::notice!(
+            "index \"{name}\" is trained on only {capacity} rows; maintenance_work_mem = '{needed}MB' would improve recall"
+        );
+    }
+    let centroids = sample.cluster(wanted, || {
+        pgrx::check_for_interrupts!();
+    });
+    lists.format(&centroids, |page| append(build.index, page));
+    rows
+}
+
+/// Adds one process's share of the rows to the lists.
+fn load_rows(participant: &Participant) {
+    // SAFETY: the leader wrote it before any process started, and only the atomic field changes.
+    let shared = unsafe { &*participant.shared().cast::<Shared>() };
+    let lists = Lists::open(participant.index());
+    let centroids = lists.load_centroids();
+    let memory = shared.memory_per_process.saturating_sub(centroids.memory());
+    let mut loader = Loader::new(&lists, memory, shared.expected_rows);
+    // SAFETY: the scan yields rows of this index.
+    participant.scan(|row| unsafe {
+        pgrx::check_for_interrupts!();
+        let Some(vector) = lists.vector_of(row) else { return };
+        let list = centroids.nearest(&vector);
+        lists.encode(row, &vector, centroids.get(list), loader.add(list));
+        build_scan::report_done(shared.entries.fetch_add(1, Relaxed) + 1);
+    });
+    build_scan::report_phase(PHASE_LOADING);
+    loader.flush();
+}
+
+/// Entry point of the parallel workers.
+///
+/// # Safety
+/// Only PostgreSQL may call it, in a worker that [`build`] launched.
+#[pgrx::pg_guard]
+#[unsafe(no_mangle)]
+pub unsafe extern "C-unwind" fn orochi_ivfflat_build_worker(
+    segment: *mut pg_sys::dsm_segment,
+    toc: *mut pg_sys::shm_toc,
+) {
+    // SAFETY: this is the entry function that `build` names.
+    unsafe { parallel::worker_main(segment, toc, load_rows) }
+}
+
+/// `ambuildempty`: after a crash, an unlogged index has one empty list.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn build_empty(index: Relation) {
-    // SAFETY: core's argument.
-    let index = unsafe { Rel::new(index) };
-    let (_, space) = space_of(index);
-    let centers = center_pages(space, &[vec![0; space.bytes()]], &[List { first: NONE, insert: NONE }]);
-    write_initial(index, bytemuck::bytes_of(&new_meta(index, 1)));
-    centers.iter().for_each(|page| write_initial(index, page));
+    // SAFETY: the index is open during the call.
+    let lists = Lists::define(unsafe { Rel::new(index) });
+    lists.format(&vec![0; lists.space.bytes()], |page| write_initial(lists.index, page));
 }

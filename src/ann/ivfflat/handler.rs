@@ -1,28 +1,25 @@
-//! What PostgreSQL is told of the access method.
+//! The callbacks of the access method.
 
-use super::lists::{CHOICES, Lists};
-use super::{build, cost, scan, vacuum};
-use crate::ann::hnsw::tid_of;
-use crate::ann::stored::element_bytes;
-use crate::pg::{Rel, index, reloptions};
+use super::lists::Lists;
+use super::scan::ListSearch;
+use super::{build, vacuum};
+use crate::ann::search;
+use crate::pg::build_scan::Row;
+use crate::pg::memory::ScratchContext;
+use crate::pg::{Rel, reloptions};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation, bytea};
 use pgrx::prelude::*;
 
 #[pg_extern(sql = false)]
 fn ivfflat_handler() -> Internal {
-    let mut routine = index::ordering_routine();
+    let mut routine = search::routine::<ListSearch>();
     routine.ambuild = Some(build::build);
     routine.ambuildempty = Some(build::build_empty);
+    routine.ambuildphasename = Some(build::phase_name);
     routine.aminsert = Some(insert);
     routine.ambulkdelete = Some(vacuum::bulk_delete);
-    routine.amvacuumcleanup = Some(crate::ann::hnsw::cleanup);
-    routine.amcostestimate = Some(cost::estimate);
     routine.amoptions = Some(options);
-    routine.ambeginscan = Some(scan::begin);
-    routine.amrescan = Some(scan::restart);
-    routine.amgettuple = Some(scan::next);
-    routine.amendscan = Some(scan::end);
     Internal::from(Some(Datum::from(routine.into_pg())))
 }
 
@@ -38,11 +35,11 @@ unsafe extern "C-unwind" fn insert(
     _unchanged: bool,
     _info: *mut IndexInfo,
 ) -> bool {
-    // SAFETY: core's arguments: a row with as many values as the index has columns, which is one.
+    // SAFETY: the executor passes an open index and one value per index column.
     unsafe {
-        if !*nulls {
-            let _scratch = crate::pg::memory::ScratchContext::enter();
-            Lists::open(Rel::new(index)).insert(element_bytes(*values), tid_of(*tid));
+        if let Some(row) = Row::new(index, tid, values, nulls) {
+            let _scratch = ScratchContext::enter();
+            super::insert::insert(&Lists::open(Rel::new(index)), &row);
         }
     }
     false
@@ -51,6 +48,6 @@ unsafe extern "C-unwind" fn insert(
 /// `amoptions`.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn options(given: Datum, validate: bool) -> *mut bytea {
-    // SAFETY: core's arguments.
-    unsafe { reloptions::parse(given, validate, &CHOICES) }
+    // SAFETY: `given` is the option array that PostgreSQL passes to this callback.
+    unsafe { reloptions::parse(given, validate, &build::OPTIONS) }
 }

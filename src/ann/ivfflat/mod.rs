@@ -1,11 +1,16 @@
-//! The index access method `ivfflat`: vectors in lists, each around a centre; a search looks through the lists whose centres are nearest.
+//! The `ivfflat` index access method: vectors are clustered into lists, and a search scans the lists with the nearest centroids.
 //!
-//! Block 0 is the metapage. The centres of the lists follow, then the pages of the lists, each of which names the next one of its list.
+//! Block 0 is the metapage. The directory follows, with each list's centroid and head. All other pages are chained into lists.
+//! Entries never move between pages and pages never leave their list, so scans, inserts and VACUUM lock one list page at a time.
 
 mod build;
-mod centers;
-mod cost;
+mod centroids;
+mod codec;
 mod handler;
+mod insert;
+mod kmeans;
+mod layout;
 mod lists;
+mod loader;
 mod scan;
 mod vacuum;

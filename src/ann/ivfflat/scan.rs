@@ -1,108 +1,104 @@
-//! The nearest rows, from one list after the other.
+//! Searches: each round scans the next `ivfflat.probes` lists and yields their entries as candidates for reranking.
 
-use super::lists::{Lists, NONE, Page};
-use crate::ann::hnsw::Tid;
-use crate::ann::indexed::{More, setting, wanted};
+use super::codec::Probe;
+use super::layout::{self, NO_PAGE, TID_BYTES};
+use super::lists::Lists;
+use crate::ann::indexed::wanted;
+use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::ann::stored::element_bytes;
 use crate::pg::Rel;
-use crate::pg::index;
-use crate::pg::index_pages::read;
-use pgrx::pg_sys::{IndexScanDesc, Relation, ScanDirection, ScanKey};
+use crate::pg::index_pages::{prefetch, read};
+use pgrx::pg_sys::Datum;
 
-/// A scan: what it looks for, the lists that are still to be looked through, and the rows that come next, the nearest last.
-#[derive(Default)]
-struct Scan {
-    vector: Vec<u8>,
-    lists: Option<Vec<(f32, u32)>>,
-    rows: Vec<(f32, Tid)>,
-    /// How far the last one was that came.
-    last: f32,
+pub struct ListSearch {
+    lists: Lists,
+    query: Vec<u8>,
+    /// The lists not scanned yet, the nearest first.
+    remaining: std::vec::IntoIter<u32>,
 }
 
-/// `ambeginscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn begin(index: Relation, keys: i32, orders: i32) -> IndexScanDesc {
-    // SAFETY: core's arguments.
-    unsafe { index::begin_scan(index, keys, orders, Scan::default()) }
-}
+impl Search for ListSearch {
+    unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
+        let lists = Lists::open(index);
+        // SAFETY: the query has the type of the operator class.
+        let query = wanted(lists.space, query.map_or_else(Vec::new, |query| unsafe { element_bytes(query) }.to_vec()));
+        let mut ranked = lists.ranked(lists.space, &query);
+        ranked.truncate(settings::max_probes().max(settings::probes()));
+        Self { lists, query, remaining: ranked.into_iter() }
+    }
 
-/// `amrescan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn restart(
-    scan: IndexScanDesc,
-    _keys: ScanKey,
-    _key_count: i32,
-    orders: ScanKey,
-    order_count: i32,
-) {
-    // SAFETY: core's arguments, of a scan that `begin` has begun.
-    unsafe {
-        let value = index::set_order(scan, orders, order_count);
-        let vector = value.map_or_else(Vec::new, |value| element_bytes(value).to_vec());
-        *index::scan_state::<Scan>(scan) = Scan { vector, ..Scan::default() };
+    fn mode() -> Mode {
+        settings::ivfflat_mode()
+    }
+
+    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+        let lists = &self.lists;
+        for list in self.remaining.by_ref().take(settings::probes()) {
+            let (first, probe) =
+                lists.with_list(list, |head, centroid| (head.first, lists.codec.probe(&self.query, centroid)));
+            match filter.is_active() {
+                true => scan_filtered(lists, first, &probe, filter, out),
+                false => scan_all(lists, first, &probe, out),
+            }
+        }
+        self.remaining.len() > 0
+    }
+
+    fn effort(index: Rel, tuples: f64) -> Effort {
+        let lists = Lists::open(index);
+        let count = f64::from(lists.count());
+        let probes = (settings::probes() as f64).min(count);
+        let rows = tuples * probes / count;
+        let per_row = Work { pages: (lists.layout.capacity as f64).recip(), bytes: lists.codec.bytes() as f64 };
+        let first = Work {
+            pages: count / lists.lists_per_page() as f64 + (rows * per_row.pages).max(probes),
+            bytes: count * lists.space.bytes() as f64 + rows * per_row.bytes,
+        };
+        Effort { first, rows, per_row }
     }
 }
 
-/// `amgettuple`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn next(scan: IndexScanDesc, _direction: ScanDirection::Type) -> bool {
-    // SAFETY: core's argument, of a scan that `begin` has begun.
-    unsafe {
-        let state = index::scan_state::<Scan>(scan);
-        if state.rows.is_empty() {
-            state.look(&Lists::open(Rel::new((*scan).indexRelation)));
-        }
-        let Some((distance, row)) = state.rows.pop() else { return false };
-        state.last = distance;
-        index::found(scan, row.block, row.offset);
-        true
-    }
-}
-
-/// `amendscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn end(scan: IndexScanDesc) {
-    // SAFETY: as above; the state itself goes with its memory context.
-    unsafe { *index::scan_state::<Scan>(scan) = Scan::default() };
-}
-
-impl Scan {
-    /// Looks through the next lists until there are rows, or no more lists.
-    fn look(&mut self, index: &Lists) {
-        let more = if self.lists.is_none() { More::Relaxed } else { More::wanted(c"ivfflat.iterative_scan") };
-        if more == More::Off {
-            return;
-        }
-        if self.lists.is_none() {
-            self.vector = wanted(index.space, std::mem::take(&mut self.vector));
-        }
-        let vector = &self.vector;
-        let lists = self.lists.get_or_insert_with(|| {
-            let mut lists = index.by_distance(vector);
-            lists.reverse();
-            lists
+fn scan_all(lists: &Lists, mut block: u32, probe: &Probe, out: &mut Vec<Candidate>) {
+    while block != NO_PAGE {
+        pgrx::check_for_interrupts!();
+        block = read(lists.index, block, |page| {
+            let (layout, next) = (&lists.layout, layout::next_page(page));
+            prefetch(lists.index, next, layout.header_and_keys());
+            out.extend(layout.slots(page).map(|slot| {
+                prefetch(lists.index, next, layout.vector_range(slot));
+                Candidate { bound: probe.bound(layout.vector(page, slot)), tid: layout::tid(layout.key(page, slot)) }
+            }));
+            next
         });
-        let probes = setting(c"ivfflat.probes", 1, 32_768);
-        while self.rows.is_empty() && !lists.is_empty() {
-            for _ in 0..probes {
-                let Some((_, list)) = lists.pop() else { break };
-                let mut at = index.list(list).first;
-                while at != NONE {
-                    pgrx::check_for_interrupts!();
-                    at = read(index.index, at, |page| {
-                        let page = Page(index.space, page);
-                        self.rows.extend(
-                            (0..page.len())
-                                .map(|place| (index.space.part(vector, page.vector(place)), page.tid(place))),
-                        );
-                        page.next()
-                    });
+    }
+}
+
+/// Computes distances only for the entries whose INCLUDE values pass.
+fn scan_filtered(lists: &Lists, mut block: u32, probe: &Probe, filter: &mut Filter, out: &mut Vec<Candidate>) {
+    let (mut keys, mut passed) = (Vec::new(), Vec::new());
+    while block != NO_PAGE {
+        pgrx::check_for_interrupts!();
+        keys.clear();
+        let next = read(lists.index, block, |page| {
+            lists.layout.slots(page).for_each(|slot| keys.extend_from_slice(lists.layout.key(page, slot)));
+            layout::next_page(page)
+        });
+        prefetch(lists.index, next, lists.layout.header_and_keys());
+        // The filter runs without the buffer lock. VACUUM can reorder the page meanwhile, so entries are found again by TID.
+        let keys = keys.chunks_exact(lists.layout.key_bytes());
+        passed.clear();
+        passed.extend(keys.filter(|key| filter.passes(&key[TID_BYTES..])).map(layout::tid));
+        if !passed.is_empty() {
+            passed.sort_unstable();
+            read(lists.index, block, |page| {
+                for slot in lists.layout.slots(page) {
+                    let tid = layout::tid(lists.layout.key(page, slot));
+                    if passed.binary_search(&tid).is_ok() {
+                        out.push(Candidate { bound: probe.bound(lists.layout.vector(page, slot)), tid });
+                    }
                 }
-            }
-            if more == More::Strict {
-                self.rows.retain(|(distance, _)| *distance >= self.last);
-            }
+            });
         }
-        self.rows.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
+        block = next;
     }
 }

@@ -1,7 +1,8 @@
-//! Taking rows out that are gone, page by page.
+//! Removes the entries of dead rows, one page at a time.
 
-use super::lists::{Lists, NONE, Page, entries};
-use crate::ann::hnsw::is_gone;
+use super::layout::{self, NO_PAGE};
+use super::lists::Lists;
+use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
 use crate::pg::index_pages::{change, read};
 use crate::pg::vacuum::{self, Removed};
@@ -16,42 +17,40 @@ pub unsafe extern "C-unwind" fn bulk_delete(
     callback: IndexBulkDeleteCallback,
     state: *mut c_void,
 ) -> *mut IndexBulkDeleteResult {
-    // SAFETY: core's arguments.
+    // SAFETY: VACUUM passes an open index, its previous result, and a callback with the matching state.
     unsafe {
-        let index = Lists::open(Rel::new((*info).index));
+        let lists = Lists::open(Rel::new((*info).index));
         let mut removed = Removed { rows: 0, live: 0 };
-        for list in 0..index.count {
-            let (mut at, mut with_room) = (index.list(list).first, NONE);
-            while at != NONE {
-                vacuum::breathe();
-                let gone = read(index.index, at, |page| {
-                    let page = Page(index.space, page);
-                    (0..page.len()).any(|place| is_gone(page.tid(place), callback, state))
-                });
-                let mut clean = |mut page: Page<&mut [u8]>| {
-                    for place in (0..page.len()).rev() {
-                        if is_gone(page.tid(place), callback, state) {
-                            page.remove(place);
-                            removed.rows += 1;
-                        }
-                    }
-                };
-                if gone {
-                    change(index.index, [at], |[page]| clean(Page(index.space, page)));
-                }
-                let (len, next) =
-                    read(index.index, at, |page| (Page(index.space, page).len(), Page(index.space, page).next()));
-                removed.live += len as u64;
-                if with_room == NONE && 4 * len <= 3 * entries(index.space) {
-                    with_room = at;
-                }
-                at = next;
-            }
-            // New rows go through the pages from there on.
-            if with_room != NONE {
-                index.change_list(list, |list| list.insert = with_room);
-            }
+        for list in 0..lists.count() {
+            vacuum_list(&lists, list, |tid| is_gone(tid, callback, state), &mut removed);
         }
-        vacuum::report(result, index.index, removed)
+        vacuum::report(result, lists.index, removed)
+    }
+}
+
+fn vacuum_list(lists: &Lists, list: u32, is_dead: impl Fn(Tid) -> bool, removed: &mut Removed) {
+    let layout = &lists.layout;
+    let is_dead = |page: &[u8], slot| is_dead(layout::tid(layout.key(page, slot)));
+    let (mut block, mut first_with_space) = (lists.head(list).first, None);
+    while block != NO_PAGE {
+        vacuum::breathe();
+        let (dead, len, next) = read(lists.index, block, |page| {
+            let dead: Vec<usize> = layout.slots(page).filter(|slot| is_dead(page, *slot)).collect();
+            (dead, layout.slots(page).len(), layout::next_page(page))
+        });
+        // The slots are still valid: inserts only append, and no other VACUUM runs on this index.
+        if !dead.is_empty() {
+            change(lists.index, [block], |[page]| dead.iter().rev().for_each(|slot| layout.remove(page, *slot)));
+        }
+        let live = len - dead.len();
+        removed.rows += dead.len() as u64;
+        removed.live += live as u64;
+        if 4 * live <= 3 * layout.capacity {
+            first_with_space.get_or_insert(block);
+        }
+        block = next;
+    }
+    if let Some(block) = first_with_space {
+        lists.set_insert_page(list, block, |_| true);
     }
 }

@@ -7,7 +7,6 @@ mod cost;
 mod radius;
 mod ranking;
 mod scan;
-#[allow(dead_code)]
 pub mod settings;
 
 pub use crate::pg::index::include::{Filter, Include};
