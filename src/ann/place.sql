@@ -20,7 +20,8 @@ CREATE FUNCTION orochi_internal.vector_objects() RETURNS TABLE (catalog regclass
         operands AS (SELECT oid FROM types UNION ALL SELECT 'bit'::regtype),
         classes AS (SELECT c.* FROM unnest(orochi_internal.extension_members('pg_opclass')) m (oid) JOIN pg_opclass c USING (oid) WHERE opcintype IN (TABLE operands))
     SELECT 'pg_proc'::regclass, oid, pronamespace, proname FROM unnest(orochi_internal.extension_members('pg_proc')) m (oid) JOIN pg_proc USING (oid)
-        WHERE pronamespace <> 'orochi_internal'::regnamespace AND ((proargtypes::oid[] || prorettype) && ARRAY(TABLE operands) OR proname IN ('vector_combine', 'halfvec_combine'))
+        WHERE pronamespace <> 'orochi_internal'::regnamespace AND ((proargtypes::oid[] || prorettype) && ARRAY(TABLE operands)
+            OR proname ~ '^(vector|halfvec|sparsevec|hnsw|ivfflat)(_combine|_typmod_in|handler|_[a-z]+_support)$')
     UNION ALL SELECT 'pg_operator', oid, oprnamespace, oprname FROM unnest(orochi_internal.extension_members('pg_operator')) m (oid) JOIN pg_operator USING (oid)
         WHERE oprleft IN (TABLE operands)
     UNION ALL SELECT 'pg_opclass', oid, opcnamespace, opcname FROM classes

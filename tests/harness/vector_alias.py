@@ -1,0 +1,39 @@
+"""A private PostgreSQL installation, in which a test can install and remove the extension `vector` without disturbing others."""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from .server import Installation, Server
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def install_tools(installation):
+    """The part of `make install` that enables the alias."""
+    subprocess.run([ROOT / "scripts/install-tools"], env={**os.environ, "PG_CONFIG": str(installation.pg_config)}, check=True)
+
+
+@contextlib.contextmanager
+def server_with_alias(original):
+    """A started server whose installation has the alias, even if `original` has pgvector."""
+    with tempfile.TemporaryDirectory(prefix="orochi-alias-") as root:
+        Path(root).chmod(0o755)
+        subprocess.run(["cp", "-rs", "--parents", original.bindir, original.sharedir, original.libdir, root], check=True, cwd="/")
+        # These programs find the other directories relative to their own resolved path.
+        for program in (original.bindir / "postgres", original.bindir / "pg_config"):
+            Path(f"{root}{program}").unlink()
+            shutil.copy(program, f"{root}{program}")
+        private = Installation(f"{root}{original.bindir}/pg_config")
+        assert private.sharedir.is_relative_to(Path(root).resolve())
+        (private.sharedir / "extension/vector.control").unlink(missing_ok=True)
+        install_tools(private)
+        server = Server(private, name="alias")
+        try:
+            yield server.init().start()
+            assert not server.disasters()
+        finally:
+            server.destroy()
