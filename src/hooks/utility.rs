@@ -7,6 +7,7 @@ use crate::cluster::tables::{
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self, am};
+use crate::hypertable::continuous::{table_ddl, view_ddl};
 use crate::hypertable::{self, guard};
 use crate::jobs::{owners, renames};
 use crate::partitioning::{identity, rights};
@@ -54,6 +55,15 @@ pub unsafe extern "C-unwind" fn process_utility(
         }
         let mut statement = read_whole(statement);
         let is_subcommand = context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
+        let mut effects = std::ptr::null_mut();
+        if view_ddl::may_concern((*original).type_) && !is_subcommand {
+            reserve::require();
+            statement = view_ddl::intercept(statement, context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
+            if statement.is_null() {
+                return;
+            }
+            effects = table_ddl::before((*statement).utilityStmt);
+        }
         if only::may_concern((*(*statement).utilityStmt).type_) && !is_subcommand {
             reserve::require();
             statement = only::include_shards(statement);
@@ -159,8 +169,14 @@ pub unsafe extern "C-unwind" fn process_utility(
         if !named.is_null() {
             renames::after(named);
         }
+        if !effects.is_null() {
+            table_ddl::after_local(effects);
+        }
         if !pending.is_null() {
             statements::after(pending);
+        }
+        if !effects.is_null() {
+            table_ddl::after(effects);
         }
     }
 }

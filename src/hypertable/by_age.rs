@@ -1,5 +1,6 @@
 //! Chunks chosen by the times that they cover, or by when they were made: listing and dropping them.
 
+use super::continuous::{retention::Dependents, storage_or_self};
 use super::created;
 use super::definition::{Definition, TimeColumn};
 use super::key::Kind;
@@ -36,7 +37,7 @@ impl Choice {
     }
 
     /// The chunks of a table in the order of time.
-    fn of(&self, table: Rel, column: TimeColumn) -> Vec<Oid> {
+    fn of(&self, table: Rel, column: TimeColumn) -> Vec<(Span, Oid)> {
         let mut chosen = Vec::new();
         column.for_each_parent(table, pg_sys::AccessShareLock, |parent| {
             let chunks = partition::ranges(parent)
@@ -45,12 +46,54 @@ impl Choice {
             chosen.extend(chunks.filter(|(span, chunk)| self.has(*span, || created::of(*chunk))));
         });
         chosen.sort_by_key(|(span, _)| span.first);
-        chosen.into_iter().map(|(_, chunk)| chunk).collect()
+        chosen
     }
 
     /// The same without a lock on the hypertable that stays.
     fn find(&self, hypertable: Oid) -> Vec<Oid> {
-        look_at(hypertable, |table, column| self.of(table, column))
+        look_at(hypertable, |table, column| self.of(table, column)).into_iter().map(|(_, chunk)| chunk).collect()
+    }
+
+    fn local_spans(&self, hypertable: Oid) -> impl Iterator<Item = Span> + use<> {
+        look_at(hypertable, |table, column| self.of(table, column)).into_iter().map(|(span, _)| span)
+    }
+
+    /// Calls a function with the hypertable and this choice on the other nodes.
+    fn on_other_nodes(&self, hypertable: Oid, function: &str) -> Vec<String> {
+        let ticks = [self.older_than, self.newer_than, self.created_before, self.created_after];
+        let query = format!("SELECT orochi_internal.{function}($1, $2, $3, $4, $5)");
+        others::ask(hypertable, &query, &ticks.map(|tick| tick.map(|tick| tick.to_string())))
+    }
+
+    /// The times of the chosen chunks on all nodes.
+    fn spans(&self, hypertable: Oid) -> Vec<Span> {
+        let ticks: Vec<i64> =
+            self.on_other_nodes(hypertable, "chunk_bounds").iter().filter_map(|tick| tick.parse().ok()).collect();
+        ticks
+            .chunks_exact(2)
+            .map(|pair| Span { first: pair[0], last: pair[1] })
+            .chain(self.local_spans(hypertable))
+            .collect()
+    }
+
+    /// Prepares continuous aggregates for the drop, which may narrow the choice. False if there is nothing to drop.
+    fn prepare_aggregates(&mut self, hypertable: Oid) -> bool {
+        let Some(dependents) = Dependents::of(hypertable) else { return true };
+        let is_retention = self.older_than.is_some() || self.created_before.is_some();
+        if is_retention {
+            self.older_than = Some(dependents.cutoff(self.older_than.unwrap_or(i64::MAX)));
+        }
+        if self.spans(hypertable).is_empty() {
+            return false;
+        }
+        dependents.lock();
+        let spans = self.spans(hypertable);
+        if is_retention {
+            dependents.seal(&spans)
+        } else {
+            dependents.invalidate(&spans)
+        }
+        true
     }
 
     /// Drops those that this node has, and returns their names. The caller has checked permissions.
@@ -63,7 +106,7 @@ impl Choice {
         let chunks = self.of(table.rel(), Definition::required(table.rel()).column);
         drop(table);
         let name = |table| OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().sql_name();
-        let dropped = chunks.into_iter().filter(|chunk| is_local(*chunk)).map(|chunk| {
+        let dropped = chunks.into_iter().filter(|(_, chunk)| is_local(*chunk)).map(|(_, chunk)| {
             let (parent, name) = (name(partition::parent(chunk)), name(chunk));
             // DROP alone refuses a chunk that a foreign key could refer to, whether a row does or not.
             let statement = format!("ALTER TABLE {parent} DETACH PARTITION {name}; DROP TABLE {name}");
@@ -96,7 +139,7 @@ impl Wanted {
     fn of(call: Frame) -> Option<Self> {
         let names = ["older_than", "newer_than", "created_before", "created_after"];
         let limits = std::array::from_fn(|place| (names[place], call.given(place + 1)));
-        Some(Self { hypertable: call.relation(0).or_else(|| call.relation(HYPERTABLE))?, limits })
+        Some(Self { hypertable: storage_or_self(call.relation(0).or_else(|| call.relation(HYPERTABLE))?), limits })
     }
 
     fn choice(&self) -> Result<Choice, OrochiError> {
@@ -157,11 +200,12 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
     let Some(wanted) = Wanted::of(call) else { return SetOfIterator::new(Vec::new()) };
     others::take_turn(wanted.hypertable);
     wanted.require_limits().or_raise();
-    let choice = wanted.choice().or_raise();
+    let mut choice = wanted.choice().or_raise();
+    if !choice.prepare_aggregates(wanted.hypertable) {
+        return SetOfIterator::new(Vec::new());
+    }
     let mut names = choice.drop(wanted.hypertable);
-    let Choice { older_than, newer_than, created_before, created_after } = choice;
-    let ticks = [older_than, newer_than, created_before, created_after].map(|tick| tick.map(|tick| tick.to_string()));
-    names.extend(others::ask(wanted.hypertable, "SELECT orochi_internal.drop_own_chunks($1, $2, $3, $4, $5)", &ticks));
+    names.extend(choice.on_other_nodes(wanted.hypertable, "drop_own_chunks"));
     if call.flag(VERBOSE, false) {
         names.iter().for_each(|name| pgrx::info!("dropping chunk {name}"));
     }
@@ -183,6 +227,19 @@ fn drop_own_chunks(
     server::forbid_if_read_only(c"orochi_internal.drop_own_chunks()");
     server::require_owner_of(hypertable.0);
     SetOfIterator::new(Choice { older_than, newer_than, created_before, created_after }.drop(hypertable.0))
+}
+
+/// The first and the last tick of each chunk that `drop_own_chunks` would drop.
+#[pg_extern(sql = false)]
+fn chunk_bounds(
+    hypertable: RegClass,
+    older_than: Option<i64>,
+    newer_than: Option<i64>,
+    created_before: Option<i64>,
+    created_after: Option<i64>,
+) -> SetOfIterator<'static, i64> {
+    let spans = Choice { older_than, newer_than, created_before, created_after }.local_spans(hypertable.0);
+    SetOfIterator::new(spans.flat_map(|span| [span.first, span.last]))
 }
 
 /// Whether a chunk has its rows here. Foreign tables are partitions that users have attached, such as an archive, and stay.

@@ -189,6 +189,7 @@ fn names(table: Oid, column: pg_sys::AttrNumber) -> (String, String) {
 
 /// The definition of a hypertable that its owner is about to change. The lock is kept.
 pub fn open_hypertable(table: Oid, lock: u32) -> (OpenRel, Definition) {
+    let table = super::continuous::storage_or_self(table);
     others::take_turn(table);
     let open = OpenRel::owned(table, lock);
     let definition = Definition::required(open.rel());

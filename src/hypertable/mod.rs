@@ -9,12 +9,14 @@
 //! - [`copy`] is COPY.
 //! - [`next_chunk`]: chunks that are made before rows come for them. [`now`], [`earliest`]: conditions that depend on the time of the query.
 //! - [`convert`]: making a table a hypertable, with `partitioning`.
+//! - [`continuous`]: continuous aggregates.
 //! - [`length`], [`sql`]: functions.
 
 mod by_age;
 mod chunk;
 pub mod chunk_requests;
 mod compress;
+pub mod continuous;
 mod convert;
 pub mod copy;
 mod created;
@@ -34,6 +36,7 @@ mod sql;
 pub fn init() {
     crate::pg::server::shmem::register(&chunk_requests::AREA);
     definition::register();
+    continuous::register();
     guard::register();
     next_chunk::register();
 }

@@ -3,7 +3,7 @@
 //! - [`sql`]: functions that add, change and remove them; `schema.sql` has their tables, and decides when one is due.
 //! - [`scheduler`]: what the maintenance worker of a database does for them.
 //! - [`process`]: the process of a run.
-//! - [`present`]: what policies on numbers go by; `policies.sql` has the rest of them.
+//! - [`present`]: what policies on numbers go by; `policies.sql` has the rest of them. [`refresh_policy`]: that of continuous aggregates.
 //! - [`dump`]: jobs in dumps. [`owners`]: statements on roles. [`renames`]: statements that change names of functions.
 
 mod dump;
@@ -12,6 +12,7 @@ mod need;
 pub mod owners;
 mod present;
 mod process;
+mod refresh_policy;
 pub mod renames;
 mod scheduler;
 mod sql;

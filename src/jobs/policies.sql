@@ -63,7 +63,7 @@ CREATE FUNCTION orochi_internal.bind_policy() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     option text := CASE NEW.proc WHEN 'orochi.policy_retention' THEN 'drop_after' WHEN 'orochi.policy_compression' THEN 'compress_after'
-        WHEN 'orochi.policy_tiering' THEN 'thresholds' END;
+        WHEN 'orochi.policy_tiering' THEN 'thresholds' WHEN 'orochi.policy_refresh_continuous_aggregate' THEN 'start_offset' END;
     target regclass := orochi_internal.policy_hypertable(NEW.config);
     author regrole := NEW.owner;
     problem text;
@@ -78,7 +78,7 @@ BEGIN
     problem := CASE WHEN target IS NULL THEN format('hypertable %s does not exist', NEW.config ->> 'hypertable')
         WHEN NOT pg_has_role(author, (SELECT c.relowner FROM pg_class c WHERE c.oid = target), 'USAGE')
             THEN format('role "%s" is not the owner of hypertable %s', pg_get_userbyid(author), target)
-        ELSE orochi_internal.age_problem(option, NEW.config -> option) END;
+        WHEN option <> 'start_offset' THEN orochi_internal.age_problem(option, NEW.config -> option) END;
     IF problem IS NULL THEN
         NEW.hypertable := target;
         NEW.config := NEW.config - 'hypertable';
@@ -105,6 +105,7 @@ DECLARE
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
+    hypertable := orochi_internal.aggregate_storage(hypertable);
     PERFORM orochi_internal.check_age(option, age);
     known := orochi_internal.policy_job(policy, hypertable);
     -- Says what is wrong with the table before a job finds out.
@@ -127,6 +128,7 @@ DECLARE
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
+    hypertable := orochi_internal.aggregate_storage(hypertable);
     PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.remove_policy(%L, %L, true)', policy, hypertable));
     known := orochi_internal.policy_job(policy, hypertable);
     IF known IS NOT NULL THEN

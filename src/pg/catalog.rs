@@ -1,5 +1,7 @@
 //! Catalog lookups by OID. They need a transaction, and raise an error for an object that does not exist.
 
+pub mod relations;
+
 use super::error::OrochiError;
 use pgrx::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
 use std::ffi::{CStr, CString};
@@ -24,6 +26,8 @@ lookups! {
     element_type: get_element_type -> Oid;
     type_kind: get_typtype -> u8;
     type_collation: get_typcollation -> Oid;
+    /// Invalid unless the type is composite.
+    type_relation: get_typ_typrelid -> Oid;
     relation_kind: get_rel_relkind -> u8;
     is_temporary_schema: isAnyTempNamespace -> bool;
 }
@@ -101,6 +105,25 @@ pub struct Function {
 }
 
 impl Function {
+    /// Invalid if there is none. Checks no privileges.
+    pub fn find(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Oid {
+        // SAFETY: the keys of this cache are a name, an oidvector and a schema.
+        unsafe {
+            let (schema, types) = (
+                pg_sys::get_namespace_oid(schema.as_ptr(), true),
+                pg_sys::buildoidvector(arguments.as_ptr(), arguments.len() as i32),
+            );
+            pg_sys::GetSysCacheOid(
+                SysCacheIdentifier::PROCNAMEARGSNSP as i32,
+                1,
+                name.as_ptr().into(),
+                types.into(),
+                schema.into(),
+                0.into(),
+            )
+        }
+    }
+
     pub fn get(function: Oid) -> Self {
         // SAFETY: these columns are NOT NULL and of type name, oidvector and text.
         with_row(SysCacheIdentifier::PROCOID, function, |column| unsafe {
@@ -141,29 +164,14 @@ pub type Object = (Oid, Oid);
 pub fn dependencies((catalog, object): Object) -> Vec<Object> {
     const PG_DEPEND: u32 = 2608;
     const DEPENDER_INDEX: u32 = 2673;
-    let table = super::OpenRel::table(PG_DEPEND.into(), pg_sys::AccessShareLock);
-    let mut keys = [pg_sys::ScanKeyData::default(); 2];
-    let mut found = Vec::new();
-    // SAFETY: the table is open and the keys outlive the scan. Its rows start with six NOT NULL columns of four bytes each.
+    let keys = [(1, pg_sys::F_OIDEQ, catalog.into()), (2, pg_sys::F_OIDEQ, object.into())];
+    // SAFETY: the keys are the index's first columns. Rows start with six NOT NULL columns of four bytes each.
     unsafe {
-        for (key, (column, value)) in keys.iter_mut().zip([(1, catalog), (2, object)]) {
-            pg_sys::ScanKeyInit(
-                key,
-                column,
-                pg_sys::BTEqualStrategyNumber as u16,
-                pg_sys::F_OIDEQ.into(),
-                value.into(),
-            );
-        }
-        let (index, snapshot) = (DEPENDER_INDEX.into(), std::ptr::null_mut());
-        let scan = pg_sys::systable_beginscan(table.rel().raw(), index, true, snapshot, 2, keys.as_mut_ptr());
-        while let Some(row) = pg_sys::systable_getnext(scan).as_mut() {
+        super::row_scan::catalog_rows(PG_DEPEND.into(), DEPENDER_INDEX, &keys, |row| {
             let [_, _, _, catalog, object] = *pg_sys::heap_tuple_get_struct::<[Oid; 5]>(row);
-            found.push((catalog, object));
-        }
-        pg_sys::systable_endscan(scan);
+            (catalog, object)
+        })
     }
-    found
 }
 
 pub fn is_extension_member((catalog, object): Object) -> bool {

@@ -53,8 +53,13 @@ impl Lock {
 
     /// Waits for the transactions that hold it now, without blocking new ones.
     pub fn wait_for_holders(self) {
+        self.wait_for_conflicts(pg_sys::AccessExclusiveLock);
+    }
+
+    /// The same for those whose lock conflicts with `mode`.
+    pub fn wait_for_conflicts(self, mode: u32) {
         // SAFETY: takes a complete tag by value.
-        unsafe { pg_sys::WaitForLockers(self.0, pg_sys::AccessExclusiveLock as LOCKMODE, false) };
+        unsafe { pg_sys::WaitForLockers(self.0, mode as LOCKMODE, false) };
     }
 }
 

@@ -60,6 +60,8 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
         if toast != pg_sys::InvalidOid {
             drop_storage(toast);
         }
+        // A parent's partition descriptor caches which partitions are leaves.
+        super::partition::ancestors(table).for_each(|parent| pg_sys::CacheInvalidateRelcacheByRelid(parent));
         store_key(table, strategy, column);
         pg_sys::CommandCounterIncrement();
     }

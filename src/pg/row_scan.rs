@@ -60,11 +60,24 @@ pub fn labeled_by(table: Oid, provider: &std::ffi::CStr) -> Option<TransactionId
     catalog_xmins(pg_sys::SecLabelRelationId, pg_sys::SecLabelObjectIndexId, &keys).pop()
 }
 
-/// Each key is a column, its equality function and a value.
 fn catalog_xmins(catalog: Oid, index: u32, keys: &[(i16, u32, Datum)]) -> Vec<TransactionId> {
+    // SAFETY: both callers pass the index's columns with values of their types.
+    unsafe { catalog_rows(catalog, index, keys, |row| heap::xmin(&*(*row).t_data)) }
+}
+
+/// Maps the rows of a catalog that an index finds.
+///
+/// # Safety
+/// Each key must be a column of the index, its equality function and a value of its type.
+pub unsafe fn catalog_rows<T>(
+    catalog: Oid,
+    index: u32,
+    keys: &[(i16, u32, Datum)],
+    read: impl Fn(pg_sys::HeapTuple) -> T,
+) -> Vec<T> {
     let catalog = OpenRel::table(catalog, pg_sys::AccessShareLock);
     let mut scan_keys = vec![pg_sys::ScanKeyData::default(); keys.len()];
-    // SAFETY: both callers pass the index's columns with values of their types. Rows are read while the scan has them.
+    // SAFETY: the keys outlive the scan. Rows are read while the scan has them.
     let found = unsafe {
         for (key, (column, function, value)) in scan_keys.iter_mut().zip(keys) {
             pg_sys::ScanKeyInit(key, *column, pg_sys::BTEqualStrategyNumber as u16, (*function).into(), *value);
@@ -78,8 +91,7 @@ fn catalog_xmins(catalog: Oid, index: u32, keys: &[(i16, u32, Datum)]) -> Vec<Tr
             count,
             scan_keys.as_mut_ptr(),
         );
-        let found =
-            std::iter::from_fn(|| Some(heap::xmin(&*pg_sys::systable_getnext(scan).as_ref()?.t_data))).collect();
+        let found = std::iter::from_fn(|| Some(read(pg_sys::systable_getnext(scan).as_mut()?))).collect();
         pg_sys::systable_endscan(scan);
         found
     };

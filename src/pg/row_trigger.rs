@@ -45,3 +45,11 @@ pub fn exists(table: Rel, function: Oid) -> bool {
     };
     triggers.iter().any(|trigger| trigger.tgfoid == function && trigger.tgenabled as u8 == pg_sys::TRIGGER_FIRES_ALWAYS)
 }
+
+/// Starts the names of the triggers of continuous aggregates. They are not internal, so that pg_dump writes them.
+pub const INVALIDATION_PREFIX: &str = "orochi_aggregate_";
+
+/// Whether a trigger only logs invalidations for a continuous aggregate.
+pub fn is_invalidation(trigger: &pg_sys::Trigger) -> bool {
+    trigger.tgfoid == super::catalog::Function::find(c"orochi_internal", c"invalidate_aggregates", &[])
+}

@@ -87,7 +87,25 @@ pub fn distribute(
     let family = column.map(|name| key::family(OpenRel::table(table, pg_sys::NoLock).rel(), name)).transpose()?;
     let (shards, group) = request.group(table, family)?;
     obstacles::check_all([&NOT_STANDALONE], table, 0, &AIM)?;
-    convert(table, &Layout { column, shards, group, nodes })
+    let layout = Layout { column, shards, group, nodes };
+    with_hook(table, || convert(table, &layout))
+}
+
+/// Is called with a table and the function that changes its distribution.
+type ConversionHook = fn(Oid, &mut dyn FnMut());
+
+static HOOK: std::sync::OnceLock<ConversionHook> = std::sync::OnceLock::new();
+
+/// Once, in `_PG_init`.
+pub fn set_conversion_hook(hook: ConversionHook) {
+    let _ = HOOK.set(hook);
+}
+
+pub fn with_hook(table: Oid, convert: impl Fn() -> Result<(), spi::Error>) -> Result<(), spi::Error> {
+    let Some(hook) = HOOK.get() else { return convert() };
+    let mut result = Ok(());
+    hook(table, &mut || result = convert());
+    result
 }
 
 /// Distributes a locked table, and then each of its partitions.

@@ -67,7 +67,8 @@ mod waiting;
 
 use crate::partitioning::obstacles::Aim;
 
-pub use ddl_propagation::{AllNodes, here};
+pub use convert::set_conversion_hook;
+pub use ddl_propagation::{AllNodes, here, is_here, while_set};
 pub use schema_sync::write_pause;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.

@@ -107,7 +107,8 @@ fn distribute_schema(schema_name: Option<Oid>, colocate_with: NotNull<&str>) -> 
         tables.iter().for_each(|table| server::require_owner_of(*table));
         let nodes = if tables.is_empty() { None } else { AllNodes::begin().or_raise() };
         tables.iter().for_each(|table| convert::lock_local(*table));
-        for table in &tables {
+        // A hypertable takes the parts of its continuous aggregates along.
+        for table in tables.iter().filter(|table| Distribution::of(**table).is_none()) {
             convert::distribute(*table, None, &request, nodes.as_ref())?;
             request.table = Some(*table);
         }

@@ -42,7 +42,7 @@ fn create_reference_table(table_name: RegClass) {
     done(server::with_system_names(|| {
         let table = single_shard::make_local(table_name.0, nodes.as_ref())?;
         convert::lock_local(table);
-        reference::create(table, nodes.as_ref())?;
+        convert::with_hook(table, || reference::create(table, nodes.as_ref()))?;
         pending_keys::report(table)
     }));
 }
@@ -58,7 +58,9 @@ fn undistribute_table(table_name: RegClass) {
         OrochiError::WrongObject { what: format!("table \"{}\" is not distributed", open.rel().name()) }.raise();
     }
     drop(open);
-    done(server::with_system_names(|| undistribute::undistribute(table_name.0, nodes.as_ref())));
+    done(server::with_system_names(|| {
+        convert::with_hook(table_name.0, || undistribute::undistribute(table_name.0, nodes.as_ref()))
+    }));
 }
 
 extension_sql!(

@@ -133,6 +133,10 @@ fn user_triggers(table: Rel) -> Vec<Trigger> {
 /// The range or list partitions of a distributed table may have triggers of their own.
 fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
     let mut found = triggers(table);
+    if table.is_partitioned() {
+        // These write only to a shard that is co-located with the row.
+        found.retain(|trigger| trigger.tgisinternal || !crate::pg::row_trigger::is_invalidation(trigger));
+    }
     if table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some() {
         for member in partition::own(table) {
             found.extend(with_those_of_partitions(OpenRel::table(member, pg_sys::AccessShareLock).rel()));

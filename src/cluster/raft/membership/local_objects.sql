@@ -7,6 +7,6 @@ SELECT array_to_string((array_agg(name ORDER BY name))[:20], ', ') || CASE WHEN 
             AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')
     UNION ALL SELECT format('pipeline %I', name) FROM orochi.pipelines
     UNION ALL SELECT format('job %s (%s)', job_id, proc) FROM orochi.jobs
-        WHERE proc NOT IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering')
+        WHERE proc NOT IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')
     UNION ALL SELECT 'large objects' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
 ) objects (name) HAVING count(*) > 0

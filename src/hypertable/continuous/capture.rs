@@ -1,0 +1,168 @@
+//! Logs the buckets of changed rows. A row at or above the threshold costs one comparison.
+
+use super::aggregate::Aggregate;
+use super::ranges::Ranges;
+use super::{state, triggers};
+use crate::hypertable::key::Kind;
+use crate::hypertable::span::Span;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::frame::{self, Frame};
+use crate::pg::locks::Lock;
+use crate::pg::node::{NodeRef, children};
+use crate::pg::{error_fields, partition};
+use pgrx::datum::DatumWithOid;
+use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid};
+use pgrx::{PgMemoryContexts, pg_extern, pg_guard};
+use std::rc::Rc;
+
+/// Entries double in width each time that a statement has logged this many for a chunk, which limits them to a few thousand.
+const ENTRIES_PER_DOUBLING: u32 = 64;
+
+// The arguments of `log_change`. A joined table passes the first two, and only a distributed hypertable the last.
+const LOG: usize = 0;
+const TABLE: usize = 1;
+const TIME: usize = 2;
+const KEY: usize = 3;
+
+/// What one statement knows about one chunk.
+struct Capture {
+    /// `None` if nothing is to be logged.
+    aggregate: Option<Rc<Aggregate>>,
+    /// `None` for a joined table, whose rows affect all buckets.
+    kind: Option<Kind>,
+    threshold: i64,
+    logged: Ranges,
+    entries: u32,
+}
+
+/// Waits for the transactions that may still use an older threshold, including prepared ones. Blocks none.
+pub fn wait_for_writers(aggregate: &Aggregate) {
+    Lock::relation(aggregate.definition).wait_for_conflicts(pg_sys::ExclusiveLock);
+}
+
+fn misuse(function: &str) -> OrochiError {
+    OrochiError::WrongObject { what: format!("{function}() is reserved for the triggers of continuous aggregates") }
+}
+
+impl Capture {
+    fn begin(call: Frame) -> Result<Self, OrochiError> {
+        let mut capture =
+            Self { aggregate: None, kind: None, threshold: i64::MIN, logged: Ranges::default(), entries: 0 };
+        // An UPDATE that moves a referenced row also fires the hypertable's own trigger, for a row without a table.
+        let table = call.relation(TABLE).filter(|table| *table != pg_sys::InvalidOid);
+        let Some((table, aggregate)) = table.zip(call.relation(LOG).and_then(Aggregate::of_part)) else {
+            return Ok(capture);
+        };
+        let shape = aggregate.shape();
+        match std::iter::once(table)
+            .chain(partition::ancestors(table))
+            .find(|table| shape.tables().any(|read| read == *table))
+        {
+            Some(table) if table != shape.hypertable => {}
+            Some(_) if call.given(TIME).r#type == shape.time.vartype => capture.kind = Some(shape.buckets.kind),
+            _ => return Err(misuse("log_change")),
+        }
+        // Locked first: a refresh that raises the threshold later finds this transaction.
+        Lock::relation(aggregate.definition).acquire(pg_sys::RowShareLock);
+        capture.threshold = state::tick(&aggregate, "threshold");
+        capture.aggregate = Some(aggregate);
+        Ok(capture)
+    }
+
+    /// The time of the call's row, unless it needs no entry.
+    ///
+    /// # Safety
+    /// `info` must be a call of the expression for which the capture began.
+    #[inline]
+    unsafe fn unlogged_time(&self, info: FunctionCallInfo) -> Option<i64> {
+        // SAFETY: `begin` has checked the argument's type, which is passed by value.
+        let tick = self.kind.map_or(i64::MIN, |kind| unsafe { kind.tick(frame::argument(info, TIME).value) });
+        (tick < self.threshold && !self.logged.contains(tick)).then_some(tick)
+    }
+
+    fn log(&mut self, tick: i64, key: Option<DatumWithOid>) {
+        let Some(aggregate) = &self.aggregate else { return };
+        let (shape, mut times) = (aggregate.shape(), Span::ALL);
+        if self.kind.is_some() {
+            times = shape.buckets.covering(Span { first: tick, last: tick });
+            let neighbors = 2i64.saturating_pow(self.entries / ENTRIES_PER_DOUBLING) - 1;
+            let margin = neighbors.saturating_mul(times.last.saturating_sub(times.first).saturating_add(1));
+            times = Span { first: times.first.saturating_sub(margin), last: times.last.saturating_add(margin) };
+        }
+        state::invalidate(aggregate, &shape.affected_by(times).into(), key);
+        self.logged = self.logged.union(&times.into());
+        self.entries += 1;
+    }
+}
+
+/// Whether the table argument is `OLD.tableoid` or `NEW.tableoid` in a WHEN condition, which no query can imitate.
+fn is_trigger_condition(call: NodeRef) -> bool {
+    let table = call.cast::<pg_sys::FuncExpr>().and_then(|call| children!(call.args).get(TABLE)?.cast::<pg_sys::Var>());
+    table.is_some_and(|table| {
+        [pg_sys::INNER_VAR, pg_sys::OUTER_VAR].contains(&table.varno)
+            && i32::from(table.varattno) == pg_sys::TableOidAttributeNumber
+    })
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn log_row(info: FunctionCallInfo) {
+    // SAFETY: `fn_extra` is null or a capture in `fn_mcxt`, which lasts for the statement. The key has the type that the call reports.
+    error_fields::keep(|| unsafe {
+        let (call, function) = (Frame::new(info), &mut *(*info).flinfo);
+        if function.fn_extra.is_null() {
+            if !NodeRef::new(function.fn_expr).is_some_and(is_trigger_condition) {
+                misuse("log_change").raise();
+            }
+            let capture = Capture::begin(call).or_raise();
+            function.fn_extra = PgMemoryContexts::For(function.fn_mcxt).leak_and_drop_on_delete(capture).cast();
+        }
+        let capture = &mut *function.fn_extra.cast::<Capture>();
+        if let Some(tick) = capture.unlogged_time(info) {
+            capture.log(tick, call.value(KEY).map(|key| DatumWithOid::new(key, call.given(KEY).r#type)));
+        }
+    });
+}
+
+/// `orochi_internal.log_change`, which returns false. It runs for every row, so it has no guard and owns nothing.
+// SAFETY: the name is unique to this library.
+#[unsafe(no_mangle)]
+unsafe extern "C-unwind" fn orochi_log_change(info: FunctionCallInfo) -> Datum {
+    // SAFETY: the executor passes the frame, and only `log_row` sets `fn_extra`.
+    unsafe {
+        if (*(*info).flinfo)
+            .fn_extra
+            .cast::<Capture>()
+            .as_ref()
+            .is_none_or(|capture| capture.unlogged_time(info).is_some())
+        {
+            log_row(info);
+        }
+    }
+    false.into()
+}
+
+// SAFETY: the name is unique to this library.
+#[unsafe(no_mangle)]
+extern "C" fn pg_finfo_orochi_log_change() -> &'static pg_sys::Pg_finfo_record {
+    &pg_sys::Pg_finfo_record { api_version: 1 }
+}
+
+/// Invalidates everything that depends on these times of a table.
+pub fn invalidate_table(table: Oid, times: &Ranges) {
+    for aggregate in triggers::aggregates_on(table) {
+        let shape = aggregate.shape();
+        let buckets =
+            times.spans().map(|span| if table == shape.hypertable { shape.affected_by(span) } else { Span::ALL });
+        state::invalidate(&aggregate, &buckets.collect(), None);
+    }
+}
+
+/// The trigger function, which only TRUNCATE reaches.
+#[pg_extern(sql = false)]
+fn invalidate_aggregates(info: FunctionCallInfo) {
+    // SAFETY: the context of a trigger call describes an open table.
+    let table = unsafe {
+        pgrx::called_as_trigger(info).then(|| (*(*(*info).context.cast::<pg_sys::TriggerData>()).tg_relation).rd_id)
+    };
+    invalidate_table(table.ok_or_else(|| misuse("invalidate_aggregates")).or_raise(), &Span::ALL.into());
+}

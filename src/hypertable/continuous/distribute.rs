@@ -1,0 +1,75 @@
+//! Places the parts of an aggregate over a distributed hypertable.
+//!
+//! The log is co-located with the hypertable, so a write needs no further node and a shard moves with its entries. The state is a
+//! reference table. The storage is co-located if the distribution column is an output, and otherwise has one shard.
+
+use super::aggregate::Aggregate;
+use super::shape::resolve;
+use super::{fetch, run, table_ddl, triggers, unsupported};
+use crate::pg::OpenRel;
+use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::partition::HashKey;
+use pgrx::pg_sys::{self, AttrNumber, Oid};
+
+/// The distribution column of a table.
+pub fn key(table: Oid) -> Option<AttrNumber> {
+    HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel())
+        .map(|key| key.column())
+        .filter(|column| *column > 0)
+}
+
+/// The output column that has the hypertable's distribution value.
+fn key_output(aggregate: &Aggregate) -> Option<AttrNumber> {
+    let (shape, query) = (aggregate.shape(), relations::view_query(aggregate.definition)?);
+    let wanted = (shape.time.varno, shape.parent.as_deref().map_or_else(|| key(shape.hypertable), key_output)?);
+    let is_key = |node| {
+        resolve(query, node).cast::<pg_sys::Var>().is_some_and(|column| (column.varno, column.varattno) == wanted)
+    };
+    query.outputs().find(|output| is_key(output.value())).map(|output| output.resno)
+}
+
+pub fn parts(aggregate: &Aggregate) {
+    let hypertable = aggregate.shape().hypertable;
+    let distribute = |table: Oid, column: Option<String>, is_colocated: bool| {
+        let with = if is_colocated { sql_name(hypertable) } else { "default".into() };
+        run(
+            "SELECT orochi.create_distributed_table($1::regclass, $2, colocate_with => $3)",
+            &[table.into(), column.into(), with.into()],
+        );
+    };
+    let key = key(hypertable);
+    if let Some(key) = key {
+        let query =
+            format!("SELECT {} FROM pg_attribute WHERE attrelid = $1 AND attnum = $2", super::create::COLUMN_TYPE);
+        let key_type: String = fetch(&query, &[hypertable.into(), key.into()]).unwrap_or_default();
+        run(&format!("ALTER TABLE {} ADD key {key_type}", sql_name(aggregate.log)), &[]);
+    }
+    distribute(aggregate.log, key.map(|_| "key".into()), true);
+    let output = key_output(aggregate)
+        .map(|number| OpenRel::table(aggregate.storage, pg_sys::AccessShareLock).rel().column_name(number));
+    let is_colocated = output.is_some() || key.is_none();
+    distribute(aggregate.storage, output, is_colocated);
+    run("SELECT orochi.create_reference_table($1)", &[aggregate.state.into()]);
+}
+
+/// Distributes a hypertable's aggregates together with it. No other table of an aggregate can change its distribution.
+pub fn around_conversion(table: Oid, convert: &mut dyn FnMut()) {
+    if table_ddl::is_unobserved() {
+        return convert();
+    }
+    let aggregates = triggers::aggregates_on(table);
+    let joining = aggregates.iter().find(|aggregate| !aggregate.shape().joined.is_empty()).cloned();
+    if let Some(aggregate) = joining.or_else(|| Aggregate::of_part(table)) {
+        let what = format!("cannot change the distribution of table {}", sql_name(table));
+        let detail = format!("It is a part of continuous aggregate {}, or of its join.", aggregate.name());
+        unsupported(what, detail, "Drop the aggregate, and create it again afterwards.").raise();
+    }
+    table_ddl::unobserved(|| aggregates.iter().for_each(|aggregate| triggers::remove(aggregate)));
+    convert();
+    table_ddl::unobserved(|| {
+        for aggregate in &aggregates {
+            parts(aggregate);
+            triggers::install(aggregate);
+        }
+    });
+}

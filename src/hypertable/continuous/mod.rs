@@ -1,0 +1,60 @@
+//! Continuous aggregates (docs/continuous-aggregates.md).
+//!
+//! Invariant: in every snapshot, a bucket is stored correctly, or is stale according to the state and the invalidation log, or is sealed.
+//! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why dumps,
+//! standbys, failover and shard moves need no code here.
+//!
+//! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
+//! - [`triggers`], [`capture`], [`table_ddl`]: invalidation by rows and by statements. [`state`]: what is materialized.
+//! - [`scan`], [`pushdown`]: reads. [`refresh`], [`retention`]: materializing and sealing. Both use [`compute`].
+//! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`]: DDL. [`sql`]: functions, and the health check.
+
+mod aggregate;
+mod buckets;
+mod capture;
+mod compute;
+mod create;
+mod distribute;
+mod options;
+mod parse_tree;
+mod pushdown;
+mod ranges;
+mod refresh;
+pub(super) mod retention;
+mod scan;
+mod shape;
+mod sql;
+mod state;
+pub mod table_ddl;
+mod triggers;
+mod validate;
+pub mod view_ddl;
+
+pub(super) use aggregate::storage_or_self;
+
+use crate::partitioning::convert::done;
+use crate::pg::error::OrochiError;
+use crate::pg::{select, server};
+use pgrx::datum::DatumWithOid;
+use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
+
+/// Once, in `_PG_init`.
+pub(super) fn register() {
+    crate::monitor::health::register(sql::check_health);
+    crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
+}
+
+fn run(statement: &str, arguments: &[DatumWithOid]) {
+    done(Spi::run_with_args(statement, arguments));
+}
+
+/// The first value that a statement returns under a new snapshot.
+fn fetch<T: FromDatum + IntoDatum>(statement: &str, arguments: &[DatumWithOid]) -> Option<T> {
+    server::begin_writing();
+    done(select::one(statement, arguments))
+}
+
+fn unsupported(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {
+    let sqlstate = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
+    OrochiError::NotDone { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
+}

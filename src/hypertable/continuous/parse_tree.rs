@@ -1,0 +1,70 @@
+//! Typed access to utility statements, and the relations that they name. Nothing is locked.
+
+use crate::pg::node::{NodeRef, Ref, Tagged, children};
+use pgrx::pg_sys::{self, NodeTag, Oid, RangeVar};
+
+macro_rules! tagged {
+    ($($node:ident: $tag:ident,)*) => {$(
+        // SAFETY: the pairs of structure and tag are those of PostgreSQL's parsenodes.h and primnodes.h.
+        unsafe impl Tagged for pg_sys::$node {
+            const TAGS: &[NodeTag] = &[NodeTag::$tag];
+        }
+    )*};
+}
+
+tagged! {
+    AlterObjectSchemaStmt: T_AlterObjectSchemaStmt,
+    AlterTableCmd: T_AlterTableCmd,
+    AlterTableStmt: T_AlterTableStmt,
+    CommentStmt: T_CommentStmt,
+    CreateStmt: T_CreateStmt,
+    CreateTableAsStmt: T_CreateTableAsStmt,
+    DefElem: T_DefElem,
+    DropStmt: T_DropStmt,
+    IndexStmt: T_IndexStmt,
+    PartitionCmd: T_PartitionCmd,
+    RangeVar: T_RangeVar,
+    RefreshMatViewStmt: T_RefreshMatViewStmt,
+    RenameStmt: T_RenameStmt,
+    String: T_String,
+    TruncateStmt: T_TruncateStmt,
+}
+
+/// `None` if there is no such relation.
+pub fn relation(name: Option<Ref<RangeVar>>) -> Option<Oid> {
+    // SAFETY: a catalog lookup by a well-formed name.
+    let found = unsafe {
+        pg_sys::RangeVarGetRelidExtended(
+            name?.raw(),
+            pg_sys::NoLock as _,
+            pg_sys::RVROption::RVR_MISSING_OK,
+            None,
+            std::ptr::null_mut(),
+        )
+    };
+    (found != pg_sys::InvalidOid).then_some(found)
+}
+
+/// The same for the strings of a qualified name.
+pub fn qualified_relation(names: Vec<NodeRef>) -> Option<Oid> {
+    let is_name = (1..=3).contains(&names.len()) && names.iter().all(|name| name.tag() == NodeTag::T_String);
+    // SAFETY: the list has one to three strings.
+    is_name.then(|| relation(unsafe { Ref::new(pg_sys::makeRangeVarFromNameList(crate::pg::node::list_of(names))) }))?
+}
+
+/// The relations of a DROP TABLE, VIEW or MATERIALIZED VIEW.
+pub fn dropped(statement: Ref<pg_sys::DropStmt>) -> impl Iterator<Item = Oid> {
+    children!(statement.objects).into_iter().filter_map(|name| qualified_relation(name.list_members()))
+}
+
+/// A string field of a parse tree.
+macro_rules! string {
+    ($parent:ident.$field:ident) => {
+        $crate::pg::node::field!($parent.$field).map(|first| {
+            // SAFETY: the strings of a well-formed node are terminated.
+            #[allow(unused_unsafe)]
+            unsafe { std::ffi::CStr::from_ptr(first.raw()) }.to_string_lossy().into_owned()
+        })
+    };
+}
+pub(super) use string;

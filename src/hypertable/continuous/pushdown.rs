@@ -1,0 +1,132 @@
+//! Passes a query's simple conditions to `continuous_rows`, so that it computes only the buckets and groups that are needed.
+//!
+//! The function's planner support appends three arguments for each: column number, operator and value. The conditions are still
+//! checked afterwards. SQL cannot pass these arguments, and queries without the function pay nothing.
+
+use crate::hypertable::key::Kind;
+use crate::hypertable::span::Span;
+use crate::pg::catalog;
+use crate::pg::frame::{Frame, Given};
+use crate::pg::node::{self, NodeRef, Planner, Ref, child, children, field, items};
+use pgrx::pg_extern;
+use pgrx::pg_sys::{self, AttrNumber, FuncExpr, Oid};
+
+const DECLARED_ARGUMENTS: usize = 6;
+/// Keeps a call below PostgreSQL's limit of 100 arguments.
+const MAX_FILTERS: usize = 16;
+/// In the order of the B-tree strategies.
+const OPERATORS: [&str; 6] = ["<", "<=", "=", ">=", ">", "= ANY"];
+
+pub struct Filter {
+    pub column: AttrNumber,
+    pub operator: &'static str,
+    pub value: Given,
+}
+
+fn btree_family(kind: Oid) -> Oid {
+    // SAFETY: entries of the type cache are never freed.
+    unsafe { (*pg_sys::lookup_type_cache(kind, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf }
+}
+
+impl Filter {
+    pub fn all(call: Frame) -> Vec<Self> {
+        let read = |first| {
+            let (column, operator) =
+                (call.value(first)?.value() as AttrNumber, *OPERATORS.get(call.value(first + 1)?.value())?);
+            Some(Self { column, operator, value: call.given(first + 2) })
+        };
+        (DECLARED_ARGUMENTS..).step_by(3).map_while(read).collect()
+    }
+
+    /// Includes every tick that passes this filter on a column of a time type.
+    pub fn span(&self, column_type: Oid) -> Span {
+        const DAY: i64 = 86_400_000_000;
+        let Some(value) = self.value.value else { return Span::NONE };
+        let Some((column, given)) = Kind::of(column_type).zip(Kind::of(self.value.r#type)) else { return Span::ALL };
+        // SAFETY: the kind is that of the value's type.
+        let tick = unsafe { given.tick(value) };
+        // A comparison of different types depends on the time zone, whose offset is less than a week.
+        let (tick, margin) = match (column, given) {
+            _ if !given.limits().has(tick) => return Span::ALL,
+            _ if column == given || column.unit().days().is_none() => (tick, 0),
+            (Kind::Date, _) => (tick / DAY, 8),
+            (_, Kind::Date) => (tick.saturating_mul(DAY), 7 * DAY),
+            _ => (tick, 7 * DAY),
+        };
+        let (first, last) = (tick.saturating_sub(margin), tick.saturating_add(margin));
+        match self.operator {
+            "<" => super::ranges::below(last),
+            "<=" => Span { last, ..Span::ALL },
+            "=" => Span { first, last },
+            ">=" => Span { first, ..Span::ALL },
+            _ => Span { first: first.saturating_add(1), ..Span::ALL },
+        }
+    }
+}
+
+/// The arguments for a built-in comparison of a column with a value that is fixed during the scan.
+fn filter_arguments(clause: NodeRef) -> Option<[NodeRef; 3]> {
+    let any = clause.cast::<pg_sys::ScalarArrayOpExpr>().filter(|any| any.useOr);
+    let plain = clause.cast::<pg_sys::OpExpr>().filter(|_| clause.tag() == pg_sys::NodeTag::T_OpExpr);
+    let (operator, operands) =
+        any.map(|any| (any.opno, children!(any.args))).or(plain.map(|plain| (plain.opno, children!(plain.args))))?;
+    let [left, right] = operands[..] else { return None };
+    let is_commuted = any.is_none() && right.has_columns();
+    let (operand, value) = if is_commuted { (right, left) } else { (left, right) };
+    let column = operand.without_relabeling().cast::<pg_sys::Var>().filter(|column| column.varattno > 0)?;
+    // SAFETY: a catalog lookup, and a walk that only reads the tree.
+    let (strategy, has_subplans) = unsafe {
+        (
+            pg_sys::get_op_opfamily_strategy(operator, btree_family(column.vartype)),
+            pg_sys::contain_subplans(value.raw()),
+        )
+    };
+    let index = match strategy {
+        3 if any.is_some() => 5,
+        1..=5 if any.is_none() => {
+            if is_commuted {
+                5 - strategy
+            } else {
+                strategy - 1
+            }
+        }
+        _ => return None,
+    };
+    let is_fixed = !value.has_columns() && !value.is_volatile() && !has_subplans;
+    let resolves_alike = catalog::is_builtin(operator)
+        && catalog::is_builtin(column.vartype)
+        && catalog::is_builtin(value.result_type())
+        && clause.input_collation() == column.varcollid
+        && [pg_sys::InvalidOid, pg_sys::DEFAULT_COLLATION_OID].contains(&catalog::type_collation(value.result_type()));
+    (is_fixed && resolves_alike)
+        .then(|| [node::bigint(column.varattno.into()), node::bigint(index.into()), value.copy()])
+}
+
+fn arguments(root: Planner, call: Ref<FuncExpr>) -> Option<Vec<NodeRef>> {
+    let rel = root.base_rels().into_iter().find(|rel| {
+        let entry = root.entry(*rel);
+        matches!(children!(entry.functions)[..], [only] if !entry.funcordinality && only.any_child(&mut |node| node.cast() == Some(call)))
+    })?;
+    let filters =
+        items!(rel.baserestrictinfo, RestrictInfo).filter_map(|condition| filter_arguments(child!(condition.clause)?));
+    Some(children!(call.args).into_iter().take(DECLARED_ARGUMENTS).chain(filters.take(MAX_FILTERS).flatten()).collect())
+}
+
+/// The planner asks for a row estimate once it has given the function scan its conditions. The answer is always the default.
+#[pg_extern(sql = false)]
+fn continuous_rows_support(info: pg_sys::FunctionCallInfo) {
+    // SAFETY: the argument is a request node, whose tag proves its type. The call belongs to the planner's own copy of the query.
+    unsafe {
+        let request =
+            Frame::new(info).value(0).and_then(|request| NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>()));
+        let Some(request) = request.filter(|request| request.tag() == pg_sys::NodeTag::T_SupportRequestRows) else {
+            return;
+        };
+        let request = Ref::<pg_sys::SupportRequestRows>::of(request.raw());
+        if let Some((root, call)) = field!(request.root).zip(child!(request.node).and_then(NodeRef::cast))
+            && let Some(arguments) = arguments(root, call)
+        {
+            (*call.raw()).args = node::list_of(arguments);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Materializes stale buckets.
+//!
+//! 1. Raise the threshold and commit, so that new writers log their changes below it.
+//! 2. Wait for the writers that may have read the old threshold, on all nodes, and advance the watermark.
+//! 3. Recompute stale buckets below the watermark, one batch in each transaction.
+
+use super::aggregate::Aggregate;
+use super::ranges::{Ranges, below};
+use super::state::{self, State};
+use super::{capture, compute, fetch, run, table_ddl, triggers, unsupported};
+use crate::cluster::definition::Distribution;
+use crate::cluster::map;
+use crate::cluster::snapshot::{self, Isolation};
+use crate::hypertable::definition::Definition;
+use crate::hypertable::span::Span;
+use crate::pg::catalog::relations::sql_name;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::ScratchContext;
+use crate::pg::regclass::RegClass;
+use crate::pg::{OpenRel, server};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::spi::quote_literal;
+use pgrx::{PgSqlErrorCode, pg_extern};
+use std::time::{Duration, Instant};
+
+const MAX_RANGES_PER_BATCH: usize = 100;
+/// A batch without rows makes the next one this much wider, which skips empty centuries in a few steps.
+const GROWTH: i64 = 16;
+/// How long a node waits for its copy of a committed threshold.
+const THRESHOLD_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Default, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Batching {
+    /// 0 means a single batch. The default is one chunk interval.
+    buckets_per_batch: Option<u32>,
+    /// Counts batches that store rows; 0 means no limit.
+    max_batches_per_execution: Option<u32>,
+    refresh_newest_first: Option<bool>,
+}
+
+pub struct Refresh {
+    pub view: Oid,
+    /// Whole buckets.
+    pub window: Span,
+    pub force: bool,
+    pub batching: Batching,
+}
+
+/// An older snapshot would miss rows that were written without an invalidation.
+pub fn require_read_committed(aggregate: &Aggregate) -> Result<(), OrochiError> {
+    (snapshot::isolation() == Isolation::Statement).then_some(()).ok_or_else(|| {
+        let what = format!("cannot materialize continuous aggregate {} at this isolation level", aggregate.name());
+        unsupported(what, "The transaction's snapshot may miss committed rows.", "Use READ COMMITTED.")
+    })
+}
+
+/// Replaces the stored rows of whole buckets, and returns how many there are now. To be called within [`State::update`].
+pub fn materialize(aggregate: &Aggregate, buckets: &Ranges) -> u64 {
+    // The locks keep the triggers from being dropped.
+    aggregate.shape().tables().for_each(|table| drop(OpenRel::table(table, pg_sys::AccessShareLock)));
+    triggers::require(aggregate).or_raise();
+    let storage = sql_name(aggregate.storage);
+    let insert = format!("INSERT INTO {storage} SELECT * FROM {}", compute::from_item(aggregate));
+    let replace = |span| {
+        let stored = compute::condition(aggregate, aggregate.storage, aggregate.shape().bucket_column, span);
+        run(&format!("DELETE FROM {storage} WHERE {stored}"), &[]);
+        if aggregate.materialized_only {
+            state::invalidate_descendants(aggregate, span);
+        }
+        compute::execute(aggregate, &insert, &[], span, None)
+    };
+    buckets.spans().map(replace).sum()
+}
+
+impl Refresh {
+    pub fn whole(view: Oid) -> Self {
+        Self { view, window: Span::ALL, force: false, batching: Batching::default() }
+    }
+
+    /// Commits the current transaction and each step. Only for a top-level statement or a non-atomic CALL.
+    pub fn run(&self) {
+        // SAFETY: the caller's portal holds all active snapshots, and no relation stays open between steps. An abort disconnects SPI.
+        unsafe {
+            pg_sys::SPI_connect_ext(pg_sys::SPI_OPT_NONATOMIC as i32);
+            self.run_steps(&|| {
+                pg_sys::SPI_commit();
+                server::set_for_transaction(c"transaction_isolation", c"read committed");
+            });
+            pg_sys::SPI_commit();
+            pg_sys::SPI_finish();
+        }
+    }
+
+    /// For the transaction that has created the aggregate, and so excludes all writers.
+    pub fn run_in_creating_transaction(&self) {
+        self.run_steps(&|| ());
+    }
+
+    fn step<R>(&self, commit: &dyn Fn(), body: impl FnOnce(&Aggregate) -> R) -> R {
+        commit();
+        let _scratch = ScratchContext::enter();
+        server::with_snapshot(|| body(&Aggregate::owned(self.view, pg_sys::AccessShareLock)))
+    }
+
+    fn run_steps(&self, commit: &dyn Fn()) {
+        let (raised, width) =
+            self.step(commit, |aggregate| (self.raise_threshold(aggregate), self.batch_width(aggregate)));
+        if let Some(boundary) = raised {
+            self.step(commit, |aggregate| wait_on_all_nodes(aggregate, boundary));
+        }
+        let mut batches_left = self.batching.max_batches_per_execution.filter(|limit| *limit > 0).unwrap_or(u32::MAX);
+        let (mut pending, mut budget) = (Ranges::from(self.window), width);
+        while !pending.is_empty() && batches_left > 0 {
+            let rows = self.step(commit, |aggregate| {
+                State::update(aggregate, |state| {
+                    state.watermark = state.watermark.max(raised.unwrap_or(i64::MIN));
+                    let tracked = below(state.watermark);
+                    // A materialized-only view also shows the open bucket, which stays stale.
+                    pending = pending.intersection(&state.stale()).within(if aggregate.materialized_only {
+                        Span::ALL
+                    } else {
+                        tracked
+                    });
+                    let batch = self
+                        .next_batch(aggregate, &pending.within(tracked), budget)
+                        .union(&pending.minus(&tracked.into()));
+                    pending = pending.minus(&batch);
+                    state.materialized = state.materialized.union(&batch.within(tracked));
+                    materialize(aggregate, &batch)
+                })
+            });
+            budget = if rows == 0 { budget.saturating_mul(GROWTH) } else { width };
+            batches_left -= u32::from(rows > 0);
+        }
+    }
+
+    /// Returns the next watermark, if it advances. It stays below the open bucket and the end of the data, so that in-order writes log nothing.
+    fn raise_threshold(&self, aggregate: &Aggregate) -> Option<i64> {
+        if self.force && !triggers::are_installed(aggregate) {
+            table_ddl::unobserved(|| {
+                triggers::remove(aggregate);
+                triggers::install(aggregate);
+            });
+            state::invalidate(aggregate, &Span::ALL.into(), None);
+        }
+        // Checked before the state gets a row, which a running restore is about to load.
+        triggers::require(aggregate).or_raise();
+        State::update(aggregate, |state| {
+            if self.force {
+                state.materialized = state.materialized.minus(&self.window.into());
+                state::invalidate_descendants(aggregate, self.window);
+            }
+            let (shape, open) = (aggregate.shape(), aggregate.shape().buckets.open());
+            let end = self.window.last.saturating_add(1).min(open.unwrap_or(i64::MAX));
+            let newest = (end > state.watermark).then(|| newest_time(aggregate, state.watermark))??;
+            let boundary = end.min(if open.is_some() {
+                shape.buckets.last(newest).saturating_add(1)
+            } else {
+                shape.buckets.floor(newest)
+            });
+            state.threshold = state.threshold.max(shape.threshold_for(boundary));
+            (boundary > state.watermark).then_some(boundary)
+        })
+    }
+
+    fn batch_width(&self, aggregate: &Aggregate) -> i64 {
+        let (shape, bucket) = (aggregate.shape(), aggregate.shape().buckets.typical_width());
+        match self.batching.buckets_per_batch {
+            Some(0) => i64::MAX,
+            Some(count) => bucket.saturating_mul(count.into()),
+            None => chunk_width(shape.hypertable).max(bucket),
+        }
+    }
+
+    /// Whole buckets from one end of `pending`, about `budget` ticks in all.
+    fn next_batch(&self, aggregate: &Aggregate, pending: &Ranges, mut budget: i64) -> Ranges {
+        let (buckets, mut batch) = (&aggregate.shape().buckets, Vec::new());
+        let newest_first = self.batching.refresh_newest_first != Some(false);
+        let spans: Vec<_> = if newest_first { pending.spans().rev().collect() } else { pending.spans().collect() };
+        for span in spans.into_iter().take(MAX_RANGES_PER_BATCH) {
+            let wanted = if newest_first {
+                let first =
+                    Some(span.last.saturating_sub(budget - 1)).filter(|first| *first > buckets.kind.limits().first / 2);
+                Span { first: first.unwrap_or(i64::MIN), ..Span::ALL }
+            } else {
+                let first = extreme_time(aggregate, "min", span).map_or(span.last, |oldest| buckets.floor(oldest));
+                Span { last: first.saturating_add(budget - 1).min(span.last), ..Span::ALL }
+            };
+            let taken = span.and(buckets.covering(wanted));
+            batch.push(taken);
+            budget = (budget - 1).saturating_sub_unsigned(taken.last.abs_diff(taken.first));
+            if budget <= 0 {
+                break;
+            }
+        }
+        batch.into_iter().collect()
+    }
+}
+
+pub fn chunk_width(hypertable: Oid) -> i64 {
+    let Definition { column, options } =
+        Definition::required(OpenRel::table(hypertable, pg_sys::AccessShareLock).rel());
+    let chunk = options.interval.around(column.kind.unit(), 0);
+    chunk.last.saturating_sub(chunk.first).saturating_add(1)
+}
+
+fn newest_time(aggregate: &Aggregate, first: i64) -> Option<i64> {
+    extreme_time(aggregate, "max", Span { first, ..Span::ALL })
+}
+
+fn extreme_time(aggregate: &Aggregate, function: &str, span: Span) -> Option<i64> {
+    let (table, time) = (aggregate.shape().hypertable, aggregate.shape().hypertable_time);
+    let (column, condition) = (
+        OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(time),
+        compute::condition(aggregate, table, time, span),
+    );
+    fetch(
+        &format!("SELECT orochi_internal.ticks({function}({column})) FROM {} WHERE {condition}", sql_name(table)),
+        &[],
+    )
+}
+
+fn wait_on_all_nodes(aggregate: &Aggregate, boundary: i64) {
+    capture::wait_for_writers(aggregate);
+    if Distribution::of(aggregate.state).is_some() && map::current().or_raise().is_some() {
+        let call = format!(
+            "SELECT orochi_internal.wait_for_writers({}, '{}')",
+            quote_literal(aggregate.name()),
+            aggregate.shape().threshold_for(boundary)
+        );
+        aggregate.as_owner(|| run("SELECT orochi.run_on_nodes($1)", &[call.into()]));
+    }
+}
+
+/// Step 2 on another node, which may not have finished the two-phase commit of step 1.
+#[pg_extern(sql = false)]
+fn wait_for_writers(view: RegClass, threshold: i64) {
+    let (aggregate, deadline) = (Aggregate::owned(view.0, pg_sys::AccessShareLock), Instant::now() + THRESHOLD_TIMEOUT);
+    while state::tick(&aggregate, "threshold") < threshold {
+        if Instant::now() > deadline {
+            OrochiError::NotDone {
+                what: format!("could not refresh continuous aggregate {}", aggregate.name()),
+                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+                detail: "A node has not committed the new invalidation threshold.".into(),
+                hint: Some("Retry when orochi.health() shows no in-doubt transaction."),
+            }
+            .raise();
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        pgrx::check_for_interrupts!();
+    }
+    capture::wait_for_writers(&aggregate);
+}

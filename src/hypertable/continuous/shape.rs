@@ -1,0 +1,131 @@
+//! What a defining query buckets, and which tables it reads.
+
+use super::aggregate::Aggregate;
+use super::buckets::Buckets;
+use super::unsupported;
+use crate::hypertable::definition::Definition;
+use crate::hypertable::key::Kind;
+use crate::hypertable::span::Span;
+use crate::pg::catalog::{self, Function};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, child, children, items};
+use crate::pg::{OpenRel, stack};
+use pgrx::pg_sys::{self, AttrNumber, Oid, Query, Var};
+use std::rc::Rc;
+
+pub struct Shape {
+    /// The hypertable or continuous aggregate in FROM.
+    pub source: Oid,
+    pub parent: Option<Rc<Aggregate>>,
+    /// The source's time column in the defining query.
+    pub time: Var,
+    /// The hypertable at the bottom of the stack.
+    pub hypertable: Oid,
+    pub hypertable_time: AttrNumber,
+    /// The other tables, including those of ancestors.
+    pub joined: Vec<Oid>,
+    pub bucket_column: AttrNumber,
+    pub buckets: Buckets,
+}
+
+pub fn invalid(detail: impl Into<String>, hint: &'static str) -> OrochiError {
+    unsupported("invalid continuous aggregate query", detail, hint)
+}
+
+/// Looks through the aliases of joins and of GROUP BY.
+pub fn resolve(query: Ref<Query>, node: NodeRef) -> NodeRef {
+    let aliased = node.cast::<Var>().and_then(|column| query.entry(column.varno)?.aliased_expression(column.varattno));
+    aliased.map_or(node, |aliased| resolve(query, aliased))
+}
+
+/// The range table indexes in a part of FROM.
+pub fn members(from: Option<NodeRef>) -> Vec<i32> {
+    let mut found = Vec::new();
+    from.inspect(|from| {
+        from.walk(|node| found.extend(node.cast::<pg_sys::RangeTblRef>().map(|member| member.rtindex)))
+    });
+    found
+}
+
+/// The column in a call of `time_bucket` whose other arguments have none.
+fn bucketed_column(node: NodeRef) -> Option<Ref<Var>> {
+    let call = node.cast::<pg_sys::FuncExpr>()?;
+    if Function::get(call.funcid).name != "time_bucket"
+        || !catalog::is_extension_member((pg_sys::ProcedureRelationId, call.funcid))
+    {
+        return None;
+    }
+    let mut variable = children!(call.args).into_iter().zip(0..).filter(|(argument, _)| argument.has_columns());
+    let (mut argument, mut position) = variable.next()?;
+    if argument.tag() == pg_sys::NodeTag::T_NamedArgExpr {
+        // SAFETY: the tag proves the type.
+        let named = unsafe { Ref::<pg_sys::NamedArgExpr>::of(argument.raw()) };
+        (argument, position) = (child!(named.arg)?, named.argnumber);
+    }
+    argument.cast().filter(|_| position == 1 && variable.next().is_none())
+}
+
+impl Shape {
+    pub fn of(query: Ref<Query>) -> Result<Self, OrochiError> {
+        stack::check_depth();
+        let keys = items!(query.groupClause, SortGroupClause).filter_map(|clause| query.target_of(clause));
+        let mut found = keys.filter(|key| !key.resjunk).filter_map(|key| Self::with_bucket(query, key));
+        found.next().ok_or_else(|| {
+            invalid(
+                "The query must select and group by time_bucket() of a hypertable's time column, or of a continuous aggregate's bucket.",
+                "Pass the column without a cast, and constants for the other arguments.",
+            )
+        })
+    }
+
+    fn with_bucket(query: Ref<Query>, key: Ref<pg_sys::TargetEntry>) -> Option<Self> {
+        let call = resolve(query, key.value());
+        let time = resolve(query, bucketed_column(call)?.node()).get::<Var>()?;
+        let relation = |index| {
+            query.entry(index).filter(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION).map(|entry| entry.relid)
+        };
+        let source = relation(time.varno)?;
+        let parent = Aggregate::of_view(source);
+        let (hypertable, hypertable_time, source_time, mut joined) = match parent.as_deref().map(Aggregate::shape) {
+            Some(below) => (below.hypertable, below.hypertable_time, below.bucket_column, below.joined.clone()),
+            None => {
+                let open = OpenRel::table(source, pg_sys::AccessShareLock);
+                let column = Definition::of(open.rel())?.column.number;
+                open.unlock(pg_sys::AccessShareLock);
+                (source, column, column, Vec::new())
+            }
+        };
+        joined.extend(
+            members(child!(query.jointree)).into_iter().filter(|index| *index != time.varno).filter_map(relation),
+        );
+        joined.sort_by_key(|table| table.to_u32());
+        joined.dedup();
+        let is_time = time.varattno == source_time && call.result_type() == time.vartype;
+        let buckets = Buckets::new(call, Kind::of(time.vartype).filter(|kind| is_time && *kind != Kind::Uuid)?);
+        buckets.evaluate(0)?;
+        Some(Self { source, parent, time, hypertable, hypertable_time, joined, bucket_column: key.resno, buckets })
+    }
+
+    /// The tables whose changes invalidate buckets.
+    pub fn tables(&self) -> impl Iterator<Item = Oid> + '_ {
+        std::iter::once(self.hypertable).chain(self.joined.iter().copied())
+    }
+
+    /// The number of aggregates below this one.
+    pub fn depth(&self) -> usize {
+        self.parent.as_ref().map_or(0, |parent| parent.shape().depth() + 1)
+    }
+
+    /// The buckets that depend on a span of the hypertable.
+    pub fn affected_by(&self, span: Span) -> Span {
+        self.buckets.covering(self.parent.as_ref().map_or(span, |parent| parent.shape().affected_by(span)))
+    }
+
+    /// The time from which rows of the hypertable affect no bucket before `boundary`.
+    pub fn threshold_for(&self, boundary: i64) -> i64 {
+        self.parent
+            .as_deref()
+            .map(Aggregate::shape)
+            .map_or(boundary, |below| below.threshold_for(below.buckets.ceil(boundary)))
+    }
+}

@@ -1,0 +1,150 @@
+//! The SQL functions of continuous aggregates, and their health check.
+
+use super::aggregate::{self, Aggregate};
+use super::ranges::below;
+use super::refresh::{Batching, Refresh};
+use super::{create, retention, state, view_ddl};
+use crate::hypertable::key::Kind;
+use crate::hypertable::moment;
+use crate::hypertable::span::Span;
+use crate::monitor::health::{HealthRow, Status};
+use crate::pg::catalog::relations;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::frame::{Frame, NotNull};
+use crate::pg::jsonb::JsonbArgument;
+use crate::pg::node::{NodeRef, Ref};
+use crate::pg::regclass::RegClass;
+use crate::pg::{error_fields, server};
+use pgrx::pg_sys::Oid;
+use pgrx::prelude::*;
+use std::ffi::CString;
+
+/// The whole buckets between arguments 1 and 2.
+fn window(aggregate: &Aggregate, call: Frame) -> Result<Span, OrochiError> {
+    let buckets = &aggregate.shape().buckets;
+    let start = moment::tick("window_start", call.given(1), buckets.kind)?.unwrap_or(i64::MIN);
+    let end = moment::tick("window_end", call.given(2), buckets.kind)?.unwrap_or(i64::MAX);
+    if start >= end {
+        let what = format!("invalid window for continuous aggregate {}", aggregate.name());
+        return Err(OrochiError::InvalidOption { what, hint: "window_start must be before window_end.".into() });
+    }
+    let before_end = Some(buckets.floor(end)).filter(|end| *end < i64::MAX).map_or(Span::ALL, below);
+    Ok(before_end.and(Span { first: buckets.ceil(start), ..Span::ALL }))
+}
+
+fn batching(options: &JsonbArgument) -> Result<Batching, OrochiError> {
+    serde_json::from_value(options.parse("options")?).map_err(|error| OrochiError::InvalidOption {
+        what: format!("invalid refresh options: {error}"),
+        hint: "They are buckets_per_batch, max_batches_per_execution and refresh_newest_first.".into(),
+    })
+}
+
+#[pg_extern(sql = false)]
+fn refresh_continuous_aggregate(
+    view: RegClass,
+    _start: Option<pgrx::AnyElement>,
+    _end: Option<pgrx::AnyElement>,
+    force: Option<bool>,
+    options: Option<JsonbArgument>,
+    info: pg_sys::FunctionCallInfo,
+) {
+    const NAME: &std::ffi::CStr = c"refresh_continuous_aggregate()";
+    server::forbid_if_read_only(NAME);
+    // SAFETY: the frame of a procedure, whose context is a `CallContext`.
+    let call = unsafe {
+        let is_atomic = (*info).context.cast::<pg_sys::CallContext>().as_ref().is_none_or(|context| context.atomic);
+        pg_sys::PreventInTransactionBlock(!is_atomic, NAME.as_ptr());
+        Frame::new(info)
+    };
+    let batching = options.map(|options| batching(&options).or_raise()).unwrap_or_default();
+    let window = server::with_snapshot(|| window(&Aggregate::owned(view.0, pg_sys::AccessShareLock), call)).or_raise();
+    if window.first > window.last {
+        return pgrx::notice!("the refresh window contains no whole bucket");
+    }
+    error_fields::keep(|| Refresh { view: view.0, window, force: force == Some(true), batching }.run());
+}
+
+#[pg_extern(sql = false)]
+fn unseal_continuous_aggregate(view: RegClass, info: pg_sys::FunctionCallInfo) {
+    server::forbid_if_read_only(c"unseal_continuous_aggregate()");
+    let aggregate = Aggregate::owned(view.0, pg_sys::AccessShareLock);
+    // SAFETY: the frame of this call.
+    retention::unseal(&aggregate, window(&aggregate, unsafe { Frame::new(info) }).or_raise());
+}
+
+#[pg_extern(sql = false)]
+fn redefine_continuous_aggregate(view: RegClass, query: NotNull<&str>) {
+    let aggregate = view_ddl::lock_for_ddl(view.0);
+    let text = CString::new(query.0).unwrap_or_default();
+    // SAFETY: the text is terminated, the parser returns raw statements, and their analysis returns a query.
+    let query = unsafe {
+        match NodeRef::members(pg_sys::pg_parse_query(text.as_ptr()))[..] {
+            [raw] => Ref::new(pg_sys::parse_analyze_fixedparams(
+                raw.raw(),
+                text.as_ptr(),
+                std::ptr::null(),
+                0,
+                std::ptr::null_mut(),
+            )),
+            _ => None,
+        }
+    };
+    let invalid = || OrochiError::InvalidOption {
+        what: "invalid continuous aggregate query".into(),
+        hint: "Pass one SELECT.".into(),
+    };
+    create::redefine(
+        &aggregate,
+        query.filter(|query| query.commandType == pg_sys::CmdType::CMD_SELECT).ok_or_else(invalid).or_raise(),
+    );
+}
+
+#[pg_extern(sql = false)]
+fn aggregate_storage(relation: RegClass) -> RegClass {
+    RegClass(aggregate::storage_or_self(relation.0))
+}
+
+fn watermark(aggregate: &Aggregate, kind: Kind) -> Option<String> {
+    let tick = Some(state::tick(aggregate, "watermark"))
+        .filter(|tick| *tick > kind.limits().first && *tick <= kind.limits().last)?;
+    Some(kind.literal(tick).replace('\'', "").replace(".000000", ""))
+}
+
+#[pg_extern(sql = false)]
+fn list_continuous_aggregates() -> TableIterator<
+    'static,
+    (name!(view, Oid), name!(storage, Oid), name!(definition, Oid), name!(materialized_only, bool)),
+> {
+    TableIterator::new(
+        Aggregate::all()
+            .into_iter()
+            .map(|found| (found.view, found.storage, found.definition, found.materialized_only))
+            .collect::<Vec<_>>(),
+    )
+}
+
+#[pg_extern(sql = false)]
+fn aggregate_hypertable(view: RegClass) -> Option<RegClass> {
+    Some(RegClass(Aggregate::of_view(view.0)?.shape().hypertable))
+}
+
+#[pg_extern(sql = false)]
+fn aggregate_watermark(view: RegClass) -> Option<String> {
+    let aggregate = Aggregate::of_view(view.0).filter(|_| relations::may_select(view.0))?;
+    watermark(&aggregate, aggregate.shape().buckets.kind)
+}
+
+pub fn check_health(rows: &mut Vec<HealthRow>) {
+    for aggregate in Aggregate::all() {
+        let Some(_state) = crate::pg::OpenRel::try_table(aggregate.state, pg_sys::AccessShareLock) else { continue };
+        if state::column_number(&aggregate, "ignored", pg_sys::INT8MULTIRANGEOID).is_some()
+            && !state::ranges(&aggregate, "ignored").is_empty()
+        {
+            let detail = "Rows have changed in buckets that retention has sealed. The aggregate ignores these changes.";
+            let hint = "Drop the late rows with drop_chunks(), or reload the whole buckets and call unseal_continuous_aggregate().";
+            rows.push(HealthRow::new("continuous aggregate", Status::Warn, detail).object(aggregate.name()).hint(hint));
+        }
+    }
+}
+
+extension_sql_file!("schema.sql", name = "continuous_aggregates", requires = ["hypertables"]);

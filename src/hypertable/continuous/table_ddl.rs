@@ -1,0 +1,268 @@
+//! Statements that change an aggregate's source without row triggers, or that drop its view.
+//!
+//! Their effects are collected before the statement and applied after it, when PostgreSQL has checked privileges and holds the locks.
+
+use super::aggregate::Aggregate;
+use super::parse_tree::{dropped, qualified_relation, relation, string};
+use super::{retention, run, state, triggers, unsupported, validate};
+use crate::cluster::tables::{is_here, while_set};
+use crate::hypertable::definition::TimeColumn;
+use crate::hypertable::span::Span;
+use crate::partitioning::convert::{done, oids};
+use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::{OpenRel, catalog, ddl, error_fields, partition, server};
+use pgrx::pg_sys::{self, DropBehavior, NodeTag, ObjectType, Oid};
+use pgrx::{PgMemoryContexts, pg_guard};
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The partitions in schemas `$1` whose parent is in another schema.
+const STRAY_PARTITIONS: &str = "SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_inherits i ON i.inhrelid = c.oid
+    JOIN pg_class p ON p.oid = i.inhparent WHERE n.nspname = ANY ($1) AND p.relnamespace <> n.oid AND p.relkind = 'p'";
+
+thread_local! {
+    static UNOBSERVED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs this module's own DDL, which the hooks leave alone.
+pub(super) fn unobserved<R>(body: impl FnOnce() -> R) -> R {
+    server::with_system_names(|| while_set(&UNOBSERVED, body))
+}
+
+pub(super) fn is_unobserved() -> bool {
+    UNOBSERVED.get() || server::binary_upgrade()
+}
+
+pub(super) fn object_name(part: Oid) -> String {
+    format!(
+        "{} {}",
+        if catalog::relation_kind(part) == pg_sys::RELKIND_VIEW { "VIEW" } else { "TABLE" },
+        sql_name(part)
+    )
+}
+
+enum Effect {
+    /// The rows of a table or chunk that still exists have changed.
+    Changed(Oid),
+    /// A table has lost the chunk with these times.
+    Removed(Oid, Span),
+    EnableTriggers(Oid),
+    TriggerDropped(Rc<Aggregate>),
+    /// Drops the other parts if the view is gone.
+    CleanUp(Rc<Aggregate>),
+}
+
+pub struct Effects(Vec<Effect>);
+
+/// Null if [`after`] has nothing to do.
+///
+/// # Safety
+/// `statement` must be the utility hook's.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn before(statement: *mut pg_sys::Node) -> *mut Effects {
+    // SAFETY: the hook's statement is well-formed.
+    let statement = unsafe { Ref::of(statement) }.node();
+    let mut effects = Vec::new();
+    if !is_unobserved() {
+        collect(statement, &mut effects);
+    }
+    if effects.is_empty() {
+        std::ptr::null_mut()
+    } else {
+        PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Effects(effects))
+    }
+}
+
+/// What has to precede the comparison of the nodes' tables.
+///
+/// # Safety
+/// `effects` must come from [`before`], for the statement that has just been executed on this node.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn after_local(effects: *const Effects) {
+    // SAFETY: the effects live in the statement's memory context.
+    unsafe {
+        pg_sys::CommandCounterIncrement();
+        for effect in &(*effects).0 {
+            if let Effect::EnableTriggers(table) = effect {
+                triggers::enable(*table);
+            }
+        }
+    }
+}
+
+/// # Safety
+/// `effects` must come from [`before`], for the statement that has just been executed on all nodes.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn after(effects: *const Effects) {
+    // SAFETY: the effects live in the statement's memory context.
+    error_fields::keep(|| unsafe { (*effects).0.iter().for_each(apply) });
+}
+
+/// The table that a relation is, or is a partition of, if an aggregate reads it or is stored in it.
+fn tracked_table(relation: Oid) -> Option<Oid> {
+    let class = relations::class(relation)?;
+    if !class.relhastriggers && !class.relispartition && class.relkind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE {
+        return None;
+    }
+    let is_tracked = |table: &Oid| {
+        !triggers::of(*table).is_empty() || Aggregate::of_part(*table).is_some_and(|found| found.storage == *table)
+    };
+    std::iter::once(relation).chain(partition::ancestors(relation)).filter(is_tracked).last()
+}
+
+/// The times of a chunk; all for anything else.
+fn times(table: Oid, chunk: Oid) -> Span {
+    if table == chunk {
+        return Span::ALL;
+    }
+    let (open, mut found) = (OpenRel::table(table, pg_sys::AccessShareLock), Span::ALL);
+    if let Some(column) = TimeColumn::of(open.rel()) {
+        column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
+            let range = partition::ranges(parent).into_iter().find(|range| range.partition == chunk);
+            found = range.map_or(found, |range| column.span(range.first, range.next));
+        });
+    }
+    open.unlock(pg_sys::AccessShareLock);
+    found
+}
+
+fn removal(chunk: Oid) -> Option<Effect> {
+    tracked_table(chunk).filter(|table| *table != chunk).map(|table| Effect::Removed(table, times(table, chunk)))
+}
+
+fn forbid_if_tracked(relation: Option<Oid>, feature: &str, hint: &'static str) {
+    if let Some(table) = relation.and_then(tracked_table) {
+        let what = format!("{feature} is not supported for table {}", sql_name(table));
+        unsupported(what, "A continuous aggregate uses the table, and would miss changes.", hint).raise();
+    }
+}
+
+fn forbid_child(parent: Option<Oid>) {
+    forbid_if_tracked(parent, "an inheritance child, or a foreign or unlogged partition", "Use an ordinary partition.");
+}
+
+fn collect(node: NodeRef, effects: &mut Vec<Effect>) -> Option<()> {
+    match node.tag() {
+        NodeTag::T_AlterTableStmt => {
+            let statement = node.cast::<pg_sys::AlterTableStmt>()?;
+            let table = relation(field!(statement.relation))?;
+            effects.extend(items!(statement.cmds, AlterTableCmd).filter_map(|command| alteration(table, command)));
+        }
+        // The coordinator logs for all nodes, and `drop_chunks` for itself.
+        _ if is_here() => {}
+        NodeTag::T_DropStmt => collect_drop(node.cast()?, effects),
+        NodeTag::T_TruncateStmt => {
+            let statement = node.cast::<pg_sys::TruncateStmt>()?;
+            let mut tables: Vec<_> =
+                items!(statement.relations, RangeVar).filter_map(|name| relation(Some(name))).collect();
+            if statement.behavior == DropBehavior::DROP_CASCADE {
+                relations::add_referencing_tables(&mut tables);
+            }
+            effects.extend(tables.into_iter().map(Effect::Changed));
+        }
+        NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
+            // SAFETY: CREATE FOREIGN TABLE starts with the structure of CREATE TABLE.
+            let statement = unsafe { Ref::<pg_sys::CreateStmt>::of(node.raw()) };
+            let is_logged = field!(statement.relation)?.relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT;
+            if statement.partbound.is_null() || !is_logged || node.tag() == NodeTag::T_CreateForeignTableStmt {
+                items!(statement.inhRelations, RangeVar).for_each(|parent| forbid_child(relation(Some(parent))));
+            }
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect> {
+    use pg_sys::AlterTableType::*;
+    let partition = child!(command.def).and_then(NodeRef::cast::<pg_sys::PartitionCmd>);
+    let chunk = || partition.and_then(|partition| relation(field!(partition.name)));
+    #[allow(non_upper_case_globals, reason = "PostgreSQL's names")]
+    match command.subtype {
+        AT_EnableTrig | AT_EnableReplicaTrig | AT_DisableTrig | AT_EnableTrigAll | AT_DisableTrigAll
+        | AT_EnableTrigUser | AT_DisableTrigUser => {
+            return tracked_table(table).map(|_| Effect::EnableTriggers(table));
+        }
+        _ if is_here() => {}
+        AT_AttachPartition if !validate::is_trackable(&relations::class(chunk()?)?) => forbid_child(Some(table)),
+        AT_AttachPartition => return chunk().map(Effect::Changed),
+        AT_DetachPartition if partition?.concurrent => {
+            forbid_if_tracked(Some(table), "DETACH PARTITION CONCURRENTLY", "Omit CONCURRENTLY.")
+        }
+        AT_DetachPartition => return removal(chunk()?),
+        AT_AddInherit => forbid_child(relation(child!(command.def)?.cast())),
+        AT_SetUnLogged => forbid_if_tracked(Some(table), "SET UNLOGGED", "Drop the aggregate first."),
+        AT_ChangeOwner => {
+            let aggregate = Aggregate::of_part(table)?;
+            // SAFETY: this command has a role.
+            if unsafe { pg_sys::get_rolespec_oid(command.newowner, false) } != aggregate.owner {
+                let detail = format!("It is a part of continuous aggregate {}.", aggregate.name());
+                unsupported(
+                    format!("cannot change the owner of {}", sql_name(table)),
+                    detail,
+                    "Change the owner of the aggregate.",
+                )
+                .raise();
+            }
+        }
+        subtype if Some(subtype) == ddl::SET_EXPRESSION => return Some(Effect::Changed(table)),
+        _ => {}
+    }
+    None
+}
+
+fn collect_drop(statement: Ref<pg_sys::DropStmt>, effects: &mut Vec<Effect>) {
+    match statement.removeType {
+        ObjectType::OBJECT_TABLE => effects.extend(dropped(statement).filter_map(removal)),
+        ObjectType::OBJECT_SCHEMA if !Aggregate::all().is_empty() => {
+            let schemas: Vec<_> = items!(statement.objects, String).filter_map(|name| string!(name.sval)).collect();
+            effects.extend(
+                done(server::with_system_names(|| oids(STRAY_PARTITIONS, &[schemas.into()])))
+                    .into_iter()
+                    .filter_map(removal),
+            );
+        }
+        ObjectType::OBJECT_TRIGGER => effects.extend(children!(statement.objects).into_iter().filter_map(|object| {
+            let mut names = object.list_members();
+            let name = names.pop()?.cast::<pg_sys::String>().and_then(|name| string!(name.sval))?;
+            let trigger = triggers::of(qualified_relation(names)?).into_iter().find(|trigger| trigger.name == name)?;
+            Some(Effect::TriggerDropped(trigger.aggregate))
+        })),
+        _ => {}
+    }
+    if statement.behavior == DropBehavior::DROP_CASCADE && !statement.concurrent {
+        effects.extend(Aggregate::all().into_iter().rev().map(Effect::CleanUp));
+    } else if statement.removeType == ObjectType::OBJECT_VIEW {
+        // `pg_restore --clean` drops the triggers first, and then each part by name.
+        effects.extend(
+            dropped(statement)
+                .filter_map(Aggregate::of_view)
+                .filter(|found| triggers::are_installed(found))
+                .map(Effect::CleanUp),
+        );
+    }
+}
+
+fn apply(effect: &Effect) {
+    match effect {
+        Effect::Changed(relation) => {
+            tracked_table(*relation)
+                .inspect(|table| retention::invalidate_chunks(*table, &times(*table, *relation).into()));
+        }
+        Effect::Removed(table, times) => retention::invalidate_chunks(*table, &(*times).into()),
+        Effect::EnableTriggers(_) => {}
+        Effect::TriggerDropped(aggregate) => state::invalidate(aggregate, &Span::ALL.into(), None),
+        Effect::CleanUp(aggregate) if relations::class(aggregate.view).is_none() => {
+            for part in aggregate.parts().into_iter().filter(|part| relations::class(*part).is_some()) {
+                // The triggers depend on the log.
+                let statement =
+                    format!("DROP {} {}", object_name(part), if part == aggregate.log { "CASCADE" } else { "" });
+                server::with_setting(c"client_min_messages", Some(c"warning"), || {
+                    aggregate.as_owner(|| unobserved(|| run(&statement, &[])))
+                });
+            }
+        }
+        Effect::CleanUp(_) => {}
+    }
+}

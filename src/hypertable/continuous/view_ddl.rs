@@ -1,0 +1,255 @@
+//! Statements that name a continuous aggregate as a materialized view.
+
+use super::aggregate::{self, Aggregate};
+use super::create::NewAggregate;
+use super::options::{self, Options};
+use super::parse_tree::{dropped, qualified_relation, relation, string};
+use super::refresh::{self, Refresh};
+use super::{retention, run, table_ddl};
+use crate::cluster::tables::{is_here, others};
+use crate::hypertable::span::Span;
+use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::{catalog, error_fields, server};
+use pgrx::pg_guard;
+use pgrx::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
+use pgrx::pg_sys::{self, AlterTableType, NodeTag, Oid, PlannedStmt, RangeVar};
+use pgrx::spi::quote_identifier;
+use std::ffi::CStr;
+use std::rc::Rc;
+
+/// Whether [`intercept`] and [`table_ddl::before`] have to see a statement. Raises nothing.
+pub fn may_concern(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    matches!(
+        tag,
+        T_CreateTableAsStmt
+            | T_RefreshMatViewStmt
+            | T_AlterTableStmt
+            | T_RenameStmt
+            | T_AlterObjectSchemaStmt
+            | T_DropStmt
+            | T_IndexStmt
+            | T_CommentStmt
+            | T_TruncateStmt
+            | T_CreateStmt
+            | T_CreateForeignTableStmt
+    )
+}
+
+/// Returns the statement that PostgreSQL is to execute; null if it has been executed.
+///
+/// # Safety
+/// `statement` must be the utility hook's.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, is_top_level: bool) -> *mut PlannedStmt {
+    // SAFETY: the hook's statement is well-formed, and is not used after a commit. The copy shares its children.
+    error_fields::keep(|| unsafe {
+        let node = Ref::of((*statement).utilityStmt).node();
+        if table_ddl::is_unobserved() {
+            return statement;
+        }
+        if !is_here() && execute(node, is_top_level).is_some() {
+            return std::ptr::null_mut();
+        }
+        redirect(node).map_or(statement, |node| Ref::alloc(PlannedStmt { utilityStmt: node.raw(), ..*statement }).raw())
+    })
+}
+
+fn named(name: Option<Ref<RangeVar>>) -> Option<Rc<Aggregate>> {
+    Aggregate::of_view(relation(name)?)
+}
+
+/// Checks that the current user may alter an aggregate, and locks it.
+pub(super) fn lock_for_ddl(view: Oid) -> Rc<Aggregate> {
+    server::forbid_if_read_only(c"ALTER MATERIALIZED VIEW");
+    server::require_owner_of(view);
+    others::take_turn(aggregate::storage_or_self(view));
+    Aggregate::owned(view, pg_sys::AccessExclusiveLock)
+}
+
+/// A copy of the statement that applies to the view or its storage. Other nodes get the user's text, and do the same.
+fn redirect(node: NodeRef) -> Option<NodeRef> {
+    // SAFETY: each copy keeps the tag and the children of a well-formed statement. Names are copied.
+    unsafe {
+        if let Some(drop) = node.cast::<pg_sys::DropStmt>().filter(|drop| drop.removeType == OBJECT_MATVIEW) {
+            let names_aggregates =
+                dropped(drop).next().is_some() && dropped(drop).all(|view| Aggregate::of_view(view).is_some());
+            return names_aggregates.then(|| NodeRef::alloc(pg_sys::DropStmt { removeType: OBJECT_VIEW, ..*drop }));
+        }
+        if let Some(rename) = node.cast::<pg_sys::RenameStmt>().filter(|rename| rename.renameType == OBJECT_MATVIEW) {
+            return named(field!(rename.relation))
+                .map(|_| NodeRef::alloc(pg_sys::RenameStmt { renameType: OBJECT_VIEW, ..*rename }));
+        }
+        if let Some(comment) = node.cast::<pg_sys::CommentStmt>().filter(|comment| comment.objtype == OBJECT_MATVIEW) {
+            Aggregate::of_view(qualified_relation(children!(comment.object))?)?;
+            return Some(NodeRef::alloc(pg_sys::CommentStmt { objtype: OBJECT_VIEW, ..*comment }));
+        }
+        let index = node.cast::<pg_sys::IndexStmt>()?;
+        let storage = relations::class(named(field!(index.relation))?.storage)?;
+        let relation = pg_sys::makeRangeVar(
+            pg_sys::get_namespace_name(storage.relnamespace),
+            pg_sys::pstrdup(storage.relname.data.as_ptr()),
+            -1,
+        );
+        Some(NodeRef::alloc(pg_sys::IndexStmt { relation, ..*index }))
+    }
+}
+
+/// `None` if the statement is left to PostgreSQL.
+fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
+    match node.tag() {
+        NodeTag::T_CreateTableAsStmt => create(node.cast()?, is_top_level)?,
+        NodeTag::T_DropStmt => drop_several(node.cast()?)?,
+        NodeTag::T_AlterTableStmt => alter(node.cast()?)?,
+        NodeTag::T_RefreshMatViewStmt => {
+            let statement = node.cast::<pg_sys::RefreshMatViewStmt>().filter(|statement| !statement.skipData)?;
+            let view = named(field!(statement.relation))?.view;
+            server::forbid_if_read_only(c"REFRESH MATERIALIZED VIEW");
+            // SAFETY: takes a terminated name.
+            unsafe { pg_sys::PreventInTransactionBlock(is_top_level, c"REFRESH of a continuous aggregate".as_ptr()) };
+            Refresh::whole(view).run();
+        }
+        NodeTag::T_RenameStmt => {
+            let rename = node.cast::<pg_sys::RenameStmt>().filter(|rename| rename.renameType == OBJECT_COLUMN)?;
+            let aggregate = lock_for_ddl(named(field!(rename.relation))?.view);
+            let [old, new] = [string!(rename.subname)?, string!(rename.newname)?].map(quote_identifier);
+            alter_parts(
+                &[aggregate.view, aggregate.definition, aggregate.storage],
+                &format!("RENAME COLUMN {old} TO {new}"),
+            );
+            // The view's query lists the function's columns by name.
+            table_ddl::unobserved(|| super::create::replace_view(&aggregate, aggregate.materialized_only));
+        }
+        NodeTag::T_AlterObjectSchemaStmt => {
+            let statement = node.cast::<pg_sys::AlterObjectSchemaStmt>()?;
+            let aggregate = lock_for_ddl(named(field!(statement.relation))?.view);
+            let action = format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?));
+            alter_parts(&aggregate.parts(), &action);
+            if crate::cluster::definition::Distribution::of(aggregate.storage).is_none() {
+                alter_parts(&crate::pg::partition::below(aggregate.storage), &action);
+            }
+        }
+        _ => {
+            let truncate = node.cast::<pg_sys::TruncateStmt>()?;
+            for found in
+                items!(truncate.relations, RangeVar).map(|name| named(Some(name))).collect::<Option<Vec<_>>>()?
+            {
+                let aggregate = lock_for_ddl(found.view);
+                retention::unseal(&aggregate, Span::ALL);
+                table_ddl::unobserved(|| run(&format!("TRUNCATE {}", sql_name(aggregate.storage)), &[]));
+            }
+        }
+    }
+    Some(())
+}
+
+/// Drops aggregates one at a time from the top, since the definition of a stacked one depends on its parent.
+fn drop_several(statement: Ref<pg_sys::DropStmt>) -> Option<()> {
+    let mut views: Vec<_> = (statement.removeType == OBJECT_MATVIEW).then(|| dropped(statement))?.collect();
+    let is_complete = statement.missing_ok || views.len() == children!(statement.objects).len();
+    if views.len() < 2 || !is_complete || views.iter().all(|view| Aggregate::of_view(*view).is_none()) {
+        return None;
+    }
+    views.sort_by_cached_key(|view| Aggregate::of_view(*view).map(|found| std::cmp::Reverse(found.shape().depth())));
+    let behavior = if statement.behavior == pg_sys::DropBehavior::DROP_CASCADE { "CASCADE" } else { "" };
+    for view in views.into_iter().filter(|view| relations::class(*view).is_some()) {
+        run(&format!("DROP MATERIALIZED VIEW {} {behavior}", sql_name(view)), &[]);
+    }
+    Some(())
+}
+
+fn alter_parts(parts: &[Oid], action: &str) {
+    table_ddl::unobserved(|| {
+        parts.iter().for_each(|part| run(&format!("ALTER {} {action}", table_ddl::object_name(*part)), &[]))
+    });
+}
+
+fn alter(statement: Ref<pg_sys::AlterTableStmt>) -> Option<()> {
+    let view = named(field!(statement.relation))?.view;
+    let sets_ours = |command: Ref<pg_sys::AlterTableCmd>| {
+        command.subtype == AlterTableType::AT_SetRelOptions
+            && items!(command.def, DefElem).any(|option| options::name(option).1)
+    };
+    let is_ours =
+        |command: Ref<pg_sys::AlterTableCmd>| command.subtype == AlterTableType::AT_ChangeOwner || sets_ours(command);
+    if statement.objtype != OBJECT_MATVIEW && !items!(statement.cmds, AlterTableCmd).any(is_ours) {
+        return None;
+    }
+    for command in items!(statement.cmds, AlterTableCmd) {
+        let aggregate = lock_for_ddl(view);
+        match command.subtype {
+            AlterTableType::AT_SetRelOptions => {
+                let options = Options::parse(&items!(command.def, DefElem).collect::<Vec<_>>(), false).or_raise();
+                table_ddl::unobserved(|| options.apply(&aggregate));
+            }
+            AlterTableType::AT_ChangeOwner => {
+                // SAFETY: this command has a role, whose name is returned as a terminated string.
+                let owner = unsafe { options::text(pg_sys::get_rolespec_name(command.newowner)) };
+                aggregate.as_owner(|| {
+                    run(&format!("UPDATE {} SET token = gen_random_uuid()", sql_name(aggregate.state)), &[])
+                });
+                alter_parts(&aggregate.parts(), &format!("OWNER TO {}", quote_identifier(owner)));
+            }
+            _ => {
+                let what = format!("this form of ALTER is not supported for continuous aggregate {}", aggregate.name());
+                OrochiError::Unsupported {
+                    what,
+                    hint: Some("Alter its storage, which orochi.continuous_aggregates names."),
+                }
+                .raise()
+            }
+        }
+    }
+    Some(())
+}
+
+fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Option<()> {
+    let into = field!(statement.into).filter(|_| statement.objtype == OBJECT_MATVIEW)?;
+    let options: Vec<_> = items!(into.options, DefElem).collect();
+    options.iter().find(|option| options::name(**option) == ("continuous".into(), true))?;
+    if aggregate::scan_function() == pg_sys::InvalidOid {
+        // In a database without Orochi, the statement may be meant for TimescaleDB.
+        server::database::has_extension(crate::workers::EXTENSION).then_some(())?;
+        let what = "continuous aggregates need a newer version of extension \"orochi\"".into();
+        OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE.") }.raise();
+    }
+    server::forbid_if_read_only(c"CREATE MATERIALIZED VIEW");
+    // SAFETY: the statement has a target with a name. The check raises an error for a duplicate, unless there is IF NOT EXISTS.
+    let (schema, name, may_commit) = unsafe {
+        if CreateTableAsRelExists(statement.raw()) {
+            return Some(());
+        }
+        (
+            pg_sys::RangeVarGetCreationNamespace(into.rel),
+            CStr::from_ptr((*into.rel).relname),
+            !pg_sys::IsInTransactionBlock(is_top_level),
+        )
+    };
+    if catalog::is_temporary_schema(schema) {
+        OrochiError::Unsupported { what: "a continuous aggregate cannot be temporary".into(), hint: None }.raise();
+    }
+    let new = NewAggregate {
+        schema,
+        name,
+        column_names: items!(into.colNames, String).filter_map(|name| string!(name.sval)).collect(),
+        access_method: string!(into.accessMethod),
+        tablespace: string!(into.tableSpaceName),
+        query: child!(statement.query)?.cast()?,
+        options: Options::parse(&options, true).or_raise(),
+    };
+    let view = new.create();
+    if !into.skipData && may_commit {
+        Refresh::whole(view).run();
+    } else if !into.skipData {
+        refresh::require_read_committed(&Aggregate::owned(view, pg_sys::AccessShareLock)).or_raise();
+        Refresh::whole(view).run_in_creating_transaction();
+    }
+    Some(())
+}
+
+crate::pg::externs::guarded! {
+    /// Whether the relation that a statement is to create exists (commands/createas.h).
+    fn CreateTableAsRelExists(statement: *mut pg_sys::CreateTableAsStmt) -> bool;
+}

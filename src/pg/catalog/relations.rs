@@ -1,0 +1,117 @@
+//! Catalog lookups about relations that need not be locked, and may have been dropped.
+
+use super::Object;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{NodeRef, Ref};
+use crate::pg::row_scan::catalog_rows;
+use crate::pg::{qualified_name, server};
+use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
+use std::ffi::CStr;
+
+const PG_DEPEND: u32 = 2608;
+const DEPEND_BY_REFERENCE: u32 = 2674;
+const PG_REWRITE: u32 = 2618;
+const REWRITE_BY_OID: u32 = 2692;
+const REWRITE_ACTION: i16 = 8;
+
+/// The start of a row of `pg_rewrite`.
+#[repr(C)]
+struct Rule {
+    oid: Oid,
+    name: pg_sys::NameData,
+    relation: Oid,
+}
+
+pub struct Trigger {
+    pub oid: Oid,
+    pub name: String,
+    pub is_for_rows: bool,
+    pub always_fires: bool,
+}
+
+pub fn class(relation: Oid) -> Option<pg_sys::FormData_pg_class> {
+    // SAFETY: the row's fixed part is copied while it is pinned.
+    unsafe {
+        let row = pg_sys::SearchSysCache1(SysCacheIdentifier::RELOID as i32, relation.into()).as_mut()?;
+        let class = *pg_sys::heap_tuple_get_struct(row);
+        pg_sys::ReleaseSysCache(row);
+        Some(class)
+    }
+}
+
+/// The qualified and quoted name. Raises an error if the relation is gone.
+pub fn sql_name(relation: Oid) -> String {
+    let class = class(relation).ok_or(OrochiError::NoSuchRelation { oid: relation }).or_raise();
+    // SAFETY: a name is terminated.
+    qualified_name(class.relnamespace, unsafe { CStr::from_ptr(class.relname.data.as_ptr()) })
+}
+
+pub fn may_select(relation: Oid) -> bool {
+    // SAFETY: a catalog lookup that takes and returns plain values.
+    unsafe {
+        pg_sys::pg_class_aclcheck(relation, server::current_user(), pg_sys::ACL_SELECT as _)
+            == pg_sys::AclResult::ACLCHECK_OK
+    }
+}
+
+/// A copy of a view's query.
+pub fn view_query(view: Oid) -> Option<Ref<pg_sys::Query>> {
+    let cache = SysCacheIdentifier::RULERELNAME as i32;
+    // SAFETY: the action is NOT NULL, holds a list of queries, and is copied while the row is pinned.
+    unsafe {
+        let row = pg_sys::SearchSysCache2(cache, view.into(), c"_RETURN".as_ptr().into()).as_mut()?;
+        let action =
+            pg_sys::text_to_cstring(pg_sys::SysCacheGetAttr(cache, row, REWRITE_ACTION, &mut false).cast_mut_ptr());
+        pg_sys::ReleaseSysCache(row);
+        NodeRef::members(pg_sys::stringToNode(action).cast()).pop()?.cast()
+    }
+}
+
+/// The relations whose rules depend on an object, by OID. A view's rule depends on the view.
+pub fn views_using((catalog, object): Object) -> Vec<Oid> {
+    let keys = [(4, pg_sys::F_OIDEQ, catalog.into()), (5, pg_sys::F_OIDEQ, object.into())];
+    // SAFETY: the keys are the leading columns of the indexes, and the rows start with these NOT NULL columns.
+    let mut views: Vec<_> = unsafe {
+        let users = catalog_rows(PG_DEPEND.into(), DEPEND_BY_REFERENCE, &keys, |row| {
+            *pg_sys::heap_tuple_get_struct::<[Oid; 2]>(row)
+        });
+        let relation = |row| (*pg_sys::heap_tuple_get_struct::<Rule>(row)).relation;
+        let rules = users.into_iter().filter(|[catalog, _]| catalog.to_u32() == PG_REWRITE);
+        rules
+            .flat_map(|[catalog, rule]| {
+                catalog_rows(catalog, REWRITE_BY_OID, &[(1, pg_sys::F_OIDEQ, rule.into())], relation)
+            })
+            .collect()
+    };
+    views.sort_by_key(|view| view.to_u32());
+    views.dedup();
+    views
+}
+
+pub fn triggers(table: Oid) -> Vec<Trigger> {
+    let keys = [(pg_sys::Anum_pg_trigger_tgrelid as i16, pg_sys::F_OIDEQ, table.into())];
+    // SAFETY: the key is the index's first column, and only the fixed part of each row is read.
+    unsafe {
+        catalog_rows(pg_sys::TriggerRelationId, pg_sys::TriggerRelidNameIndexId, &keys, |row| {
+            let trigger = &*pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_trigger>(row);
+            Trigger {
+                oid: trigger.oid,
+                name: CStr::from_ptr(trigger.tgname.data.as_ptr()).to_string_lossy().into_owned(),
+                is_for_rows: trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_ROW != 0,
+                always_fires: trigger.tgenabled as u8 == pg_sys::TRIGGER_FIRES_ALWAYS,
+            }
+        })
+    }
+}
+
+/// Adds the tables that TRUNCATE CASCADE reaches through foreign keys.
+pub fn add_referencing_tables(tables: &mut Vec<Oid>) {
+    // SAFETY: takes a list of OIDs, and returns one without those, or null.
+    unsafe {
+        let list =
+            |tables: &[Oid]| tables.iter().fold(std::ptr::null_mut(), |list, table| pg_sys::lappend_oid(list, *table));
+        while let Some(found) = pg_sys::heap_truncate_find_FKs(list(tables)).as_ref() {
+            tables.extend((0..found.length).map(|index| pg_sys::list_nth_oid(found, index)));
+        }
+    }
+}
