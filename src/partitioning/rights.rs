@@ -59,6 +59,18 @@ unsafe fn granted(statement: &pg_sys::GrantStmt) -> Vec<Oid> {
     }
 }
 
+/// A concurrent GRANT on one of these updates the same catalog rows, as happens in a parallel restore.
+unsafe fn tables_of_granted_partitions(statement: &pg_sys::GrantStmt) -> Vec<Oid> {
+    if statement.objtype != pg_sys::ObjectType::OBJECT_TABLE
+        || statement.targtype != pg_sys::GrantTargetType::ACL_TARGET_OBJECT
+    {
+        return Vec::new();
+    }
+    // SAFETY: the objects of such a statement are names.
+    let named = unsafe { pointers::<RangeVar>(statement.objects).into_iter().filter_map(|name| relation(name)) };
+    named.flat_map(partition::ancestors).filter(|table| is_ours(*table)).collect()
+}
+
 /// All hypertables and distributed tables of the database.
 fn all() -> Vec<Oid> {
     let query = "SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid
@@ -80,7 +92,7 @@ pub unsafe fn before_grant(statement: *const pg_sys::GrantStmt) {
         return;
     }
     // SAFETY: the caller's promise.
-    for table in unsafe { granted(&*statement) } {
+    for table in unsafe { granted(&*statement).into_iter().chain(tables_of_granted_partitions(&*statement)) } {
         if server::owns(table) {
             drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
         }
