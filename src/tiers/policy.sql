@@ -76,24 +76,23 @@ COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of c
 
 CREATE FUNCTION orochi.set_tiering_policy(hypertable regclass, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
-    initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL, min_idle interval DEFAULT NULL) RETURNS int
+    initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     thresholds jsonb := jsonb_strip_nulls(jsonb_build_object('hot_threshold_hours', hot_threshold_hours, 'warm_threshold_days', warm_threshold_days,
-        'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days, 'min_idle_seconds', ceil(extract(epoch FROM min_idle))));
+        'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days));
     problem text := orochi_internal.thresholds_problem(thresholds);
     known int;
 BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem,
-            HINT = 'A threshold is the age from which a chunk is on the tier. With -1 no chunk becomes cold, or frozen. min_idle cannot be negative.';
+            HINT = 'A threshold is the age from which a chunk is on the tier. With -1 no chunk becomes cold, or frozen.';
     END IF;
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
-    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L%s)', hypertable, hot_threshold_hours,
-        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone,
-        ', ' || quote_literal((thresholds ->> 'min_idle_seconds') || ' seconds')));
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
+        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     known := orochi_internal.policy_job('tiering', hypertable);
     IF known IS NULL THEN
         RETURN orochi.add_job('orochi.policy_tiering', schedule_interval, jsonb_build_object('thresholds', thresholds, 'hypertable', hypertable::oid::bigint),
@@ -102,8 +101,29 @@ BEGIN
     PERFORM orochi.alter_job(known, schedule_interval => schedule_interval, config => jsonb_build_object('thresholds', thresholds));
     RETURN known;
 END $$;
-COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, interval, timestamptz, text, interval) IS
-    'moves the chunks of a hypertable between tiers by age and last access; returns the job ID';
+COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, interval, timestamptz, text) IS
+    'has chunks of a hypertable moved from tier to tier as they grow older, and returns the job''s number';
+
+CREATE FUNCTION orochi.set_idle_tiering_policy(hypertable regclass, min_idle interval, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
+    cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
+    initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    idle jsonb := jsonb_build_object('min_idle_seconds', ceil(extract(epoch FROM min_idle)));
+    job int;
+BEGIN
+    IF orochi_internal.thresholds_problem(idle) IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid min_idle', HINT = 'Use an interval between 0 and 300 years.';
+    END IF;
+    job := orochi.set_tiering_policy(hypertable, hot_threshold_hours, warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval,
+        initial_start, timezone);
+    PERFORM orochi.alter_job(job, config => jsonb_build_object('thresholds', (j.config -> 'thresholds') || idle)) FROM orochi.jobs j WHERE j.job_id = job;
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_idle_tiering_policy(%L, %L, %L, %L, %L, %L, %L)', hypertable, min_idle,
+        hot_threshold_hours, warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval));
+    RETURN job;
+END $$;
+COMMENT ON FUNCTION orochi.set_idle_tiering_policy(regclass, interval, int, int, int, int, interval, timestamptz, text) IS
+    'like set_tiering_policy, but moves only chunks that have not been accessed for min_idle';
 
 CREATE FUNCTION orochi.remove_tiering_policy(hypertable regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE sql

@@ -163,7 +163,7 @@ def test_policy_by_last_access(cold, tier):
     table = f"idle_{tier}"
     cold.create_chunks(table, 4, tier)
     cold.sql(f"CREATE INDEX ON {table} (id)")
-    job = cold.value(f"SELECT orochi.set_tiering_policy('{table}', min_idle => '30 days', initial_start => now() + INTERVAL '1 day')")
+    job = cold.value(f"SELECT orochi.set_idle_tiering_policy('{table}', min_idle => '30 days', initial_start => now() + INTERVAL '1 day')")
 
     def run():
         cold.sql("SELECT pg_stat_force_next_flush()")
@@ -175,4 +175,17 @@ def test_policy_by_last_access(cold, tier):
     cold.sql(f"""SELECT max(word) FROM {table} WHERE at = '2020-01-01'; INSERT INTO {table} VALUES ('2020-01-03');
         SET LOCAL enable_seqscan = off; SELECT * FROM {table} WHERE id = 1500""")
     assert run() == [tier, tier, tier, "cold"]
-    assert cold.sqlstate(f"SELECT orochi.set_tiering_policy('{table}', min_idle => '-1 day')") == "22023"
+    assert cold.sqlstate(f"SELECT orochi.set_idle_tiering_policy('{table}', min_idle => '-1 day')") == "22023"
+
+
+def test_idle_policy_on_every_node(cluster):
+    cluster.query("CREATE TABLE idle (device int, at date NOT NULL)")
+    try:
+        cluster.query("SELECT orochi.create_distributed_table('idle', 'device', 3)")
+        cluster.query("SELECT orochi.create_hypertable('idle', 'at')")
+        cluster.query("SELECT orochi.set_idle_tiering_policy('idle', '1 hour', cold_threshold_days => 5, initial_start => now() + INTERVAL '1 day')")
+        for node in (1, 2, 3):
+            thresholds = cluster.scalar("SELECT config -> 'thresholds' FROM orochi.jobs WHERE config ? 'thresholds'", node=node)
+            assert json.loads(thresholds) == {"min_idle_seconds": 3600, "cold_threshold_days": 5}
+    finally:
+        cluster.query("DROP TABLE idle")
