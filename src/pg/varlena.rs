@@ -22,7 +22,8 @@ pub unsafe fn argument<'a>(info: FunctionCallInfo, number: usize) -> &'a [u8] {
 pub unsafe fn bytes<'a>(value: Datum) -> &'a [u8] {
     // SAFETY: the caller's promise. What comes back has the long header, whose length counts itself, and lives as long as the value or the current memory.
     unsafe {
-        let value = pg_sys::pg_detoast_datum(value.cast_mut_ptr());
+        let value = value.cast_mut_ptr::<pg_sys::varlena>();
+        let value = if pgrx::varatt_is_4b_u(value) { value } else { pg_sys::pg_detoast_datum(value) };
         std::slice::from_raw_parts(value.cast::<u8>().add(HEADER), pgrx::varsize_any(value) - HEADER)
     }
 }

@@ -66,6 +66,8 @@ def test_include_saves_table_fetches(db, kind):
         return int(ok(db, counter)[0][0]) - before
 
     assert fetched("tag = 7") * 10 < fetched("id % 100 = 7")
+    ok(db, "SET ivfflat.probes = 20")
+    assert mean_recall(db, condition="tag < 2") >= 0.9
 
 
 def test_quals_do_not_see_rows_hidden_by_policies(db, kind):

@@ -14,6 +14,8 @@ const MAX_EXACT_DIMENSIONS: u16 = 32;
 const MIN_SAMPLE: usize = 32;
 /// Elements of a sparse code: at least, without a sample, and at most.
 const SPARSE_CAPACITY: [usize; 3] = [32, 192, 1000];
+/// Standard deviations of the quantization error that [`l2_bound`] allows for.
+const SIGMAS: f64 = 6.0;
 const KEY_HEADER: usize = 4;
 
 #[derive(Debug, Clone)]
@@ -148,8 +150,8 @@ impl Query {
             Self::Exact(space, query) => space.lower_bound(query, code),
             Self::Quantized(Metric::InnerProduct, query) => query.negative_dot_bound(code),
             Self::Quantized(Metric::L1, query) => query.l1_bound(code),
-            Self::Quantized(Metric::Cosine, query) => query.cosine_bound(code),
-            Self::Quantized(_, query) => query.l2_bound(code),
+            Self::Quantized(Metric::Cosine, query) => cosine_bound(l2_bound(query, code)),
+            Self::Quantized(_, query) => l2_bound(query, code),
             Self::Sparse(metric, query) => {
                 let (estimate, omitted) = (f64::from(self.distance(code)), f64::from(decode_sparse(code).1));
                 let estimate = estimate - ROUNDING * estimate.abs();
@@ -164,6 +166,16 @@ impl Query {
             }
         }
     }
+}
+
+/// A probabilistic lower bound of the L2 distance. The quantization error of a rotated vector has a random direction, so only a
+/// small part of it points towards the query. A violation could cost a row its place, but not put rows out of order.
+fn l2_bound(query: &quantizer::Query, code: &[u8]) -> f64 {
+    let (squared, error) = (f64::from(query.l2_squared(code)), f64::from(quantizer::error(code)));
+    let projected = error * SIGMAS / (code.len() as f64).sqrt();
+    let likely = (squared * (1.0 - ROUNDING) - error * error - 2.0 * projected * squared.sqrt()).sqrt();
+    // `max` ignores the NaN that a negative radicand gives.
+    query.l2_bound(code).max(likely - f64::from(query.error()))
 }
 
 fn exact_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {

@@ -100,6 +100,8 @@ pub struct Beam {
     overflow: Vec<Reverse<Found>>,
     /// Those of earlier rounds.
     reserve: BinaryHeap<Reverse<Found>>,
+    /// Those that [`Self::preview`] has returned.
+    previewed: BinaryHeap<Reverse<Found>>,
     /// Number of distances computed.
     pub visited: usize,
 }
@@ -108,15 +110,26 @@ impl Beam {
     pub fn new(entries: impl IntoIterator<Item = Id>) -> Self {
         let (mut seen, mut fresh) = (NodeSet::new(), Vec::with_capacity(64));
         fresh.extend(entries.into_iter().filter(|id| seen.insert(*id)));
-        Self { seen, fresh, overflow: Vec::new(), reserve: BinaryHeap::new(), visited: 0 }
+        Self { seen, fresh, overflow: Vec::new(), reserve: BinaryHeap::new(), previewed: BinaryHeap::new(), visited: 0 }
     }
 
     /// The next `width` of the nodes visited so far, nearest first.
     pub fn drain(&mut self, width: usize) -> Vec<Found> {
         self.reserve.extend(self.overflow.drain(..));
         let mut nearest = Vec::with_capacity(width);
-        nearest.extend(std::iter::from_fn(|| self.reserve.pop()).take(width).map(|found| found.0));
+        let next =
+            || if self.previewed.peek() > self.reserve.peek() { self.previewed.pop() } else { self.reserve.pop() };
+        nearest.extend(std::iter::from_fn(next).take(width).map(|found| found.0));
         nearest
+    }
+
+    /// Appends the nearest visited nodes that have not been returned yet, without expanding them. Later rounds return them again.
+    pub fn preview(&mut self, count: usize, out: &mut Vec<Found>) {
+        self.reserve.extend(self.overflow.drain(..));
+        for found in std::iter::from_fn(|| self.reserve.pop()).take(count) {
+            self.previewed.push(found);
+            out.push(found.0);
+        }
     }
 
     /// The next `width` nodes, nearest first; fewer if no more are reachable.
@@ -138,8 +151,10 @@ impl Beam {
                     }
                     best.pop();
                 }
-                graph.prefetch_links(found.id());
                 let position = best.partition_point(|other| *other < found);
+                if position <= cursor {
+                    graph.prefetch_links(found.id());
+                }
                 best.insert(position, found);
                 cursor = cursor.min(position);
             }
@@ -149,6 +164,9 @@ impl Beam {
             let Some(next) = best.get_mut(cursor) else { break };
             next.0 |= 1;
             graph.read_links(next.id(), &mut self.fresh);
+            if let Some(runner_up) = best[cursor..].iter().find(|found| !found.is_expanded()) {
+                graph.prefetch_links(runner_up.id());
+            }
             self.seen.insert_all(&mut self.fresh);
         }
         self.fresh.clear();
@@ -161,7 +179,7 @@ pub fn descend(graph: &impl Graph, distance: &impl Fn(&[u8]) -> f32, entry: Entr
     let mut descent = Descent { entry, layers: vec![Vec::new(); usize::from(entry.1) + 1] };
     for level in (1..=entry.1).rev() {
         // A purely greedy descent often ends in the wrong one of several clusters.
-        let width = (width / 8).clamp(4, 32);
+        let width = (width / 8).clamp(2, 32);
         descent.layers[usize::from(level)] = descent.beam(graph, level).next_round(graph, distance, width);
     }
     descent

@@ -20,6 +20,11 @@ const GRAPH_SHARE: usize = 3;
 /// Most sequential passes of a scan, even if that takes more than its memory limit.
 const MAX_PASSES: usize = 16;
 
+/// A long search visits most near nodes well before it expands them. After this many rounds a scan with an INCLUDE filter
+/// therefore also tests visited nodes, `PREVIEW_RATIO` for each one that it expands.
+const ROUNDS_BEFORE_PREVIEW: usize = 4;
+const PREVIEW_RATIO: usize = 2;
+
 /// Where further nodes come from.
 enum Stage {
     Graph(Beam),
@@ -36,7 +41,8 @@ pub struct Scan {
     ef_search: usize,
     /// Nodes that have been considered as candidates. Rows never move between nodes, so none is returned twice.
     taken: NodeSet,
-    taken_count: usize,
+    /// The sum of the widths of all rounds.
+    total_width: usize,
 }
 
 impl Search for Scan {
@@ -50,7 +56,7 @@ impl Search for Scan {
             None => Beam::new([]),
         };
         let (stage, nodes) = (Stage::Graph(beam), meta.nodes as usize);
-        Self { pages, query, stage, nodes, ef_search, taken: NodeSet::new(), taken_count: 0 }
+        Self { pages, query, stage, nodes, ef_search, taken: NodeSet::new(), total_width: 0 }
     }
 
     fn mode() -> Mode {
@@ -58,9 +64,18 @@ impl Search for Scan {
     }
 
     fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
-        let width = self.ef_search.max(self.taken_count / 8).min(MAX_WIDTH);
+        let width = self.ef_search.max(self.total_width / 8).min(MAX_WIDTH);
         let mut payload = vec![0; self.pages.layout.payload.len()];
-        for found in self.next_nodes(width) {
+        let mut nodes = self.next_nodes(width);
+        if let Stage::Graph(beam) = &mut self.stage
+            && filter.is_active()
+            && self.total_width >= ROUNDS_BEFORE_PREVIEW * self.ef_search
+        {
+            beam.preview(PREVIEW_RATIO * width, &mut nodes);
+        }
+        self.total_width += width;
+        nodes.iter().for_each(|found| self.pages.prefetch_links(found.id()));
+        for found in nodes {
             self.take(found.id(), filter, &mut payload, out);
         }
         !matches!(self.stage, Stage::Finished)
@@ -125,7 +140,6 @@ impl Scan {
 
     /// Appends the rows of a node and its twins that pass the filter.
     fn take(&mut self, mut id: Id, filter: &mut Filter, payload: &mut [u8], out: &mut Vec<Candidate>) {
-        self.taken_count += 1;
         while id != NONE && self.taken.insert(id) {
             pgrx::check_for_interrupts!();
             let header = self.pages.read_node(id, |node| {

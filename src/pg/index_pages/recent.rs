@@ -12,11 +12,10 @@ use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::Relaxed};
 
 /// Covers 2 GB of index with at most 1 MB of memory.
 const SLOTS: usize = 1 << 18;
-/// Pinning by hint does not raise a buffer's usage count, so one in this many pins ignores the hint.
-const LOOKUP_INTERVAL: u32 = 13;
+/// Pinning by hint does not raise a buffer's usage count, so buffers below this count are pinned the usual way.
+const MIN_USAGE_COUNT: u32 = 3;
 
 static BUFFERS: [AtomicI32; SLOTS] = [const { AtomicI32::new(0) }; SLOTS];
-static PINS: AtomicU32 = AtomicU32::new(0);
 
 #[inline]
 fn slot(index: Rel, block: u32) -> &'static AtomicI32 {
@@ -25,14 +24,18 @@ fn slot(index: Rel, block: u32) -> &'static AtomicI32 {
 
 #[inline]
 pub fn pin(index: Rel, block: u32) -> Buffer {
-    let (slot, pins) = (slot(index, block), PINS.load(Relaxed).wrapping_add(1));
-    PINS.store(pins, Relaxed);
+    let slot = slot(index, block);
     let hint = slot.load(Relaxed);
-    // SAFETY: the index is open, and a positive hint is the number of a shared buffer. A missing block raises an error.
+    // SAFETY: the index is open, and a positive hint is the number of a shared buffer, whose state is atomic.
     unsafe {
         // Only `ReadBuffer` charges VACUUM's cost balance. A temporary file may have the number of a shared one.
-        let needs_lookup = pins.is_multiple_of(LOOKUP_INTERVAL) || pg_sys::VacuumCostActive || index.is_temporary();
-        if hint > 0 && !needs_lookup && compat::pin_recent(index.raw(), block, hint) {
+        let needs_lookup = pg_sys::VacuumCostActive || index.is_temporary();
+        let is_popular = || {
+            let header = pg_sys::BufferDescriptors.add(hint as usize - 1).cast::<pg_sys::BufferDesc>();
+            let state = AtomicU32::from_ptr(&raw mut (*header).state.value).load(Relaxed);
+            state >> pg_sys::BUF_USAGECOUNT_SHIFT & 0xf >= MIN_USAGE_COUNT
+        };
+        if hint > 0 && !needs_lookup && is_popular() && compat::pin_recent(index.raw(), block, hint) {
             count_hit(index);
             return hint;
         }
