@@ -38,4 +38,4 @@ def assert_all_reachable(session, dimensions, table="items"):
     scan = f"SELECT id FROM {table} ORDER BY v <-> '{[0] * dimensions}'"
     assert "Order By:" in plan(session, scan)
     (found, distinct, rows), = ok(session, f"SELECT count(*), count(DISTINCT id), (SELECT count(v) FROM {table}) FROM ({scan}) s")
-    assert found == distinct == rows
+    assert found == distinct == rows, f"the scan returned {found} rows, {distinct} of them distinct, of {rows}"

@@ -116,14 +116,19 @@ pub fn choose(graph: &impl Graph, candidates: &[Found], mut links: Vec<Id>, leve
 }
 
 /// Offers each neighbour a link to a node that is not reachable yet. If all decline, the first one has to accept.
-pub fn link_back(graph: &impl Graph, id: Id, neighbours: &[Id], level: u8) {
+///
+/// The node may have to give up links of its own, to take over the displaced one. Returns their targets.
+pub fn link_back(graph: &impl Graph, id: Id, neighbours: &[Id], level: u8) -> Vec<Id> {
     let accepted = neighbours.iter().filter(|neighbour| admit(graph, **neighbour, id, level, false)).count();
-    let Some(&first) = neighbours.first().filter(|_| accepted == 0) else { return };
-    while !admit(graph, first, id, level, true) {
-        // No path leads through this node yet, so it can give up a link to take over the displaced one.
+    let mut dropped = Vec::new();
+    while accepted == 0 && neighbours.first().is_some_and(|first| !admit(graph, *first, id, level, true)) {
         let links = graph.links(id);
-        graph.replace_links(id, &links, &links[..links.len().min(graph.max_links(level) - 1)]);
+        let (kept, excess) = links.split_at(links.len().min(graph.max_links(level) - 1));
+        if graph.replace_links(id, &links, kept) {
+            dropped.extend(excess);
+        }
     }
+    dropped
 }
 
 /// Adds a link if there is space; true if it exists afterwards.

@@ -79,13 +79,18 @@ fn replace_dead_entry(pages: &Pages, dead: &NodeSet, entry: Option<Entry>) {
 fn reconnect(pages: &Pages, root: Id, survivors: &Survivors, dead: &NodeSet) {
     let mut reached = NodeSet::new();
     walk(pages, root, dead, &mut reached);
-    for id in survivors.lowest.iter().filter(|id| !survivors.twins.contains(*id)) {
-        if reached.contains(id) {
+    // A twin is found through its chain. But one that was being chained during an earlier repair is also part of the graph.
+    let mut members =
+        survivors.lowest.iter().filter(|id| !survivors.twins.contains(*id) || !pages.links(*id).is_empty());
+    // Nodes that lose a link here. They may have been inserted after the survivors were listed.
+    let mut cut_off = Vec::new();
+    while let Some(id) = cut_off.pop().or_else(|| members.next()) {
+        if reached.contains(id) || dead.contains(id) {
             continue;
         }
         let mut neighbours = choose(pages, &search(pages, id, 0, |other| reached.contains(other)), Vec::new(), 0);
         neighbours.extend(neighbours.is_empty().then_some(root));
-        link_back(pages, id, &neighbours, 0);
+        cut_off.extend(link_back(pages, id, &neighbours, 0));
         append_link(pages, id, neighbours[0], 0);
         walk(pages, id, dead, &mut reached);
     }
@@ -98,8 +103,7 @@ fn walk(pages: &Pages, from: Id, dead: &NodeSet, reached: &mut NodeSet) {
     while let Some(id) = open.pop() {
         breathe();
         pages.read_node(id, |node| {
-            let twin = Some(Header::of(node).next_twin).filter(|twin| *twin != NONE);
-            let next = pages.layout.links(node).iter().copied().chain(twin);
+            let next = pages.layout.links(node).iter().copied();
             open.extend(next.filter(|next| !dead.contains(*next) && reached.insert(*next)));
         });
     }
