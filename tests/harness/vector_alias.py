@@ -22,7 +22,8 @@ def server_with_alias(original):
     """A started server whose installation has the alias, even if `original` has pgvector."""
     with tempfile.TemporaryDirectory(prefix="orochi-alias-") as root:
         Path(root).chmod(0o755)
-        subprocess.run(["cp", "-rs", "--parents", original.bindir, original.sharedir, original.libdir, root], check=True, cwd="/")
+        for directory in (original.bindir, original.sharedir, original.libdir):
+            shutil.copytree(directory, f"{root}{directory}", copy_function=os.symlink)
         # These programs find the other directories relative to their own resolved path.
         for program in (original.bindir / "postgres", original.bindir / "pg_config"):
             Path(f"{root}{program}").unlink()
