@@ -103,6 +103,19 @@ pub fn check(format: Format, input: &[u8], random: &mut Random) -> usize {
     rows
 }
 
+/// An intact file that can be opened has no errors, and resumes at every checkpoint.
+pub fn check_sample(format: Format, sample: &[u8]) -> Result<(), String> {
+    let fields = Fields::new(slots(format, true), false);
+    let read_from = |position| read(format, &Options::default(), &fields, sample, position, true);
+    let Some((_, all, progress)) = read_from(0) else { return Ok(()) };
+    for (index, (positions, ..)) in all.0.iter().enumerate() {
+        if !read_from(positions.end).is_some_and(|(_, rest, _)| rest.0.starts_with(&all.0[index + 1..])) {
+            return Err(format!("a sample does not resume at {}", positions.end));
+        }
+    }
+    progress.map(drop).ok_or_else(|| "a sample is unreadable".into())
+}
+
 fn read(
     format: Format,
     options: &Options,

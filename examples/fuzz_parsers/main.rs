@@ -90,6 +90,7 @@ fn corpus(target: &str) -> io::Result<(Format, Vec<Vec<u8>>)> {
 
 fn fuzz(target: &str, seed: u64, duration: Duration) -> Result<(), Box<dyn Error>> {
     let ((format, corpus), mut random) = (corpus(target)?, Random(seed));
+    corpus.iter().try_for_each(|sample| checks::check_sample(format, sample))?;
     let (started, mut cases, mut rows) = (Instant::now(), 0_u64, 0);
     while started.elapsed() < duration {
         let input = random.mutate(&corpus);

@@ -83,7 +83,7 @@ def generate():
     duckdb.sql(f"COPY (SELECT i AS id FROM range(100) s (i)) TO '{FOLDER}/ids.csv.zst'")
     duckdb.sql(f"COPY (SELECT 1 AS id, {'{a: ' * 70}1{'}' * 70} AS deep) TO '{FOLDER}/deep.parquet'")
     frame = pandas.DataFrame(_records(PANDAS)).astype({"note": "category", "naive": "datetime64[ns]", "span": "timedelta64[ns]"})
-    frame.to_parquet(FOLDER / "pandas-snappy.parquet")
+    frame.to_parquet(FOLDER / "pandas-snappy.parquet", data_page_size=1, write_batch_size=16)
     frame.to_parquet(FOLDER / "pandas-int96.parquet", compression="gzip", use_deprecated_int96_timestamps=True, row_group_size=25)
     frame.to_parquet(FOLDER / "pandas-v2.parquet", compression="lz4", data_page_version="2.0", use_dictionary=False,
                      column_encoding={"guid": "DELTA_BYTE_ARRAY", "bin": "DELTA_LENGTH_BYTE_ARRAY"})

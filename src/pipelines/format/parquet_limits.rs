@@ -29,6 +29,7 @@ pub fn require(condition: bool, problem: &str) -> io::Result<()> {
     if condition { Ok(()) } else { Err(io::Error::other(problem)) }
 }
 
+#[derive(Clone)]
 pub struct CheckedFile {
     blob: Arc<dyn Blob>,
     footer_start: u64,
@@ -63,6 +64,7 @@ impl CheckedFile {
     }
 
     fn check_page_header(&self, offset: u64) -> io::Result<()> {
+        require(offset < self.footer_start, "Parquet page offset is out of range")?;
         let mut bytes = 0;
         walk(&mut self.reader(offset), STRUCT, &mut Vec::new(), &mut |path, value| {
             let limit = match path {
@@ -79,6 +81,21 @@ impl CheckedFile {
     }
 }
 
+/// Checks a page header at the first read. After peeking at a header, the crate opens a reader that it never uses.
+pub struct HeaderReader {
+    input: BufReader<Cursor>,
+    unchecked: Option<CheckedFile>,
+}
+
+impl Read for HeaderReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Some(file) = self.unchecked.take() {
+            file.check_page_header(self.input.get_ref().offset)?;
+        }
+        self.input.read(buffer)
+    }
+}
+
 impl Length for CheckedFile {
     fn len(&self) -> u64 {
         self.blob.size()
@@ -86,15 +103,12 @@ impl Length for CheckedFile {
 }
 
 impl ChunkReader for CheckedFile {
-    type T = BufReader<Cursor>;
+    type T = HeaderReader;
 
     /// The crate calls this for the trailer and for each page header.
     fn get_read(&self, start: u64) -> Result<Self::T> {
-        if start + TRAILER_BYTES != self.len() {
-            require(start < self.footer_start, "Parquet page offset is out of range")?;
-            self.check_page_header(start)?;
-        }
-        Ok(self.reader(start))
+        let unchecked = (start + TRAILER_BYTES != self.len()).then(|| self.clone());
+        Ok(HeaderReader { input: self.reader(start), unchecked })
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<bytes::Bytes> {
