@@ -39,7 +39,7 @@ export USER=${USER:-$(id -un)}
 # cargo-pgrx would pass its own linker flags for the extension alone, and every dependency would be
 # compiled twice. build.rs passes the same flags to the one link that needs them.
 export CARGO_PGRX_DISABLE_GC_SECTIONS_WORKAROUND=1
-# There are no examples; but a build that could contain some selects the features of the dependencies
+# No example is built without pg_test; but a build that could contain some selects the features of the dependencies
 # as a build of the tests does, so that both share what is compiled.
 export PGRX_BUILD_FLAGS=--examples
 
