@@ -38,8 +38,6 @@ pub struct Object {
     pub bytes: u64,
     /// Changes whenever the object does.
     pub etag: String,
-    /// Seconds since 1970.
-    pub modified: i64,
 }
 
 /// A bucket. Keys are relative to its prefix.
@@ -208,7 +206,6 @@ impl Bucket {
             key: found.key().and_then(|key| key.strip_prefix(&self.prefix)).unwrap_or_default().to_owned(),
             bytes: found.size().and_then(|bytes| bytes.try_into().ok()).unwrap_or(0),
             etag: found.e_tag().unwrap_or_default().to_owned(),
-            modified: found.last_modified().map_or(0, |time| time.secs()),
         };
         Ok(page.contents().iter().map(object).collect())
     }

@@ -111,5 +111,8 @@ class ObjectServer:
         for part in (*scope.split("/"), to_sign):
             key = hmac.new(key, part.encode(), hashlib.sha256).digest()
         authorization = f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+        if service == "s3":
+            # urllib's default would make moto parse the body as a form.
+            headers["Content-Type"] = "application/octet-stream"
         request = urllib.request.Request(f"http://{host}/{path}?{text}", body or None, method=method, headers={**headers, "Authorization": authorization})
         return urllib.request.urlopen(request, timeout=10)
