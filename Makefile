@@ -19,7 +19,7 @@ pg18 := $(CURDIR)/.build/pg18/bin/pg_config
 single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo psql stop cluster install package test test-full codec-coverage build-times check-unit contracts lint postgres bench bench-chunks bench-series bench-wide bench-updates bench-tpcds bench-cluster bench-flights upstream memory overhead write-speed change-speed size scans hypertable-copy many-chunks compression encodings cluster-speed cluster-tpcds cluster-differential cluster-applications failover switchover bench-standby cluster-restore shard-moves grow scale-out gauges upgrade $(single) fuzz-queries
+.PHONY: $(single) $(shell sed -nE 's/^([a-z-]+):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
 
 help: ## show this list
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -72,8 +72,21 @@ check-unit: ## only the tests that cargo runs
 $(single):
 	@scripts/test server tests/test_$(subst -,_,$@).py $(if $(filter full,$(SIZE)),-rP)
 
+pipelines: ## the tests of pipelines
+	@scripts/test server tests/pipelines $(if $(filter full,$(SIZE)),-rP)
+
 contracts: ## what users of PostgreSQL rely on: rights, rows, values, time, waits
 	@scripts/test server tests/contracts $(if $(filter full,$(SIZE)),-rP)
+
+vector-compat: ## run langchain-postgres, LlamaIndex and Django on the alias extension vector
+	@scripts/setup vector-frameworks
+	@scripts/test server tests/vectors/check_vector_frameworks.py tests/vectors/test_vector_alias.py
+
+fuzz-parsers: ## fuzz each pipeline parser for FUZZ_SECONDS (default 600)
+	@scripts/fuzz-parsers
+
+pipeline-limits: ## time for 20,000 files, and the memory of pipeline workers
+	@OROCHI_SIZE=full scripts/test server -s tests/pipelines/test_source_limits.py tests/pipelines/test_source_kafka.py::test_compressed_topic
 
 fuzz-queries: ## random queries on heaps and columnar tables, whose results have to be equal
 	@scripts/test server tests/test_query_fuzz.py
@@ -111,6 +124,18 @@ bench-tpcds: ## race TPC-DS beside a heap and DuckDB
 
 bench-cluster: ## race TPC-H on a cluster of three beside one server
 	@scripts/gauge bench_cluster $(ARGS)
+
+vector-kills: ## insert, delete and VACUUM in vector indexes under kill -9, with a standby
+	@scripts/test server tests/vectors/test_index_crashes.py
+
+bench-ann: ## compare vector search with pgvector: recall, throughput, builds, inserts and filters
+	@scripts/bench-ann $(ARGS)
+
+bench-pipelines: ## compare pipelines with COPY (ARGS=--target=columnar, hypertable or distributed)
+	@scripts/gauge bench_pipelines $(ARGS)
+
+pipeline-kills: ## load 200,000 Debezium changes into a cluster under 50 rounds of kill -9
+	@OROCHI_SIZE=full scripts/test server tests/pipelines/test_upserts.py -k kills
 
 bench-flights: ## measure columnar tables against heaps (OROCHI_BENCH_SCALE years of flights)
 	@scripts/bench-flights
@@ -164,11 +189,21 @@ cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if
 size: ## measure bytes of columnar tables beside DuckDB's file: fails above the bars
 	@scripts/gauge size
 
+bench-approximate: ## measure approximate aggregates relative to exact ones: fails above the bars
+	@scripts/gauge approximate $(ARGS)
+
 scans: ## measure COPY, scans and look-ups beside a heap: fails above the bars
 	@scripts/gauge scans
 
 hypertable-copy: ## measure COPY into hypertables beside heaps: fails above the bars
 	@scripts/gauge hypertables
+
+continuous-aggregates: ## compare continuous aggregates with their queries under crashes; measure queries, ingest and refresh
+	@scripts/test server tests/timeseries/test_continuous_random.py tests/timeseries/test_continuous_cluster.py
+	@scripts/gauge continuous_aggregates $(ARGS)
+
+cold-reads: ## measure requests, bytes and time of cold reads with 20 ms of latency: fails above the bar
+	@scripts/gauge cold_reads
 
 many-chunks: ## measure planning of hypertables with many chunks beside few: fails above the bar
 	@scripts/gauge many_chunks
