@@ -85,8 +85,10 @@ def measure(session: connection, method: str, devices: int) -> bool:
     before = rows_read(session)
     refresh(session, "hourly")
     read, bucket = rows_read(session) - before, PER_HOUR * devices + 1
-    # Columnar scans read whole vectors of 1,024 rows.
-    is_met &= report(f"{method}: the refresh after one late row reads {read} rows; the bucket has {bucket}", read <= bucket + 2048)
+    # Columnar scans read whole vectors, so a query for the bucket reads more than its rows.
+    ok(session, f"SELECT device, avg(value) FROM tracked WHERE at >= {START} + '100 hours' AND at < {START} + '101 hours' GROUP BY 1")
+    queried = rows_read(session) - before - read
+    is_met &= report(f"{method}: the refresh after one late row reads {read} rows; a query for its bucket of {bucket} reads {queried}", read <= queried + 1024)
     ok(session, "DROP TABLE tracked CASCADE")
     return is_met
 
