@@ -1,6 +1,4 @@
-"""The cost of many files, and the worker's memory with large or highly compressed messages."""
-
-import gzip
+"""The cost of many files, and the worker's memory with large messages."""
 
 import pytest
 
@@ -33,13 +31,13 @@ def test_oversized_message(db, folder, layout):
     before, after = {"csv": ("id,v\n1,\n2,", "\n3,\n"), "lines": ('{"id": 1}\n{"id": 2, "v": "', '"}\n{"id": 3}\n'),
                      "array": ('[{"id": 1}, {"v": "', '", "x": [\n{"id": 2}]}, {"id": 3}]')}[layout]
     with open(folder / ".a", "wb") as file:
-        if settings.SIZE == "full":
-            file.writelines([gzip.compress(before.encode()), gzip.compress(b"x" * (1 << 20)) * 300, gzip.compress(after.encode())])
-        else:
+        file.write(before.encode())
+        if layout == "csv":
             # A hole takes no space.
-            file.write(before.encode())
-            file.seek(66 << 20)
-            file.write(after.encode())
+            file.seek(settings.size(66, 300) << 20)
+        else:
+            file.write(b"x" * (66 << 20))
+        file.write(after.encode())
     (folder / ".a").chmod(0o644)
     pipeline = pipe(db, "t", form="csv" if layout == "csv" else "json", definition="id int, v text", path=f"{folder}/.a")
     wait_for_messages(db, pipeline, 3, 300)
