@@ -36,6 +36,7 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
     let (database, owner) = (pg_sys::Oid::from((packed >> 32) as u32), pg_sys::Oid::from(packed as u32));
     let Ok(pipeline) = BackgroundWorker::get_extra().parse::<i64>() else { return };
     server::process::leave_threads_at_exit();
+    retain_batch_memory();
     worker::begin_as(database, owner);
     let memory = worker::WorkMemory::new();
     let Ok(Some(loader)) = memory.guarded(|| server::transaction(|| claim(pipeline, owner))) else { return };
@@ -46,6 +47,15 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
         worker::set(&[(c"datestyle", &CString::new(order).unwrap_or_default())]);
     }
     Worker { loader, stream: None, has_replays: true }.run(&memory);
+}
+
+/// Keeps glibc from returning each batch's memory to the kernel, which would have to fault it in again for the next one.
+fn retain_batch_memory() {
+    #[cfg(target_env = "gnu")]
+    for (parameter, bytes) in [(libc::M_TRIM_THRESHOLD, 48 << 20), (libc::M_MMAP_THRESHOLD, 16 << 20)] {
+        // SAFETY: sets a parameter of the allocator, before this process has other threads.
+        unsafe { libc::mallopt(parameter, bytes) };
+    }
 }
 
 /// Registers this process as the pipeline's worker. `None` if the pipeline should not run, or already has one.

@@ -51,6 +51,20 @@ def test_cluster_targets(cluster, folder, setup):
     session.close()
 
 
+@pytest.mark.parametrize("kind", ["date", "timestamp", "timestamptz"])
+def test_iso_times(db, folder, kind):
+    """The shortcut for ISO 8601 agrees with the input function, on valid and invalid values."""
+    chance = random.Random(settings.SEED)
+    parts = [["0000", "0001", "1900", "1999", "2000", "2024", "2100", "9999"], [f"-{month:02}" for month in range(1, 14)], ["-01", "-28", "-29", "-31"],
+             "T ", ["00:00:00", "23:59:59", "12:34:56", "24:00:00", "23:59:60", "10:60:00"], ["", ".5", ".000001", ".999999", ".1234567"],
+             ["", "Z", "+00", "-05:30", "+15:59", "+16", "-0100", " BC"]]
+    texts = ["".join(map(chance.choice, parts[:3] if kind == "date" else parts)) for _ in range(settings.size(500, 20_000))]
+    ok(db, f"CREATE TABLE t (written text, v {kind})")
+    letters = load(db, folder, "t", [{"written": text, "v": text} for text in texts])
+    assert ok(db, f"SELECT * FROM t WHERE v <> written::{kind}") == []
+    assert len(letters) == sum(bool(perform(db, f"SELECT %s::{kind}", (text,)).error) for text in texts)
+
+
 def test_bad_values_do_not_split_the_batch(db, folder):
     """One statement writes all good rows, whichever fields they have."""
     ok(db, "CREATE TABLE t (id int, a text, n serial)")
@@ -71,6 +85,19 @@ def test_triggers_and_deferred_constraints(db, folder):
     rows = [{"id": i, "parent": 99 if i == 2 else 1} for i in range(7)]
     assert [code for code, _ in load(db, folder, "t", [rows[1], rows[2], rows[3:5], {"id": 5}, rows[6]])] == ["23503", "P0001", "23502"]
     assert ok(db, "SELECT id, earlier FROM t FULL JOIN audit USING (twice) ORDER BY id") == [("1", "0"), ("6", "1")]
+
+
+def test_continuous_aggregate(db, folder):
+    """Late rows invalidate their buckets, also when the first attempt to write them is rolled back."""
+    ok(db, """CREATE TABLE t (at timestamptz PRIMARY KEY, v int); SELECT orochi.create_hypertable('t', 'at');
+        INSERT INTO t VALUES ('2024-01-01', 1), ('2024-03-01', 1)""")
+    query = "SELECT orochi.time_bucket('1 day', at), sum(v) FROM t GROUP BY 1"
+    ok(db, f"CREATE MATERIALIZED VIEW daily WITH (orochi.continuous) AS {query}")
+    late = [{"at": at, "v": 5} for at in ("2024-01-02", "2024-01-01", "2024-01-01 10:00", "2023-06-01")]
+    for mode, rejected in (("insert", 1), ("upsert", 0)):
+        assert len(load(db, folder, "t", late, mode=mode)) == rejected
+        ok(db, "CALL orochi.refresh_continuous_aggregate('daily', NULL, NULL)")
+        assert ok(db, "TABLE daily ORDER BY 1") == ok(db, f"{query} ORDER BY 1")
 
 
 def test_view(db, folder):

@@ -1,6 +1,6 @@
 //! Computes the values of one row at a time, by input functions and expressions.
 
-use super::Expression;
+use super::{Expression, shortcuts};
 use crate::pg::columns::Type;
 use crate::pg::unwinding;
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -65,7 +65,7 @@ impl Evaluator {
                 Content::Null
             }
             Some(text) if self.is_utf8 && kind.holds_verbatim(text) => Content::Text(text),
-            Some(text) => Content::Datum(plain_number(kind.oid, text).unwrap_or_else(|| self.input(kind, Some(text)))),
+            Some(text) => Content::Datum(shortcuts::parse(kind, text).unwrap_or_else(|| self.input(kind, Some(text)))),
         };
         Value { kind: kind.oid, content }
     }
@@ -137,17 +137,5 @@ impl Drop for Evaluator {
             // SAFETY: created in `new`, and freed only here.
             unsafe { pg_sys::FreeExprContext(self.context, true) };
         }
-    }
-}
-
-/// A shortcut for numbers that Rust and PostgreSQL read alike. Overflow, underflow and errors are left to the input function.
-#[inline]
-fn plain_number(kind: Oid, text: &str) -> Option<Datum> {
-    match kind {
-        pg_sys::INT2OID => text.parse::<i16>().ok().map(Datum::from),
-        pg_sys::INT4OID => text.parse::<i32>().ok().map(Datum::from),
-        pg_sys::INT8OID => text.parse::<i64>().ok().map(Datum::from),
-        pg_sys::FLOAT8OID => text.parse::<f64>().ok().filter(|v| v.is_normal()).map(|v| Datum::from(v.to_bits())),
-        _ => None,
     }
 }

@@ -6,6 +6,7 @@
 mod buffer;
 mod evaluator;
 mod expression;
+mod shortcuts;
 
 pub use buffer::{Blame, Cell, RowBuffer};
 pub use evaluator::Evaluator;

@@ -37,7 +37,7 @@ pub struct Record<'a, 'row> {
 }
 
 impl Record<'_, '_> {
-    #[inline]
+    #[inline(always)]
     fn field(&mut self, variable: &Variable) -> Result<Value<'_>, Box<LoadError>> {
         Ok(match (&mut self.values, variable.slot) {
             (Values::Fields(row), Some(slot)) => row.value(slot)?,
