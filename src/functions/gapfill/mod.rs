@@ -19,14 +19,15 @@ mod series;
 
 pub use inlining::prevents_inlining;
 
-use crate::pg::compat::walk_unguarded;
+use crate::pg::compat::{group_expressions, walk_unguarded};
 use crate::pg::error::OrRaise;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::{catalog, reserve, stack};
 use marker::Marker;
 use pgrx::pg_guard;
-use pgrx::pg_sys::{FuncExpr, Node, NodeTag, Query, RTEKind, RangeTblEntry};
+use pgrx::pg_sys::{FuncExpr, List, Node, NodeTag, Query, RTEKind, RangeTblEntry, TargetEntry};
 use std::ffi::c_void;
+use std::ptr::null_mut;
 
 pgrx::extension_sql_file!("schema.sql", name = "gapfill", requires = ["time_bucket"]);
 
@@ -35,22 +36,34 @@ pgrx::extension_sql_file!("schema.sql", name = "gapfill", requires = ["time_buck
 /// # Safety
 /// `query` must be well-formed. No caller may own anything.
 pub unsafe fn may_concern(query: *mut Query) -> bool {
-    // SAFETY: a range table holds range table entries, and those of subqueries have a query.
+    // SAFETY: the lists hold target entries and range table entries, and the entry of a subquery has a query.
     unsafe {
-        if !(*query).groupClause.is_null() || (*query).hasSubLinks || !(*query).cteList.is_null() {
+        if (*query).hasSubLinks || !(*query).cteList.is_null() {
             return walk_unguarded(query.cast(), find_marker);
         }
-        let Some(entries) = (*query).rtable.as_ref() else { return false };
-        (0..entries.length as usize).any(|index| {
-            let entry = (*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
-            match (*entry).rtekind {
-                // `rewrite` then reports the depth.
-                RTEKind::RTE_SUBQUERY => stack::is_too_deep() || may_concern((*entry).subquery),
-                RTEKind::RTE_FUNCTION => walk_unguarded((*entry).functions.cast(), find_marker),
-                _ => false,
-            }
+        let is_marked_key =
+            |target: *mut TargetEntry| (*target).ressortgroupref != 0 && find_marker((*target).expr.cast(), null_mut());
+        if !(*query).groupClause.is_null() && any_member((*query).targetList, is_marked_key) {
+            return true;
+        }
+        any_member((*query).rtable, |entry: *mut RangeTblEntry| match (*entry).rtekind {
+            RTEKind::RTE_RELATION => false,
+            // `rewrite` then reports the depth.
+            RTEKind::RTE_SUBQUERY => stack::is_too_deep() || may_concern((*entry).subquery),
+            RTEKind::RTE_FUNCTION => walk_unguarded((*entry).functions.cast(), find_marker),
+            _ => group_expressions(Ref::of(entry)).is_some_and(|keys| walk_unguarded(keys.raw().cast(), find_marker)),
         })
     }
+}
+
+/// Tests the members of a list without allocating.
+///
+/// # Safety
+/// `list` must be null or a list of pointers.
+unsafe fn any_member<T>(list: *mut List, test: impl Fn(*mut T) -> bool) -> bool {
+    // SAFETY: the indexes are within the list's length.
+    !list.is_null()
+        && unsafe { (0..(*list).length as usize).any(|index| test((*(*list).elements.add(index)).ptr_value.cast())) }
 }
 
 unsafe extern "C-unwind" fn find_marker(node: *mut Node, _: *mut c_void) -> bool {
@@ -61,7 +74,10 @@ unsafe extern "C-unwind" fn find_marker(node: *mut Node, _: *mut c_void) -> bool
         // SAFETY: the tag proves the type.
         NodeTag::T_Query => return stack::is_too_deep() || unsafe { may_concern(node.raw()) },
         NodeTag::T_RangeTblFunction => node.cast().and_then(inlining::called).is_some(),
-        _ => node.cast::<FuncExpr>().is_some_and(|call| !call.funcretset && !catalog::is_builtin(call.funcid)),
+        NodeTag::T_FuncExpr => {
+            node.cast::<FuncExpr>().is_some_and(|call| !call.funcretset && !catalog::is_builtin(call.funcid))
+        }
+        _ => false,
     };
     // SAFETY: the node comes from a handle, and this frame owns nothing.
     unsafe {
