@@ -1,6 +1,6 @@
 """Approximate aggregates on a columnar table: time relative to the exact aggregate on the same table (lower is better).
 
-    make approximate SIZE=full
+    make bench-approximate SIZE=full
 
 6 million rows with a million distinct values in random order; a tenth of both at the small size. The best run counts. Exits with 1 above a bar.
 """
