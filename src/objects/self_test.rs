@@ -6,6 +6,7 @@ use bytes::Bytes;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
+pub const WRITE_STEP: &str = "write a test object";
 /// Anyone can call `health()`, so a result is reused for this long.
 const RESULT_LIFETIME: Duration = Duration::from_secs(3);
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ impl SelfTest {
     async fn run(&self, bucket: &Bucket) -> Outcome {
         let (key, content) = (&self.key, Bytes::from(nonce()));
         step("list the bucket", bucket.probe()).await?;
-        step("write a test object", bucket.put(key, content.clone())).await?;
+        step(WRITE_STEP, bucket.put(key, content.clone())).await?;
         let compare = async {
             let is_same = bucket.get(key, None, None).await? == content;
             if is_same { Ok(()) } else { Err(Fault::ChecksumMismatch { key: bucket.full_key(key) }) }

@@ -1,7 +1,11 @@
 //! The object store in `orochi.health()`.
 
+use super::fault::Fault;
+use super::self_test::WRITE_STEP;
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
+use crate::pg::{select, server};
+use pgrx::pg_sys;
 
 const CHECK: &str = "object store";
 
@@ -19,10 +23,22 @@ pub fn check(rows: &mut Vec<HealthRow>) {
                 HealthRow::new(CHECK, Status::Warn, format!("Could not write to the disk cache: {problem}."))
                     .hint("Check the permissions and free space of orochi.object_disk_cache_directory.")
             }
+            Ok((Err((step, Fault::Denied { .. })), _)) if step == WRITE_STEP && is_only_read() => {
+                HealthRow::new(CHECK, Status::Ok, "The credentials are read-only, which suffices for pipelines.")
+            }
             Ok((Err((step, fault)), _)) => {
                 HealthRow::new(CHECK, Status::Fail, format!("Could not {step}. {}", fault.detail())).hint(fault.hint())
             }
             Err(fault) => HealthRow::new(CHECK, Status::Fail, fault.detail()).hint(fault.hint()),
         });
     }
+}
+
+/// Whether this database uses the object store for pipelines and has no cold chunks.
+fn is_only_read() -> bool {
+    const QUERY: &str = "SELECT EXISTS (SELECT FROM orochi_internal.pipeline WHERE source_type = 's3')
+        AND NOT EXISTS (SELECT FROM orochi_internal.object_group)";
+    let query = || server::with_system_names(|| select::one(QUERY, &[]));
+    crate::pg::catalog::relation_exists(Some("orochi_internal"), "pipeline")
+        && matches!(server::as_user(pg_sys::BOOTSTRAP_SUPERUSERID.into(), query), Ok(Some(true)))
 }

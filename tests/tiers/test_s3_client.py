@@ -74,6 +74,15 @@ def test_health_proves_each_operation(cold, method, step):
     cold.await_health("fail", f"Could not {step}")
 
 
+def test_read_only_keys_suffice_for_pipelines(cold):
+    cold.proxy.intercept = lambda line: (403, "AccessDenied") if line.startswith("PUT ") else None
+    cold.await_health("fail", "Could not write")
+    cold.server.create_database("ingest")
+    cold.server.query("""CREATE TABLE t (a int); SELECT orochi.create_pipeline('p', 's3', 't', 'csv', '{"prefix": "in/"}')""", database="ingest")
+    assert cold.server.query("""SELECT status FROM orochi.health() WHERE "check" = 'object store'""", database="ingest") == [("ok",)]
+    cold.server.query("DROP DATABASE ingest WITH (FORCE)")
+
+
 def test_prefix_and_upload_options(shared):
     shared.restart(s3_prefix="team/a", s3_storage_class="REDUCED_REDUNDANCY", s3_kms_key_id="tests", object_keep_minutes=0, object_cleanup_interval=200)
     assert shared.value(shared.create_words("prefixed")) == "t"
