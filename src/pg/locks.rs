@@ -10,13 +10,7 @@ pub struct Lock(LOCKTAG);
 
 impl Lock {
     pub fn relation(relation: Oid) -> Self {
-        Self(LOCKTAG {
-            locktag_field1: database::current().to_u32(),
-            locktag_field2: relation.to_u32(),
-            locktag_type: pg_sys::LockTagType::LOCKTAG_RELATION as u8,
-            locktag_lockmethodid: pg_sys::DEFAULT_LOCKMETHOD as u8,
-            ..Default::default()
-        })
+        Self(compat::locks::relation_tag(relation))
     }
 
     /// SQL can take only those of class 1 and 2.
