@@ -13,7 +13,7 @@ const PROHIBITIVE: f64 = f64::MAX / 1e10;
 /// Cost of visiting an index page, relative to `random_page_cost`. Most are cached.
 const INDEX_PAGE: f64 = 0.1;
 /// Cost of fetching a candidate from the table, likewise; the planner spreads its own estimate over all rows.
-const TABLE_FETCH: f64 = 0.25;
+const TABLE_FETCH: f64 = 0.6;
 /// Bytes of vectors that can be compared for one `cpu_operator_cost`.
 const BYTES_PER_OPERATOR: f64 = 256.0;
 /// The assumed value of a LIMIT that is not known at plan time.

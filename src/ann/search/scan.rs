@@ -64,6 +64,7 @@ pub unsafe extern "C-unwind" fn rescan<S: Search>(
                 running: None,
             }
         });
+        state.filter.rescan();
         (state.query, state.running) = (query, None);
     }
 }

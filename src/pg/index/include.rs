@@ -93,7 +93,11 @@ struct ActiveFilter {
     columns: Vec<(Column, [i64; MAX_BYTES / 8])>,
     /// A virtual row of the table, in which all other columns are null.
     slot: *mut pg_sys::TupleTableSlot,
+    /// The results for short payloads. Filter columns usually have few distinct values.
+    verdicts: hashbrown::HashMap<u128, bool>,
 }
+
+const MAX_CACHED_VERDICTS: usize = 1024;
 
 impl Filter {
     pub fn new(node: ScanNode) -> Self {
@@ -112,6 +116,7 @@ impl Filter {
         columns.retain(|column| quals.iter().any(|qual| refers_to(qual, &|number| number == column.number)));
         Self((!columns.is_empty()).then(|| ActiveFilter {
             node,
+            verdicts: Default::default(),
             quals: quals.into_iter().map(|qual| node.compile(qual)).collect(),
             columns: columns.into_iter().map(|column| (column, Default::default())).collect(),
             // SAFETY: the slot is allocated in the running query's memory and tuple table, which release it.
@@ -128,9 +133,33 @@ impl Filter {
         self.0.is_some()
     }
 
+    /// To be called when parameters may have changed.
+    pub fn rescan(&mut self) {
+        self.0.iter_mut().for_each(|filter| filter.verdicts.clear());
+    }
+
     /// False if the row certainly fails the quals. May run an InitPlan, so no buffer lock may be held.
     pub fn passes(&mut self, payload: &[u8]) -> bool {
-        let Some(ActiveFilter { node, quals, columns, slot }) = &mut self.0 else { return true };
+        let Some(filter) = &mut self.0 else { return true };
+        let key = (payload.len() <= size_of::<u128>())
+            .then(|| payload.iter().fold(0, |key, byte| key << 8 | u128::from(*byte)));
+        let passes = key.and_then(|key| filter.verdicts.get(&key).copied()).unwrap_or_else(|| {
+            let passes = filter.evaluate(payload);
+            if let Some(key) = key.filter(|_| filter.verdicts.len() < MAX_CACHED_VERDICTS) {
+                filter.verdicts.insert(key, passes);
+            }
+            passes
+        });
+        if !passes {
+            filter.node.count_filtered();
+        }
+        passes
+    }
+}
+
+impl ActiveFilter {
+    fn evaluate(&mut self, payload: &[u8]) -> bool {
+        let Self { quals, columns, slot, .. } = self;
         for (column, space) in columns {
             let status = payload[column.offset];
             if status == OMITTED {
@@ -152,11 +181,7 @@ impl Filter {
             }
         }
         // SAFETY: the loop has filled in every column that the quals refer to.
-        let passes = quals.iter().all(|qual| unsafe { qual.holds(*slot) });
-        if !passes {
-            node.count_filtered();
-        }
-        passes
+        quals.iter().all(|qual| unsafe { qual.holds(*slot) })
     }
 }
 
