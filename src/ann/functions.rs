@@ -2,7 +2,7 @@
 
 use super::arguments::Value;
 use super::bits;
-use super::distance::{Op, cosine_similarity};
+use super::distance::Op;
 use super::element::Element;
 use super::stored::{check_same_dimensions, checked, raise, returned, value, value_of};
 use super::text::{self, Fault};
@@ -110,7 +110,7 @@ pub(super) use comparisons;
 /// Defines the functions of a dense type, which `vector.sql` declares.
 macro_rules! functions {
     ($element:ty; $input:ident $output:ident $receive:ident $send:ident $typmod:ident $sized:ident
-        $l2:ident $l2_squared:ident $inner:ident $negative_inner:ident $cosine:ident $spherical:ident $l1:ident
+        $l2_squared:ident $inner:ident $spherical:ident
         $dims:ident $norm:ident $normalize:ident $quantize:ident $subvector:ident
         $add:ident $subtract:ident $multiply:ident $concat:ident
         $lt:ident $le:ident $eq:ident $ne:ident $ge:ident $gt:ident $cmp:ident) => {
@@ -155,11 +155,6 @@ macro_rules! functions {
         }
 
         #[pg_extern(sql = false)]
-        fn $l2(a: Value<'_>, b: Value<'_>) -> f64 {
-            sum::<$element>(Op::Square, a, b).sqrt()
-        }
-
-        #[pg_extern(sql = false)]
         fn $l2_squared(a: Value<'_>, b: Value<'_>) -> f64 {
             sum::<$element>(Op::Square, a, b)
         }
@@ -170,24 +165,8 @@ macro_rules! functions {
         }
 
         #[pg_extern(sql = false)]
-        fn $negative_inner(a: Value<'_>, b: Value<'_>) -> f64 {
-            -sum::<$element>(Op::Product, a, b)
-        }
-
-        #[pg_extern(sql = false)]
-        fn $cosine(a: Value<'_>, b: Value<'_>) -> f64 {
-            let (a, b) = pair::<$element>(a, b);
-            1.0 - cosine_similarity(a, b)
-        }
-
-        #[pg_extern(sql = false)]
         fn $spherical(a: Value<'_>, b: Value<'_>) -> f64 {
             sum::<$element>(Op::Product, a, b).clamp(-1.0, 1.0).acos() / std::f64::consts::PI
-        }
-
-        #[pg_extern(sql = false)]
-        fn $l1(a: Value<'_>, b: Value<'_>) -> f64 {
-            sum::<$element>(Op::Absolute, a, b)
         }
 
         #[pg_extern(sql = false)]
@@ -246,15 +225,15 @@ macro_rules! functions {
 
 functions! {
     f32; vector_in vector_out vector_recv vector_send vector_typmod_in vector_sized
-    vector_l2_distance vector_l2_squared_distance vector_inner_product vector_negative_inner_product vector_cosine_distance vector_spherical_distance
-    vector_l1_distance vector_dims vector_norm vector_l2_normalize vector_binary_quantize vector_subvector
+    vector_l2_squared_distance vector_inner_product vector_spherical_distance
+    vector_dims vector_norm vector_l2_normalize vector_binary_quantize vector_subvector
     vector_add vector_sub vector_mul vector_concat vector_lt vector_le vector_eq vector_ne vector_ge vector_gt vector_cmp
 }
 
 functions! {
     half::f16; halfvec_in halfvec_out halfvec_recv halfvec_send halfvec_typmod_in halfvec_sized
-    halfvec_l2_distance halfvec_l2_squared_distance halfvec_inner_product halfvec_negative_inner_product halfvec_cosine_distance halfvec_spherical_distance
-    halfvec_l1_distance halfvec_dims halfvec_norm halfvec_l2_normalize halfvec_binary_quantize halfvec_subvector
+    halfvec_l2_squared_distance halfvec_inner_product halfvec_spherical_distance
+    halfvec_dims halfvec_norm halfvec_l2_normalize halfvec_binary_quantize halfvec_subvector
     halfvec_add halfvec_sub halfvec_mul halfvec_concat halfvec_lt halfvec_le halfvec_eq halfvec_ne halfvec_ge halfvec_gt halfvec_cmp
 }
 
@@ -285,6 +264,6 @@ mod unit {
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0, 3.0]), Ordering::Less);
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0]), Ordering::Greater);
         assert_eq!(compare(&[-0.0f32], &[0.0]), Ordering::Equal);
-        assert!(cosine_similarity(&[0.0f32], &[1.0]).is_nan());
+        assert!(crate::ann::distance::cosine_similarity(&[0.0f32], &[1.0]).is_nan());
     }
 }

@@ -15,6 +15,7 @@ mod functions;
 mod hnsw;
 mod indexed;
 mod ivfflat;
+mod operators;
 mod orders;
 mod recall;
 pub mod search;

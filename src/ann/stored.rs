@@ -42,11 +42,14 @@ pub fn check_same_dimensions(a: usize, b: usize) {
 
 /// The elements of a dense payload.
 pub fn elements<E: Element>(payload: &[u8]) -> &[E] {
-    let Some((head, rest)) = payload.split_at_checked(HEAD) else { corrupted(E::TYPE) };
-    match bytemuck::try_cast_slice::<u8, E>(rest) {
-        Ok(elements) if elements.len() == usize::from(u16::from_le_bytes([head[0], head[1]])) => elements,
-        _ => corrupted(E::TYPE),
-    }
+    valid_elements(payload).unwrap_or_else(|| corrupted(E::TYPE))
+}
+
+#[inline]
+pub fn valid_elements<E: Element>(payload: &[u8]) -> Option<&[E]> {
+    let (head, rest) = payload.split_at_checked(HEAD)?;
+    let dimensions = usize::from(u16::from_le_bytes([head[0], head[1]]));
+    bytemuck::try_cast_slice::<u8, E>(rest).ok().filter(|elements| elements.len() == dimensions)
 }
 
 /// The raw elements of a `vector`, `halfvec` or `bit`.

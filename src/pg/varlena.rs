@@ -28,6 +28,20 @@ pub unsafe fn bytes<'a>(value: Datum) -> &'a [u8] {
     }
 }
 
+/// The bytes of a value that needs no detoasting. Raises nothing.
+///
+/// # Safety
+/// `value` must be of variable length, and outlive the result.
+#[inline]
+pub unsafe fn plain_bytes<'a>(value: Datum) -> Option<&'a [u8]> {
+    let value = value.cast_mut_ptr::<pg_sys::varlena>();
+    // SAFETY: the first byte tells the kind of header, and the length in a long one includes the header.
+    unsafe {
+        pgrx::varatt_is_4b_u(value)
+            .then(|| std::slice::from_raw_parts(value.cast::<u8>().add(HEADER), pgrx::varsize_4b(value) - HEADER))
+    }
+}
+
 /// A value that consists of some pieces, in the current memory context.
 pub fn value(pieces: &[&[u8]]) -> Datum {
     let len = HEADER + pieces.iter().map(|piece| piece.len()).sum::<usize>();
