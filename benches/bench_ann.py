@@ -5,6 +5,7 @@
     make bench-ann ARGS="--indexes ivfflat --parts search,insert"
 
 One client asks for the 10 nearest rows by cosine distance, with prepared statements and without parallel query. Queries are not in the table.
+Client and backend share one CPU, so rates are throughput per core, client included.
 hnsw has its default options, and ivfflat the square root of the row count as lists. Filtered queries get the plan that each planner
 chooses; pgvector scans with relaxed_order. Exits with 1 if an exact search is wrong or, on real data at full size, if a floor is missed.
 """

@@ -17,7 +17,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 from harness import pipelines, scratch, settings  # noqa: E402
-from harness.broker import Broker  # noqa: E402
+from harness.broker import MockCluster  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.session import ok  # noqa: E402
 
@@ -30,6 +30,8 @@ TARGETS = {
     "hypertable": [TABLE, "SELECT orochi.create_hypertable('t', 'at')"],
     "distributed": [TABLE, "SELECT orochi.create_distributed_table('t', 'id', 6)"],
 }
+#: librdkafka's mock broker retains 5 MB per partition. The tests' other broker would send the whole topic in one response.
+PARTITIONS = 48
 #: Leaves out the rows that bad.csv spoils.
 CHECKSUM = "SELECT count(*), sum(hashtext(t::text)::bigint) FROM t WHERE id % 100 <> 50"
 
@@ -104,12 +106,12 @@ class Bench:
     def file(self, name: str) -> float:
         return self.pipeline("file", name.split(".")[1], path=str(self.folder / name))
 
-    def consume(self, broker: Broker) -> float:
+    def consume(self, broker: MockCluster) -> float:
         """The time of a consumer that discards its messages."""
         clock = time.process_time if self.arguments.cpu else time.monotonic
         start, left = clock(), self.arguments.rows
         consumer = broker.kafka.Consumer({"bootstrap.servers": broker.address, "group.id": "bare", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10})
-        consumer.assign([broker.kafka.TopicPartition("rows", 0, 0)])
+        consumer.assign([broker.kafka.TopicPartition("rows", partition, 0) for partition in range(PARTITIONS)])
         while left:
             messages = consumer.consume(min(left, 10_000), 60)
             if not messages:
@@ -128,10 +130,12 @@ class Bench:
         clean = self.file("clean.csv")
         yield "CSV", clean, "COPY", copy, 1.1, 1.5
         yield "CSV, 1% bad rows", self.file("bad.csv"), "clean CSV", clean, 1.3, 2.0
-        broker = Broker()
+        broker = MockCluster()
         try:
-            broker.start().create_topic("rows")
-            broker.produce("rows", (self.folder / "clean.json").read_text().splitlines())
+            broker.call("topic_create", b"rows", PARTITIONS, 1)
+            lines = (self.folder / "clean.json").read_text().splitlines()
+            for partition in range(PARTITIONS):
+                broker.produce("rows", lines[partition::PARTITIONS], partition)
             baseline, name = max((copy, "COPY"), (self.best(lambda: self.consume(broker)), "consumer"))
             yield "Kafka, JSON", self.pipeline("kafka", "json", brokers=broker.address, topic="rows"), name, baseline, 1.5, 2.5
         finally:

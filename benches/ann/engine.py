@@ -1,6 +1,7 @@
 """A server with one vector extension, and a client that sends prepared statements with binary parameters."""
 
 import contextlib
+import os
 import re
 import struct
 import time
@@ -58,14 +59,29 @@ class Engine:
         parameters = [[binary(query)] for query in queries]
         client = self.connection.pgconn
         _first_column(client.prepare(b"", sql.encode()))
-        start = self.clock()
-        results = [client.exec_prepared(b"", each, [1]) for each in parameters]
-        return len(queries) / (self.clock() - start), [set(map(int, _first_column(result))) for result in results]
+        with _on_one_cpu(os.getpid(), self.connection.info.backend_pid):
+            start = self.clock()
+            results = [client.exec_prepared(b"", each, [1]) for each in parameters]
+            seconds = self.clock() - start
+        return len(queries) / seconds, [set(map(int, _first_column(result))) for result in results]
 
     def plan(self, sql: str, query: np.ndarray) -> str:
         """The innermost scan of a statement's plan."""
         lines = _first_column(self.connection.pgconn.exec_params(f"EXPLAIN (COSTS off) {sql}".encode(), [binary(query)], param_formats=[1]))
         return re.findall(r"-> +(.*Scan.*)", b"\n".join(lines).decode())[-1]
+
+
+@contextlib.contextmanager
+def _on_one_cpu(*pids: int) -> Iterator[None]:
+    """Keeps one CPU busy. Waking an idle virtual CPU for each message can take longer than a search."""
+    cpus = os.sched_getaffinity(0)
+    try:
+        for pid in pids:
+            os.sched_setaffinity(pid, {max(cpus)})
+        yield
+    finally:
+        for pid in pids:
+            os.sched_setaffinity(pid, cpus)
 
 
 def _first_column(result: psycopg.pq.abc.PGresult) -> Sequence[bytes]:

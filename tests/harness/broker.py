@@ -10,7 +10,7 @@ from pathlib import Path
 
 from . import process, settings
 
-_PACKAGES = Path(os.environ.get("OROCHI_PYTHON_DIR") or Path(__file__).resolve().parents[2] / ".build" / "python")
+_PACKAGES = Path(settings.PACKAGES)
 
 
 def client():
