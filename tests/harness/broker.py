@@ -21,7 +21,25 @@ def client():
     return confluent_kafka
 
 
-class Broker:
+class _Producing:
+    """For a broker with the attributes `kafka` and `address`."""
+
+    def produce(self, topic, messages, partition=None, **config):
+        """Sends messages, each a value or a (key, value) tuple, and returns when the broker has them."""
+        producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0, **config})
+        options = {} if partition is None else {"partition": partition}
+        for message in messages:
+            key, value = message if isinstance(message, tuple) else (None, message)
+            while True:
+                try:
+                    producer.produce(topic, value, key, **options)
+                    break
+                except BufferError:
+                    producer.poll(0.1)
+        assert producer.flush(60) == 0
+
+
+class Broker(_Producing):
     """noida-db, of which only the part for Kafka runs. What it has acknowledged seconds ago survives its end."""
 
     def __init__(self):
@@ -71,20 +89,6 @@ class Broker:
         for done in admin.delete_topics([name]).values():
             done.result(30)
 
-    def produce(self, topic, messages, partition=None, **config):
-        """Sends messages, each a value or a (key, value) tuple, and returns when the broker has them."""
-        producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0, **config})
-        options = {} if partition is None else {"partition": partition}
-        for message in messages:
-            key, value = message if isinstance(message, tuple) else (None, message)
-            while True:
-                try:
-                    producer.produce(topic, value, key, **options)
-                    break
-                except BufferError:
-                    producer.poll(0.1)
-        assert producer.flush(60) == 0
-
     def delete_before(self, topic, partition, offset):
         """Deletes the messages before an offset."""
         admin = self.admin()
@@ -106,10 +110,8 @@ class Broker:
         shutil.rmtree(self.root, ignore_errors=True)
 
 
-class MockCluster:
+class MockCluster(_Producing):
     """librdkafka's mock broker, in this process and on loopback. It has topic IDs and leader epochs, and can inject errors."""
-
-    produce = Broker.produce
 
     def __init__(self):
         self.kafka = client()
