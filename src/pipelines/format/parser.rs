@@ -154,13 +154,13 @@ impl Parser {
             return Err(invalid_byte("UTF8", 0).into());
         }
         let (mut csv, mut expects_header, mut at) = (Rc::clone(csv), csv.inline_header, 0);
+        // A Markdown fence or the end-of-file character of DOS.
+        let is_trailer = matches!(text.trim_end(), "```" | "\x1a");
         while at < text.len() {
             at = self.tokenizer.split(csv.dialect, text.as_bytes(), at).map_err(Malformed::from)?;
             let cells = &self.tokenizer.cells;
             let is_blank = |cell: &Cell| cell.quoting == Quoting::Bare && is_blank(self.tokenizer.text(text, cell));
-            // A Markdown fence or the end-of-file character of DOS.
-            let is_trailer = cells.len() < csv.names.len() && matches!(text.trim_end(), "```" | "\x1a");
-            if is_trailer || cells.iter().all(is_blank) {
+            if is_trailer && cells.len() < csv.names.len() || cells.iter().all(is_blank) {
                 continue;
             }
             if std::mem::take(&mut expects_header) {

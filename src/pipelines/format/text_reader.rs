@@ -204,5 +204,10 @@ fn unfit(message: String) -> io::Error {
 fn is_blank(content: &Content, position: u64) -> io::Result<bool> {
     let rest = content.read_range(position, EXCERPT_BYTES)?;
     let (encoding, bom) = Encoding::detect(None, &rest);
-    Ok(encoding.ascii_view(&rest[bom..]).iter().all(|byte| byte.is_ascii_whitespace() || *byte == 0))
+    // The encoding is a guess, and its view omits an incomplete last character.
+    Ok(encoding
+        .ascii_view(&rest[bom..])
+        .iter()
+        .chain(&rest[bom..])
+        .all(|byte| byte.is_ascii_whitespace() || *byte == 0))
 }

@@ -181,3 +181,15 @@ fn names_match_without_case_and_separators() {
     assert_eq!(["customer_id", "customerId", "CUSTOMER-ID", "Customer ID"].map(slot), [Some(0); 4]);
     assert_eq!(["Name", "name", "NAME"].map(slot), [Some(1), Some(2), None]);
 }
+
+#[test]
+fn blank_lines_of_a_message_take_linear_time() {
+    let layout = Layout::of_messages(Format::Csv, &Options::default(), &customers()).unwrap();
+    let message = format!("1,a{}", "\n".repeat(2 << 20));
+    assert_eq!(parse(&customers(), &layout, message.as_bytes()), Ok(vec!["1|a".to_owned()]));
+}
+
+#[test]
+fn a_short_tail_that_resembles_utf16_is_not_skipped() {
+    assert_eq!(read(Format::Json, json!({"encoding": "UTF-8"}), "\n\0 \0x", true), ["rejected"]);
+}
