@@ -1,4 +1,4 @@
-"""Runs the tutorial in docs/growing.md while a Django application and a pipeline write.
+"""Runs the tutorial in docs/guides/growing.md while a Django application and a pipeline write.
 
     make grow
 
@@ -65,7 +65,7 @@ class Deployment:
     def __init__(self, servers: list[Server], twin: Server) -> None:
         self.servers, self.twin = servers, twin
         self.numbers = itertools.count(1)
-        self.steps = iter(re.findall(r"```sql\n(.*?)```", (ROOT / "docs" / "growing.md").read_text(), re.S))
+        self.steps = iter(re.findall(r"```sql\n(.*?)```", (ROOT / "docs/guides/growing.md").read_text(), re.S))
         login = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "USER": "postgres", "NAME": "postgres"}
         django.conf.settings.configure(
             INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "fleet"], DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",

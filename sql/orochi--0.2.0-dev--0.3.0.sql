@@ -497,7 +497,7 @@ BEGIN
             EXECUTE format('CREATE ACCESS METHOD %1$I TYPE INDEX HANDLER orochi_internal.%1$s_handler', method);
         ELSIF (SELECT oid FROM pg_am WHERE amname = method) <> ALL (orochi_internal.extension_members('pg_am')) THEN
             RAISE WARNING 'access method "%" belongs to another extension and cannot index Orochi''s vector types', method
-                USING HINT = 'To replace pgvector, see "Migrating from pgvector" in Orochi''s docs/vectors.md.';
+                USING HINT = 'To replace pgvector, see "Migrating from pgvector" in Orochi''s docs/guides/vectors.md.';
             CONTINUE;
         END IF;
         EXECUTE format('COMMENT ON ACCESS METHOD %I IS %L', method, 'approximate nearest-neighbour index');

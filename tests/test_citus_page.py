@@ -1,4 +1,4 @@
-"""What docs/citus.md says holds on each node of a cluster, and leads to the same rows there."""
+"""What docs/guides/citus.md says holds on each node of a cluster, and leads to the same rows there."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from harness import settings
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables, too")]
 
-PAGE = test_docs.ROOT / "docs" / "citus.md"
+PAGE = test_docs.ROOT / "docs/guides/citus.md"
 #: What is left on the nodes, whoever was asked.
 ROWS = """SELECT (SELECT count(*) FROM orders), (SELECT sum(total) FROM orders), (SELECT count(DISTINCT id) = count(*) FROM orders),
     (SELECT string_agg(name, ',' ORDER BY id) FROM shops WHERE id IN (1, 2, 7)), (SELECT count(*) FROM countries)"""

@@ -18,7 +18,7 @@ from harness import process, settings
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _COMMENT = re.compile(r"<!-- (?P<word>error|not run|without the library)(?:: (?P<rest>.+?))? -->")
 
 
@@ -125,29 +125,29 @@ def _bounds(unit, low, high, values, kind):
 
 
 def test_settings(server, database):
-    """docs/settings.md has every setting with its range, default and context, and no other."""
+    """docs/reference/settings.md has every setting with its range, default and context, and no other."""
     rows = server.query("""SELECT name, boot_val, unit, min_val, max_val, enumvals, vartype, context FROM pg_settings
         WHERE name LIKE 'orochi.%%'""", (), database=database)
     takes = {"user": "session", "sighup": "reload", "postmaster": "restart", "superuser": "superuser"}
     real = {name: (_bounds(unit, low, high, values, kind), default or "", takes[context])
             for name, default, unit, low, high, values, kind, context in rows}
-    documented = {row[0]: (row[1], row[2].replace(",", ""), row[3]) for row in tables("settings.md") if row[0].startswith("orochi.")}
+    documented = {row[0]: (row[1], row[2].replace(",", ""), row[3]) for row in tables("reference/settings.md") if row[0].startswith("orochi.")}
     assert documented == real
 
 
 def test_functions(server, database):
-    """docs/sql.md has a section with the signature of every function and procedure for users, and no other."""
+    """docs/reference/sql.md has a section with the signature of every function and procedure for users, and no other."""
     rows = server.query("""SELECT proname, array_to_string(ARRAY(SELECT concat_ws(' ', proargnames[i], format_type(proargtypes[i - 1], NULL))
             FROM generate_series(1, pronargs) i), ', ')
         FROM pg_proc JOIN pg_depend d ON d.classid = 'pg_proc'::regclass AND objid = pg_proc.oid JOIN pg_extension e ON e.oid = refobjid
         WHERE refclassid = 'pg_extension'::regclass AND extname = 'orochi' AND pronamespace <> 'orochi_internal'::regnamespace""", database=database)
-    text = (ROOT / "docs" / "sql.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
     documented = re.findall(r"^### `(\w+)\((.*)\)`", text, re.M)
     assert sorted(documented) == sorted(rows)
 
 
 def test_metrics(server, database):
-    """docs/runbook.md lists every metric, and no other."""
+    """docs/guides/runbook.md lists every metric, and no other."""
     server.query("CREATE TABLE t (a int) USING columnar", database=database)
     blocker = server.connect(database, autocommit=False)
     try:
@@ -159,11 +159,11 @@ def test_metrics(server, database):
         real = {name for name, in server.query("SELECT name FROM orochi.metrics()", database=database)}
     finally:
         blocker.close()
-    assert first_cells("runbook.md", "Metrics") == real
+    assert first_cells("guides/runbook.md", "Metrics") == real
 
 
 def test_health_checks(server, database):
-    """docs/runbook.md lists every health check, those included that have nothing to say now, and no other."""
+    """docs/guides/runbook.md lists every health check, those included that have nothing to say now, and no other."""
     known = set()
     for path in (ROOT / "src").rglob("*.rs"):
         text = path.read_text(encoding="utf-8")
@@ -172,7 +172,7 @@ def test_health_checks(server, database):
         known |= {literal or constants[constant] for literal, constant in names}
     now = {name for name, in server.query('SELECT "check" FROM orochi.health()', database=database)}
     assert now <= known
-    assert first_cells("runbook.md", "Health checks") == known
+    assert first_cells("guides/runbook.md", "Health checks") == known
 
 
 def anchors(page):

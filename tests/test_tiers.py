@@ -439,8 +439,8 @@ def test_standby(make_server, store, copies):
 
 
 def test_documentation(shared, store):
-    """The examples of docs/tiers.md run where there is an object store."""
+    """The examples of docs/guides/tiers.md run where there is an object store."""
     shared.create_database("docs")
-    for block in test_docs.blocks(test_docs.ROOT / "docs" / "tiers.md"):
-        test_docs.run(shared, "docs", test_docs.ROOT / "docs" / "tiers.md", block)
+    for block in test_docs.blocks(test_docs.ROOT / "docs/guides/tiers.md"):
+        test_docs.run(shared, "docs", test_docs.ROOT / "docs/guides/tiers.md", block)
     shared.query("DROP DATABASE docs WITH (FORCE)")

@@ -1,1 +1,1 @@
-"""The Django application of docs/growing.md."""
+"""The Django application of docs/guides/growing.md."""

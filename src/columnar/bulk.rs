@@ -1,4 +1,4 @@
-//! UPDATE and DELETE of many stripe rows (docs/storage.md, "Many rows"). What is not a plain case here is left to [`super::dml`].
+//! UPDATE and DELETE of many stripe rows (docs/internals/storage.md, "Many rows"). What is not a plain case here is left to [`super::dml`].
 
 use super::read::finder::Finder;
 use super::read::lookup::Found;

@@ -1,4 +1,4 @@
-//! UPDATE and DELETE (docs/storage.md, "Writing").
+//! UPDATE and DELETE (docs/internals/storage.md, "Writing").
 
 use super::read::{by_number, last_found, lookup};
 use super::row_state::{self, By, Handle, Holders, Resolved};

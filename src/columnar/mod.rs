@@ -1,4 +1,4 @@
-//! The columnar table access method. docs/storage.md is its contract.
+//! The columnar table access method. docs/internals/storage.md is its contract.
 
 pub mod am;
 pub mod bulk;

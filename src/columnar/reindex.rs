@@ -1,4 +1,4 @@
-//! REINDEX CONCURRENTLY of a storage relation's index (docs/storage.md, "The storage index").
+//! REINDEX CONCURRENTLY of a storage relation's index (docs/internals/storage.md, "The storage index").
 //!
 //! Its validation lists the entries that there are, and adds one for each other tuple that an earlier snapshot sees. That sees lock tuples which are made meanwhile,
 //! for they are frozen. So in the process that validates, a new index first looks whether it has the entry by now.

@@ -1,4 +1,4 @@
-//! Unique B-trees of columnar tables, which are kept from meeting all versions of a row (docs/storage.md, "Hot rows").
+//! Unique B-trees of columnar tables, which are kept from meeting all versions of a row (docs/internals/storage.md, "Hot rows").
 //!
 //! A session has its own copy of each index's functions, two of which are replaced here. They are not guarded and own nothing, so that errors of the
 //! index keep their fields.

@@ -19,7 +19,7 @@ COMMENT ON SCHEMA orochi_internal IS 'parts of aggregates and functions of Oroch
     bootstrap
 );
 
-// Core asks the owner of an aggregate for rights on its parts, and the processes of jobs are superusers. docs/functions-for-all.md lists what is left.
+// Core asks the owner of an aggregate for rights on its parts, and the processes of jobs are superusers. docs/reference/public-functions.md lists what is left.
 pgrx::extension_sql!(
     r#"
 DO $$

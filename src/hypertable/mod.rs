@@ -1,5 +1,5 @@
 //! Hypertables: tables partitioned by time, whose partitions, called chunks, come into being when the first row for them does.
-//! docs/hypertables.md describes them.
+//! docs/guides/hypertables.md describes them.
 //!
 //! - [`interval`], [`span`]: arithmetic on time, free of PostgreSQL.
 //! - [`key`], [`definition`]: the time column, and what a hypertable says about its chunks.

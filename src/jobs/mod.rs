@@ -1,4 +1,4 @@
-//! Jobs that users add: procedures that run in the background by a schedule, with the rights of their owner. docs/jobs.md describes them.
+//! Jobs that users add: procedures that run in the background by a schedule, with the rights of their owner. docs/guides/jobs.md describes them.
 //!
 //! - [`sql`]: functions that add, change and remove them; `schema.sql` has their tables, and decides when one is due.
 //! - [`scheduler`]: what the maintenance worker of a database does for them.

@@ -1,4 +1,4 @@
-//! The indexes of a storage relation: one, but for the time of a REINDEX CONCURRENTLY and after one that has failed (docs/storage.md, "The storage index").
+//! The indexes of a storage relation: one, but for the time of a REINDEX CONCURRENTLY and after one that has failed (docs/internals/storage.md, "The storage index").
 
 use super::snapshot::Snap;
 use super::{OpenRel, Rel, heap, infallible};

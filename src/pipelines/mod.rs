@@ -1,4 +1,4 @@
-//! Exactly-once ingestion from files, Kafka and S3. docs/pipelines.md is the manual.
+//! Exactly-once ingestion from files, Kafka and S3. docs/guides/pipelines.md is the manual.
 //!
 //! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].

@@ -1,4 +1,4 @@
-"""Restore points, and the commands of docs/backup.md with pgBackRest and S3."""
+"""Restore points, and the commands of docs/guides/backup.md with pgBackRest and S3."""
 
 import configparser
 import contextlib
@@ -21,7 +21,7 @@ from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/backup.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs/guides/backup.md").read_text(encoding="utf-8")
 #: The first release of pgBackRest that is used with each major.
 PGBACKREST = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
 TIMEOUT = 120

@@ -1,4 +1,4 @@
-"""pg_dump of a cluster, by the commands of docs/dump.md."""
+"""pg_dump of a cluster, by the commands of docs/guides/dump.md."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,7 @@ from harness.cluster import Cluster
 from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
-RUNBOOK = Path(__file__).resolve().parents[2] / "docs" / "dump.md"
+RUNBOOK = Path(__file__).resolve().parents[2] / "docs/guides/dump.md"
 
 SCHEMA = """
 CREATE ROLE app LOGIN; CREATE SCHEMA "My App" AUTHORIZATION app; SET ROLE app; SET search_path = "My App";

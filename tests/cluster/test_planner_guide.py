@@ -1,4 +1,4 @@
-"""The plans in docs/distributed-planner.md are those of a cluster."""
+"""The plans in docs/guides/distributed-planner.md are those of a cluster."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
-GUIDE = Path(__file__).parents[2] / "docs/distributed-planner.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/distributed-planner.md"
 
 
 def test_plans(installation):

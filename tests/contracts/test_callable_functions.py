@@ -183,11 +183,11 @@ def test_parts_are_not_for_everybody(db, stranger):
 
 
 def test_list(db):
-    """docs/functions-for-all.md lists the functions that everybody may call, with whose rights, and no other."""
+    """docs/reference/public-functions.md lists the functions that everybody may call, with whose rights, and no other."""
     real = ok(db, f"""SELECT DISTINCT format('%s.%s', n.nspname, p.proname), CASE WHEN p.prosecdef THEN 'owner' ELSE 'caller' END
         FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace, aclexplode(COALESCE(p.proacl, acldefault('f', p.proowner))) a
         WHERE p.oid IN ({MEMBERS}) AND a.grantee = 0 AND a.privilege_type = 'EXECUTE'""")
-    text = (ROOT / "docs" / "functions-for-all.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/reference/public-functions.md").read_text(encoding="utf-8")
     rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| `")]
     documented = [(name, rights) for names, rights, _why in rows for name in re.findall(r"`([\w.]+)`", names)]
     assert sorted(documented) == sorted(real)

@@ -1,4 +1,4 @@
-//! Online shard moves and the rebalancer (docs/rebalancing.md).
+//! Online shard moves and the rebalancer (docs/guides/rebalancing.md).
 //!
 //! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`], which is free of PostgreSQL.
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.

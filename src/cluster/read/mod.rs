@@ -1,4 +1,4 @@
-//! Reading distributed tables. docs/distributed-planner.md shows the plans.
+//! Reading distributed tables. docs/guides/distributed-planner.md shows the plans.
 //!
 //! - [`query_pushdown`] runs before PostgreSQL's planner, and replaces queries that nodes can execute whole.
 //! - [`planner`] adds paths for scans, joins and aggregations to PostgreSQL's planner. It handles every query.

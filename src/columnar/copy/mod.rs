@@ -1,4 +1,4 @@
-//! COPY FROM with parallel workers (docs/storage.md, "Writing").
+//! COPY FROM with parallel workers (docs/internals/storage.md, "Writing").
 //!
 //! The session reads the input through PostgreSQL's own code and begins like any COPY: the first rows go to the row store, the next
 //! ones into the first small stripes. What comes after that is dealt out to workers, which make stripes of it.

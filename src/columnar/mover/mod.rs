@@ -1,4 +1,4 @@
-//! The mover: row store and small stripes become full stripes (docs/storage.md, "The mover").
+//! The mover: row store and small stripes become full stripes (docs/internals/storage.md, "The mover").
 //!
 //! Every step is one ordinary transaction, so that each snapshot sees each row once. The caller holds the table's
 //! `ShareUpdateExclusiveLock`, which keeps other movers, VACUUM and concurrent index builds away.

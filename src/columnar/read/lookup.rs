@@ -1,4 +1,4 @@
-//! Finding a row by its number under any kind of snapshot (docs/storage.md, "Visibility").
+//! Finding a row by its number under any kind of snapshot (docs/internals/storage.md, "Visibility").
 
 use super::snapshot_stripes::{Listed, SnapshotStripes};
 use super::superseded;

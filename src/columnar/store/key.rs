@@ -1,4 +1,4 @@
-//! Row numbers and the keys under which a table's storage relation keeps its tuples (docs/storage.md).
+//! Row numbers and the keys under which a table's storage relation keeps its tuples (docs/internals/storage.md).
 
 use crate::pg::keyscan::SIGNED;
 pub use crate::pg::keyscan::{Key, KeyRange};

@@ -1,4 +1,4 @@
-//! Checks on a standby that a rebuilt storage index still covers an older snapshot (docs/storage.md, "The storage index").
+//! Checks on a standby that a rebuilt storage index still covers an older snapshot (docs/internals/storage.md, "The storage index").
 //!
 //! A rebuild leaves out tuples that are dead on the primary, and its replay causes no recovery conflict. The standby cannot know the
 //! horizon of the build, whatever `hot_standby_feedback` says, so it looks for such tuples in the storage relation itself.

@@ -1,5 +1,5 @@
 //! Back-pressure: statements that write to a row store which grows faster than the mover empties it are slowed down
-//! (docs/storage.md, "Back-pressure").
+//! (docs/internals/storage.md, "Back-pressure").
 //!
 //! A table in shared memory counts the rows that wait in each row store. Sessions add what they write, the mover takes off
 //! what it has moved, and at the end of a pass also what turned out not to be there any more, because it was rolled

@@ -1,4 +1,4 @@
-//! Rows of large statements on their way into stripes (docs/storage.md, "Writing").
+//! Rows of large statements on their way into stripes (docs/internals/storage.md, "Writing").
 //!
 //! A buffer belongs to one table, one subtransaction and one command. Its rows have numbers out of an interval that a
 //! reservation in the storage relation announces to others before the first number is used. When somebody in a nested

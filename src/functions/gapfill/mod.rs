@@ -1,4 +1,4 @@
-//! `time_bucket_gapfill`, `locf` and `interpolate` (docs/gapfill.md).
+//! `time_bucket_gapfill`, `locf` and `interpolate` (docs/guides/gapfill.md).
 //!
 //! The three functions are markers. Before planning, a query that groups by the first is rewritten into four nested queries:
 //!

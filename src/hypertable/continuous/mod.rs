@@ -1,4 +1,4 @@
-//! Continuous aggregates (docs/continuous-aggregates.md).
+//! Continuous aggregates (docs/guides/continuous-aggregates.md).
 //!
 //! Invariant: in every snapshot, a bucket is stored correctly, or is stale according to the state and the invalidation log, or is sealed.
 //! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why dumps,

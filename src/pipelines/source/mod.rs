@@ -1,4 +1,4 @@
-//! Sources: files, S3 objects and Kafka topics, read as batches of messages. See docs/pipeline-sources.md.
+//! Sources: files, S3 objects and Kafka topics, read as batches of messages. See docs/reference/pipeline-sources.md.
 //!
 //! An *origin* is one file, object or partition. Each has its own checkpoint, and an error in one never blocks another.
 
