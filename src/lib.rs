@@ -24,7 +24,7 @@ mod workers;
 pgrx::pg_module_magic!(name, version);
 
 #[global_allocator]
-static ALLOCATOR: pg::reserve::Allocator = pg::reserve::Allocator;
+static ALLOCATOR: pg::memory::reserve::Allocator = pg::memory::reserve::Allocator;
 
 /// Called when the library is loaded: by the postmaster if preloaded, else by the first session that needs it.
 #[pgrx::pg_guard]

@@ -15,17 +15,19 @@ mod pipelines {
 
 /// Latin-1 stands in for PostgreSQL's encodings.
 mod pg {
-    pub mod encoding {
-        pub fn is_known(_name: &str) -> bool {
-            true
-        }
+    pub mod types {
+        pub mod encoding {
+            pub fn is_known(_name: &str) -> bool {
+                true
+            }
 
-        pub fn character_lengths(_name: &str) -> [u8; 256] {
-            [1; 256]
-        }
+            pub fn character_lengths(_name: &str) -> [u8; 256] {
+                [1; 256]
+            }
 
-        pub fn to_utf8(_name: &str, text: &[u8]) -> Result<String, usize> {
-            Ok(text.iter().copied().map(char::from).collect())
+            pub fn to_utf8(_name: &str, text: &[u8]) -> Result<String, usize> {
+                Ok(text.iter().copied().map(char::from).collect())
+            }
         }
     }
 }

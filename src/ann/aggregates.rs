@@ -2,9 +2,10 @@
 
 use super::element::Element;
 use super::stored::{check_same_dimensions, elements, value_of};
-use crate::pg::aggregate_state::{datum, get, keep};
 use crate::pg::error::OrochiError;
-use crate::pg::{frame, varlena};
+use crate::pg::fmgr::aggregate_state::{datum, get, keep};
+use crate::pg::fmgr::frame;
+use crate::pg::types::varlena;
 use half::f16;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;

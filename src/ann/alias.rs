@@ -4,9 +4,10 @@
 //! recreates them where its tables expect them. `place.sql` has the catalog operations.
 
 use crate::pg::compat::pointers;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::select;
 use crate::pg::server::{self, database};
-use crate::pg::{error_fields, select};
 use pgrx::datum::DatumWithOid;
 use pgrx::pg_sys::{self, Node, NodeTag, ObjectType};
 use pgrx::{Spi, pg_guard, spi};

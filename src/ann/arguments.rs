@@ -4,7 +4,7 @@ use super::element::Element;
 use super::sparse::Sparse;
 use super::stored::{self, corrupted};
 use crate::pg::error::OrochiError;
-use crate::pg::varlena;
+use crate::pg::types::varlena;
 use pgrx::callconv::{Arg, ArgAbi};
 use pgrx::pg_sys::Datum;
 use pgrx::prelude::*;

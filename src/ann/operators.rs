@@ -6,7 +6,8 @@
 use super::distance::{Op, cosine_similarity, sum};
 use super::element::Element;
 use super::stored;
-use crate::pg::{frame, varlena};
+use crate::pg::fmgr::frame;
+use crate::pg::types::varlena;
 use half::f16;
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
 

@@ -1,9 +1,11 @@
 //! `orochi.vector_index_recall`: runs the measurement in `recall.sql` for each leaf index, as its owner.
 
 use crate::pg::compat::{list, pointers};
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::regclass::RegClass;
-use crate::pg::{error_fields, select, server};
+use crate::pg::executor::select;
+use crate::pg::server;
+use crate::pg::types::regclass::RegClass;
 use pgrx::pg_sys::Oid;
 use pgrx::prelude::*;
 use std::cell::Cell;

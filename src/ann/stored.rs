@@ -4,7 +4,7 @@ use super::element::Element;
 use super::sparse::Sparse;
 use super::text::{self, Fault};
 use crate::pg::error::OrochiError;
-use crate::pg::varlena;
+use crate::pg::types::varlena;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::Datum;
 

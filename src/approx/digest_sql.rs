@@ -4,7 +4,7 @@ use super::bytes::{Malformed, from_text, to_text};
 use super::digest::Digest;
 use super::percentile_sql::fraction_of;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::wire;
+use crate::pg::types::wire;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};

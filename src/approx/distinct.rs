@@ -5,7 +5,7 @@
 
 use super::bytes::{Input, Malformed};
 use super::estimator;
-use crate::pg::hashed::Hash;
+use super::hashing::Hash;
 use hashbrown::HashSet;
 
 /// 2^14 registers give a standard error of 0.8 %, and a stored size of at most 13 kB.

@@ -2,10 +2,11 @@
 
 use super::bytes::{Malformed, from_text, to_text};
 use super::distinct::{DEFAULT_PRECISION, Distinct, PRECISIONS};
-use crate::pg::aggregate_state::{datum, get, keep};
+use super::hashing::Hasher;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::hashed::Hasher;
-use crate::pg::{frame, wire};
+use crate::pg::fmgr::aggregate_state::{datum, get, keep};
+use crate::pg::fmgr::frame;
+use crate::pg::types::wire;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::pg_sys::panic::ErrorReport;

@@ -11,5 +11,7 @@ mod digest_sql;
 pub mod distinct;
 mod distinct_sql;
 mod estimator;
+pub mod hashing;
 mod percentile_sql;
+mod reservoir;
 mod sample;

@@ -2,8 +2,8 @@
 
 use super::digest::{DEFAULT_SIZE, Digest, SIZES};
 use super::digest_sql::read;
-use crate::pg::aggregate_state::{datum, get, keep};
 use crate::pg::error::OrochiError;
+use crate::pg::fmgr::aggregate_state::{datum, get, keep};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;

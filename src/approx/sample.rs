@@ -1,7 +1,7 @@
 //! The aggregate `reservoir_sample`: some rows' values, each row's with the same probability.
 
+use super::reservoir;
 use crate::pg::error::OrochiError;
-use crate::pg::reservoir;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
@@ -16,7 +16,7 @@ CREATE FUNCTION orochi_internal.sample_add(state internal, value anyelement, siz
 fn sample_add(info: FunctionCallInfo) -> Internal {
     // SAFETY: declared with these arguments.
     unsafe {
-        let size = crate::pg::frame::argument(info, 2);
+        let size = crate::pg::fmgr::frame::argument(info, 2);
         let given = size.value.value() as i32;
         if size.isnull || !(1..=MAX_SIZE).contains(&given) {
             OrochiError::InvalidOption {

@@ -3,9 +3,10 @@
 //! A value that a node sends is taken as it is. A domain's input function would reject the NULL of an outer join, or an old row under a
 //! NOT VALID constraint, and anonymous records have no input function at all.
 
-use crate::pg::exact::{ExactArrays, ExactText};
+use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, child, children, items};
-use crate::pg::{catalog, compat, server, stack};
+use crate::pg::types::exact_text::{ExactArrays, ExactText};
+use crate::pg::{catalog, compat, server};
 use pgrx::pg_sys::{self, Datum, FmgrInfo, Oid, TupleDesc};
 use std::ffi::CStr;
 use std::ptr::null_mut;

@@ -5,14 +5,15 @@
 //!
 //! A range- or list-partitioned table has the same label as all its partitions, and its distribution column has the label `key`.
 
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
-use crate::pg::{OpenRel, label, server};
+use crate::pg::{OpenRel, server};
 use pgrx::{Spi, pg_sys, spi};
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use crate::pg::label::DISTRIBUTED as PROVIDER;
+pub use crate::pg::catalog::label::DISTRIBUTED as PROVIDER;
 
 const REFERENCE: &str = "reference";
 /// The label of the distribution column of a range- or list-partitioned table.

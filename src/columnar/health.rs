@@ -3,7 +3,8 @@
 use super::write::pressure;
 use super::{holders, storage, surroundings};
 use crate::monitor::health::{HealthRow, Status, query};
-use crate::pg::{OpenRel, server, subtransaction};
+use crate::pg::transaction::subtransaction;
+use crate::pg::{OpenRel, server};
 use crate::settings;
 use pgrx::pg_sys;
 

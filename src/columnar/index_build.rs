@@ -12,9 +12,9 @@ use super::store::{Store, Stored, metapage, row, tid};
 use super::stripe;
 use super::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::IndexEval;
-use crate::pg::horizon::Horizon;
-use crate::pg::snapshot::{Kind, Snap};
+use crate::pg::executor::index_expressions::IndexEval;
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys;
 

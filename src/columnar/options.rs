@@ -5,10 +5,11 @@
 use super::am;
 use super::write::options::{Options, PROVIDER};
 use super::write::ordering::{self, ROLES};
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::NotNull;
-use crate::pg::regclass::RegClass;
-use crate::pg::{OpenRel, label, server};
+use crate::pg::fmgr::frame::NotNull;
+use crate::pg::types::regclass::RegClass;
+use crate::pg::{OpenRel, server};
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 use std::ffi::CStr;

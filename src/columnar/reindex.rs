@@ -5,8 +5,8 @@
 
 use super::store::key::{Item, Key, KeyRange};
 use super::store::{span_lock, tid};
+use crate::pg::access::leaves::Leaves;
 use crate::pg::error::OrRaise;
-use crate::pg::leaves::Leaves;
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use std::cell::{Cell, RefCell};

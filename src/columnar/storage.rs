@@ -5,8 +5,10 @@ use super::store::{Store, metapage, slot};
 use super::stripe::{self, Described, summaries};
 use super::write::{insert, write_buffer};
 use crate::pg::error::OrRaise;
-use crate::pg::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, compat, prewarm, values};
+use crate::pg::executor::values;
+use crate::pg::storage::prewarm;
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{OpenRel, Rel, compat};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -4,7 +4,7 @@ use super::read::cursor::{All, Cursor, Sequential};
 use super::store::{Store, metapage, slot};
 use super::write::{insert, write_buffer};
 use crate::pg::error::OrRaise;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 

@@ -7,8 +7,10 @@ use super::am;
 use super::read::fetch::{self, Walk};
 use super::store::key::RowNumber;
 use super::store::tid;
-use crate::pg::snapshot::{Kind, Snap};
-use crate::pg::{OpenRel, Rel, heap, unguarded};
+use crate::pg::access::heap;
+use crate::pg::ffi::unguarded;
+use crate::pg::transaction::snapshot::{Kind, Snap};
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, IndexScanDesc, IndexUniqueCheck, ScanDirection};
 use std::cell::Cell;
 

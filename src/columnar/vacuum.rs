@@ -9,10 +9,11 @@ use super::store::row_set::RowSet;
 use super::store::{Store, metapage, tid, tombstones};
 use super::stripe::blob::ReadError;
 use crate::encoding::Selection;
+use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::horizon::{self, Horizon, newer};
-use crate::pg::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, Rel, compat, heap};
+use crate::pg::transaction::horizon::{self, Horizon, newer};
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
+use crate::pg::{OpenRel, Rel, compat};
 use pgrx::pg_sys;
 
 /// How often VACUUM of a table tells standbys of single transactions.

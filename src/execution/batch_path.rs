@@ -3,7 +3,7 @@
 use super::batch_node;
 use super::expression::kind_of;
 use crate::pg::compat::pointers;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 

@@ -6,8 +6,9 @@ use super::batch_node::{Batch, batch_giver};
 use super::expression::Gatherer;
 use crate::encoding::Selection;
 use crate::pg::error::OrochiError;
-use crate::pg::stack;
-use crate::pg::{reserve, values};
+use crate::pg::executor::values;
+use crate::pg::memory::reserve;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, PlanState};
 use std::rc::Rc;
 

@@ -2,8 +2,8 @@
 
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::ffi::unguarded;
 use crate::pg::memory::ContextOwned;
-use crate::pg::unguarded;
 use pgrx::pg_guard;
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{

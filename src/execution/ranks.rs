@@ -1,7 +1,7 @@
 //! Where values stand among those of a column, by its statistics.
 
 use crate::encoding::first_integer;
-use crate::pg::statistic;
+use crate::pg::catalog::statistic;
 use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 

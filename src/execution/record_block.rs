@@ -5,7 +5,7 @@
 
 use super::records::broken;
 use crate::pg::error::OrochiError;
-use crate::pg::temp_file::TempFile;
+use crate::pg::storage::temp_file::TempFile;
 
 /// Records of a block at most.
 pub const MAX_RECORDS: usize = 256;

@@ -6,7 +6,7 @@ use super::expression::Gatherer;
 use super::record_block;
 use crate::encoding::Decimal;
 use crate::pg::error::OrochiError;
-use crate::pg::temp_file::TempFile;
+use crate::pg::storage::temp_file::TempFile;
 use pgrx::pg_sys::Datum;
 
 /// Records one after the other, no more than a batch has rows.

@@ -2,7 +2,7 @@
 
 use super::record_block::Block;
 use super::shared_state::SharedState;
-use crate::pg::temp_file::TempFile;
+use crate::pg::storage::temp_file::TempFile;
 
 /// Files that rows are spread over at a time, unless there is memory for more.
 pub const FILES: usize = 1 << BITS;

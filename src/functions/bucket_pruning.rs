@@ -8,10 +8,10 @@ use super::grid::Grid;
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::hypertable::now;
+use crate::pg::memory::stack;
 use crate::pg::node::build::{Strategy, call, constant, orochi_function_name};
 use crate::pg::node::{NodeRef, Planner, Ref, bigint, case_when, child, children, list_of};
-use crate::pg::stack;
-use crate::pg::zone::Zone;
+use crate::pg::types::time_zone::Zone;
 use pgrx::datum::Interval;
 use pgrx::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, Node, NodeTag, Query, Var};
 

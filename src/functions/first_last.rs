@@ -1,6 +1,6 @@
 //! The aggregates `first` and `last`: the value of the row with the earliest, or the latest, time.
 
-use crate::pg::edge;
+use super::first_last_state;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
@@ -14,7 +14,7 @@ CREATE FUNCTION orochi_internal.first_add(state internal, value anyelement, "tim
 "#)]
 fn first_add(info: FunctionCallInfo) -> Internal {
     // SAFETY: declared with these arguments.
-    Internal::from(Some(unsafe { edge::add(info, Ordering::Less) }))
+    Internal::from(Some(unsafe { first_last_state::add(info, Ordering::Less) }))
 }
 
 #[pg_extern(sql = r#"
@@ -23,7 +23,7 @@ CREATE FUNCTION orochi_internal.last_add(state internal, value anyelement, "time
 "#)]
 fn last_add(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(Some(unsafe { edge::add(info, Ordering::Greater) }))
+    Internal::from(Some(unsafe { first_last_state::add(info, Ordering::Greater) }))
 }
 
 #[pg_extern(sql = r#"
@@ -32,7 +32,7 @@ CREATE FUNCTION orochi_internal.first_merge(state internal, other internal) RETU
 "#)]
 fn first_merge(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { edge::merge(info, Ordering::Less) })
+    Internal::from(unsafe { first_last_state::merge(info, Ordering::Less) })
 }
 
 #[pg_extern(sql = r#"
@@ -41,7 +41,7 @@ CREATE FUNCTION orochi_internal.last_merge(state internal, other internal) RETUR
 "#)]
 fn last_merge(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { edge::merge(info, Ordering::Greater) })
+    Internal::from(unsafe { first_last_state::merge(info, Ordering::Greater) })
 }
 
 #[pg_extern(sql = r#"
@@ -50,7 +50,7 @@ CREATE FUNCTION orochi_internal.first_last_send(state internal) RETURNS bytea
 "#)]
 fn first_last_send(info: FunctionCallInfo) -> Vec<u8> {
     // SAFETY: as above.
-    unsafe { edge::serialize(info) }
+    unsafe { first_last_state::serialize(info) }
 }
 
 #[pg_extern(sql = r#"
@@ -59,7 +59,7 @@ CREATE FUNCTION orochi_internal.first_last_receive(bytes bytea, state internal) 
 "#)]
 fn first_last_receive(bytes: &[u8], _state: Internal, info: FunctionCallInfo) -> Internal {
     // SAFETY: as above; the bytes come from the function before, for nobody else can call this one.
-    Internal::from(unsafe { edge::deserialize(info, bytes) })
+    Internal::from(unsafe { first_last_state::deserialize(info, bytes) })
 }
 
 #[pg_extern(sql = r#"
@@ -68,7 +68,7 @@ CREATE FUNCTION orochi_internal.first_last_result(state internal, value anyeleme
 "#)]
 fn first_last_result(info: FunctionCallInfo) -> Internal {
     // SAFETY: as above.
-    Internal::from(unsafe { edge::result(info) })
+    Internal::from(unsafe { first_last_state::result(info) })
 }
 
 extension_sql!(

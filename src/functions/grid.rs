@@ -2,7 +2,7 @@
 
 use super::buckets::Buckets;
 use super::clocks;
-use crate::pg::zone::Zone;
+use crate::pg::types::time_zone::Zone;
 
 pub struct Grid {
     pub buckets: Buckets,

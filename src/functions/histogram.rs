@@ -1,6 +1,6 @@
 //! The aggregate `histogram`: how many values lie in each of some ranges of the same width.
 
-use crate::pg::counts;
+use super::histogram_state;
 use crate::pg::error::{OrRaise, OrochiError};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
@@ -64,7 +64,7 @@ fn histogram_add(
         }
     };
     // SAFETY: declared with this state.
-    Internal::from(Some(unsafe { counts::update(info, buckets as usize + 2, add) }))
+    Internal::from(Some(unsafe { histogram_state::update(info, buckets as usize + 2, add) }))
 }
 
 #[pg_extern(sql = r#"
@@ -74,14 +74,16 @@ CREATE FUNCTION orochi_internal.histogram_merge(state int[], other int[]) RETURN
 fn histogram_merge(state: Option<Internal>, info: FunctionCallInfo) -> Internal {
     // SAFETY: declared with these arguments.
     unsafe {
-        let Some(other) = counts::argument(info, 1) else { return state.unwrap_or_else(|| Internal::from(None)) };
+        let Some(other) = histogram_state::argument(info, 1) else {
+            return state.unwrap_or_else(|| Internal::from(None));
+        };
         let add = |counts: &mut [i32]| {
             if counts.len() != other.len() {
                 changed().raise();
             }
             counts.iter_mut().zip(&other).for_each(|(count, more)| *count = count.saturating_add(*more));
         };
-        Internal::from(Some(counts::update(info, other.len(), add)))
+        Internal::from(Some(histogram_state::update(info, other.len(), add)))
     }
 }
 

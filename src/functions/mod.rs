@@ -4,9 +4,11 @@ pub mod bucket_pruning;
 mod buckets;
 mod clocks;
 mod first_last;
+mod first_last_state;
 pub mod gapfill;
 mod grid;
 mod histogram;
+mod histogram_state;
 mod sizes;
 mod time_bucket;
 

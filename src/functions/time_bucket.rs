@@ -7,7 +7,7 @@ use super::buckets::Buckets;
 use super::grid::Grid;
 use crate::hypertable::interval::Unit;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::zone::Zone;
+use crate::pg::types::time_zone::Zone;
 use pgrx::datum::{Date, Interval as SqlInterval, Timestamp};
 use pgrx::prelude::*;
 

@@ -6,7 +6,9 @@ use crate::cluster::{self, write};
 use crate::columnar::{self, write::write_buffer};
 use crate::execution;
 use crate::hypertable::guard;
-use crate::pg::{compat, reserve, unguarded};
+use crate::pg::compat;
+use crate::pg::ffi::unguarded;
+use crate::pg::memory::reserve;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 

@@ -1,7 +1,7 @@
 //! Every hook, chained to its predecessor.
 //!
 //! A hook is a plain function that owns nothing, and calls what comes next without a guard, for the reason that
-//! [`crate::pg::unguarded`] gives. What it does itself is in guarded functions.
+//! [`crate::pg::ffi::unguarded`] gives. What it does itself is in guarded functions.
 
 mod executor;
 mod paths;
@@ -9,7 +9,7 @@ mod planning;
 mod session;
 mod utility;
 
-use crate::pg::prewarm;
+use crate::pg::storage::prewarm;
 use pgrx::pg_sys::*;
 use std::sync::OnceLock;
 

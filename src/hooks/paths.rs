@@ -3,7 +3,8 @@
 use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
-use crate::pg::{reserve, unguarded};
+use crate::pg::ffi::unguarded;
+use crate::pg::memory::reserve;
 use crate::{cluster, execution, functions, planner};
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;

@@ -8,7 +8,8 @@ use crate::execution;
 use crate::functions::gapfill;
 use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::{reserve, unguarded};
+use crate::pg::ffi::unguarded;
+use crate::pg::memory::reserve;
 use crate::planner::{self, one_partition};
 use pgrx::pg_sys::*;
 

@@ -5,7 +5,7 @@ use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::{fence, map, snapshot};
 use crate::functions::gapfill;
-use crate::pg::reserve;
+use crate::pg::memory::reserve;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;
 use crate::pg::statement::{self, analysis};

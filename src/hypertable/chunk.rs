@@ -9,11 +9,13 @@ use super::{chunk_requests, created};
 use crate::cluster::moves::capture;
 use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
+use crate::pg::access::relation;
+use crate::pg::catalog::privileges;
 use crate::pg::error::OrochiError;
-use crate::pg::frozen_partitions::FrozenPartitions;
 use crate::pg::memory::ScratchContext;
+use crate::pg::partition::frozen_partitions::FrozenPartitions;
 use crate::pg::server::background_task::{self, BackgroundTask};
-use crate::pg::{OpenRel, Rel, relation, rights};
+use crate::pg::{OpenRel, Rel};
 use crate::workers;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -45,8 +47,8 @@ fn not_made(table: Rel) -> String {
 /// Whether this transaction has changed the table or its indexes, or keeps others from making chunks. A process that was to make one would not see the change, or wait for this transaction.
 fn is_changed_by_me(table: Rel) -> bool {
     table.is_locked_by_me(pg_sys::ShareUpdateExclusiveLock)
-        || rights::changed_by_me(table.oid())
-        || table.index_oids().into_iter().any(rights::changed_by_me)
+        || privileges::changed_by_me(table.oid())
+        || table.index_oids().into_iter().any(privileges::changed_by_me)
 }
 
 /// Sees to it that some ticks have chunks, for a statement that has the table open. Waits for others who make them.

@@ -11,7 +11,7 @@ use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Aim};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::repartition::Strategy;
+use crate::pg::partition::repartition::Strategy;
 use crate::pg::{OpenRel, partition};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{PgSqlErrorCode, Spi, spi};

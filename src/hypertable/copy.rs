@@ -7,8 +7,8 @@ use super::definition::Definition;
 use super::guard::gate::Gate;
 use crate::cluster::placement;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
+use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::partition::Routing;
-use crate::pg::row_queue::RowQueue;
 use crate::pg::server;
 
 /// Executes a COPY that fills a hypertable, and returns the number of rows. `None` if it is left to PostgreSQL: so are all errors about rights and

@@ -1,8 +1,9 @@
 //! When chunks were made, which PostgreSQL does not remember of tables: a label on the chunk, in microseconds since 2000 (UTC).
 
 use super::definition::PROVIDER;
+use crate::pg::OpenRel;
+use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use crate::pg::{OpenRel, label};
 use pgrx::pg_sys;
 
 /// What the label begins with.

@@ -10,14 +10,15 @@ use super::interval::Interval;
 use super::key::Kind;
 use super::span::{Place, Span};
 use crate::cluster::tables::others;
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, Found, HashKey};
-use crate::pg::values::attributes;
-use crate::pg::{OpenRel, Rel, label};
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 use std::fmt;
 
-pub use crate::pg::label::HYPERTABLE as PROVIDER;
+pub use crate::pg::catalog::label::HYPERTABLE as PROVIDER;
 
 const INTERVAL: &str = "chunk_time_interval";
 const METHOD: &str = "chunk_access_method";

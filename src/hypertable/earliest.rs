@@ -5,7 +5,7 @@
 
 use super::interval::{Interval, Unit};
 use crate::pg::compat::pointers;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::FromDatum;
 use pgrx::pg_sys::{
     self, Datum, GetCurrentStatementStartTimestamp, GetCurrentTransactionStartTimestamp, Node, NodeTag, Oid,

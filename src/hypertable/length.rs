@@ -3,7 +3,7 @@
 use super::interval::{Interval, Unit};
 use super::key::Kind;
 use crate::pg::error::OrochiError;
-use crate::pg::frame::Given;
+use crate::pg::fmgr::frame::Given;
 use pgrx::datum::Interval as SqlInterval;
 use pgrx::{FromDatum, Spi, pg_sys};
 

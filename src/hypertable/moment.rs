@@ -3,8 +3,8 @@
 use super::interval::Unit;
 use super::key::Kind;
 use crate::pg::error::OrochiError;
-use crate::pg::frame::Given;
-use crate::pg::select;
+use crate::pg::executor::select;
+use crate::pg::fmgr::frame::Given;
 use pgrx::datum::DatumWithOid;
 use pgrx::pg_sys;
 use std::ffi::CString;

@@ -9,7 +9,7 @@ use super::earliest::{DAY, earliest};
 use super::key::Kind;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::*;
 
 /// Whether a query reads a partitioned table. Asked for every query, and raises nothing.

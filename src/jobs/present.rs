@@ -2,8 +2,8 @@
 
 use super::sql::done;
 use crate::pg::error::OrochiError;
-use crate::pg::regclass::RegClass;
-use crate::pg::select;
+use crate::pg::executor::select;
+use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys;
 use pgrx::prelude::*;

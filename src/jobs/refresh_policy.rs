@@ -2,7 +2,7 @@
 
 use super::sql::done;
 use crate::pg::error::OrochiError;
-use crate::pg::frame::Frame;
+use crate::pg::fmgr::frame::Frame;
 use crate::pg::server;
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;

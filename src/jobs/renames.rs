@@ -3,9 +3,10 @@
 
 use super::as_keeper;
 use super::sql::done;
+use crate::pg::OpenRel;
+use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::server::database;
-use crate::pg::{OpenRel, label};
 use crate::workers;
 use pgrx::PgMemoryContexts;
 use pgrx::pg_sys::{self, Node, NodeTag, ObjectType, Oid};

@@ -2,9 +2,9 @@
 
 use super::as_keeper;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::NotNull;
-use crate::pg::jsonb::JsonbArgument;
+use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, top_level};
+use crate::pg::types::jsonb::JsonbArgument;
 use crate::workers;
 use pgrx::datum::{Interval, TimestampWithTimeZone};
 use pgrx::prelude::*;

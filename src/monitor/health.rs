@@ -1,7 +1,8 @@
 //! Health checks. A check looks at something and says how it is and what to do about it.
 
+use crate::pg::server;
 use crate::pg::server::shmem;
-use crate::pg::{server, subtransaction};
+use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use pgrx::spi::SpiHeapTupleData;
 use std::sync::{Mutex, PoisonError};

@@ -4,7 +4,8 @@ use super::fault::Fault;
 use super::self_test::WRITE_STEP;
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
-use crate::pg::{select, server};
+use crate::pg::executor::select;
+use crate::pg::server;
 use pgrx::pg_sys;
 
 const CHECK: &str = "object store";

@@ -2,10 +2,12 @@
 
 use crate::columnar::am;
 use crate::columnar::write::write_buffer;
+use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::repartition::{self, Strategy};
-use crate::pg::stand_in::StandIn;
-use crate::pg::{OpenRel, repartition::inherit_foreign_key, select};
+use crate::pg::executor::select;
+use crate::pg::partition::repartition::inherit_foreign_key;
+use crate::pg::partition::repartition::{self, Strategy};
+use crate::pg::partition::stand_in::StandIn;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;

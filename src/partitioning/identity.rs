@@ -2,7 +2,8 @@
 
 use super::rights::ours;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, compat, ddl, partition, server};
+use crate::pg::partition::{self, ddl};
+use crate::pg::{OpenRel, compat, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 

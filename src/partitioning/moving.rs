@@ -5,9 +5,9 @@
 
 use crate::columnar::am::is_columnar;
 use crate::columnar::successor::{self, Successor};
+use crate::pg::access::heap_rewrite::{Row, Source, Target};
+use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::memory::ScratchContext;
-use crate::pg::progress::{Phase, Progress};
-use crate::pg::transfer::{Row, Source, Target};
 use crate::pg::{OpenRel, Rel, compat, server};
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::collections::BTreeMap;

@@ -2,7 +2,9 @@
 
 use super::identity;
 use crate::columnar;
-use crate::pg::{OpenRel, Rel, attach as pg_attach, ddl, qualified_name, rights, server};
+use crate::pg::catalog::privileges;
+use crate::pg::partition::{attach as pg_attach, ddl};
+use crate::pg::{OpenRel, Rel, qualified_name, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 use std::ffi::{CStr, CString};
@@ -23,7 +25,7 @@ pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oi
         if columnar::am::is_columnar(OpenRel::table(part, pg_sys::NoLock).rel().raw()) {
             columnar::inherit_options(table.oid(), part);
         }
-        rights::copy(table.oid(), part);
+        privileges::copy(table.oid(), part);
         part
     })
 }

@@ -3,9 +3,10 @@
 //! A partition has the owner, the privileges and the row security of its table. So who may read all of the table can dump it, which needs the partitions, and nobody reads more from a
 //! partition than from the table: policies are not copied, and without one whoever is subject to row security sees no rows.
 
+use crate::pg::catalog::{label, privileges};
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, label, partition, rights, server};
+use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use pgrx::{Spi, pg_guard, spi};
 
@@ -102,7 +103,7 @@ pub unsafe fn before_grant(statement: *const pg_sys::GrantStmt) {
 /// Gives all partitions of a table its rights.
 fn pass_on(table: Oid) {
     drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
-    partition::below(table).into_iter().for_each(|partition| rights::copy(table, partition));
+    partition::below(table).into_iter().for_each(|partition| privileges::copy(table, partition));
 }
 
 /// Gives partitions the rights that the statement, one of those that [`may_concern`] names, has changed on their table, and those that it has added all of them.
@@ -123,7 +124,7 @@ pub unsafe extern "C-unwind" fn after_statement(statement: *mut Node) {
                     && let Some(table) = ours(*parent)
                     && let Some(partition) = relation(create.relation)
                 {
-                    rights::copy(table, partition);
+                    privileges::copy(table, partition);
                 }
             }
         }
@@ -155,8 +156,8 @@ unsafe fn after_alter_table(statement: &pg_sys::AlterTableStmt) {
         } else if let Some(command) = attached
             && let Some(partition) = relation((*(**command).def.cast::<pg_sys::PartitionCmd>()).name)
         {
-            rights::copy(table, partition);
-            partition::below(partition).into_iter().for_each(|partition| rights::copy(table, partition));
+            privileges::copy(table, partition);
+            partition::below(partition).into_iter().for_each(|partition| privileges::copy(table, partition));
         }
     }
 }

@@ -4,7 +4,7 @@ use super::catalog;
 use super::format::Malformed;
 use super::message::{Input, LoadError, Outcome};
 use super::source::Payload;
-use crate::pg::session_settings;
+use crate::pg::server::session_settings;
 use pgrx::IntoDatum;
 use pgrx::datum::DatumWithOid;
 

@@ -4,7 +4,7 @@ use super::options::SourceType;
 use super::source::{Checkpoint, Seek};
 use super::{catalog, sql};
 use crate::pg::error::OrochiError;
-use crate::pg::frame::NotNull;
+use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
 use pgrx::prelude::*;
 

@@ -2,8 +2,8 @@
 //!
 //! Their generic plans have all partitions, and read one. PostgreSQL counts all of them, and so would rather plan such a statement each time it is executed.
 
+use crate::pg::catalog::label;
 use crate::pg::compat::{self, pointers};
-use crate::pg::label;
 use pgrx::pg_sys::*;
 
 /// Whether [`count_one`] has to be called for a plan, asked for every one. Raises nothing.

@@ -4,8 +4,8 @@
 //! previous call, and takes any difference for an access now.
 
 use super::{as_keeper, done, tables_of};
-use crate::pg::regclass::RegClass;
 use crate::pg::server;
+use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;
 
 const OBSERVE: &str = "

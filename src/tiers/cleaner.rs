@@ -13,7 +13,7 @@ use crate::columnar::stripe;
 use crate::objects::ask::Objects;
 use crate::objects::{blob, fault::Fault, settings as objects};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::horizon;
+use crate::pg::transaction::horizon;
 use crate::pg::{OpenRel, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::pg_sys::{self, Oid};

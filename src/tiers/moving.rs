@@ -8,11 +8,12 @@ use crate::columnar::am;
 use crate::columnar::mover::haul::{self, Hauled};
 use crate::objects;
 use crate::objects::fault::Fault;
+use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::regclass::RegClass;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::shmem;
-use crate::pg::{OpenRel, random, server};
+use crate::pg::server::{self, random};
+use crate::pg::types::regclass::RegClass;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 

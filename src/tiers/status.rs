@@ -5,9 +5,9 @@ use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
-use crate::pg::regclass::RegClass;
-use crate::pg::select;
-use crate::pg::snapshot::LatestMvcc;
+use crate::pg::executor::select;
+use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::types::regclass::RegClass;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 

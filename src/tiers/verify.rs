@@ -8,9 +8,10 @@ use crate::objects::ask::Objects;
 use crate::objects::blob::{self, Block, PART};
 use crate::objects::{fault::Fault, settings};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::regclass::RegClass;
-use crate::pg::snapshot::LatestMvcc;
-use crate::pg::{OpenRel, select, server};
+use crate::pg::executor::select;
+use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::types::regclass::RegClass;
+use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 

@@ -3,7 +3,7 @@
 use super::options::CHOICES;
 use super::{build, insert, scan, vacuum};
 use crate::ann::search;
-use crate::pg::reloptions;
+use crate::pg::index::reloptions;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::{Datum, bytea};
 use pgrx::prelude::*;

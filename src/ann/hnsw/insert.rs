@@ -8,9 +8,10 @@ use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::{Tid, check_dimensions, tid_of};
 use crate::ann::search::Include;
-use crate::pg::index_pages::WriterLock;
+use crate::pg::Rel;
+use crate::pg::index::index_pages::WriterLock;
 use crate::pg::memory::ScratchContext;
-use crate::pg::{Rel, varlena};
+use crate::pg::types::varlena;
 use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
 use std::slice::from_raw_parts;
 

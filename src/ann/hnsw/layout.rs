@@ -11,7 +11,7 @@ use super::graph::{Entry, Id, NONE};
 use crate::ann::indexed::Tid;
 use std::ops::Range;
 
-pub use crate::pg::index_pages::CONTENT as PAGE;
+pub use crate::pg::index::index_pages::CONTENT as PAGE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {

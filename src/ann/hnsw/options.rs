@@ -2,7 +2,7 @@
 
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::reloptions::{self, Choice};
+use crate::pg::index::reloptions::{self, Choice};
 
 const M: Choice =
     Choice { name: c"m", description: c"links per node; twice as many in layer 0", default: 16, least: 2, most: 100 };

@@ -7,7 +7,7 @@ use crate::ann::indexed::{Tid, refuse_pages};
 use crate::ann::space::{Metric, Space, is_sparse};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::index_pages::{Patch, extend, patch_pages, prefetch, read};
+use crate::pg::index::index_pages::{Patch, extend, patch_pages, prefetch, read};
 use bytemuck::bytes_of;
 use std::ops::Range;
 

@@ -7,8 +7,8 @@ use super::linking::{append_link, choose, link_back, nearest};
 use super::node_set::NodeSet;
 use super::options::Options;
 use super::pages::Pages;
-use crate::pg::index_pages::wait_for_writers;
-use crate::pg::vacuum::breathe;
+use crate::pg::index::index_pages::wait_for_writers;
+use crate::pg::index::vacuum::breathe;
 
 /// The headers of all nodes, read page by page.
 pub fn headers(pages: &Pages) -> impl Iterator<Item = (Id, Header)> {

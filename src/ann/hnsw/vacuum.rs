@@ -14,8 +14,8 @@ use super::pages::Pages;
 use super::repair::{headers, repair};
 use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
-use crate::pg::index_pages::wait_for_writers;
-use crate::pg::vacuum::{self, Removed};
+use crate::pg::index::index_pages::wait_for_writers;
+use crate::pg::index::vacuum::{self, Removed};
 use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 
 /// `ambulkdelete`.

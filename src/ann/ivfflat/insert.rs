@@ -3,8 +3,8 @@
 use super::centroids::{Centroids, assignment_space};
 use super::layout::{self, NO_PAGE};
 use super::lists::{Head, Lists};
-use crate::pg::build_scan::Row;
-use crate::pg::index_pages::{extend_by_one, patch, patch_pages};
+use crate::pg::index::build_scan::Row;
+use crate::pg::index::index_pages::{extend_by_one, patch, patch_pages};
 use lru::LruCache;
 use std::cell::RefCell;
 use std::rc::Rc;

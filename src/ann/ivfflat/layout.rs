@@ -4,7 +4,7 @@
 //! so that filters and VACUUM read few cache lines. Version 1 interleaves them.
 
 use crate::ann::indexed::Tid;
-use crate::pg::index_pages::CONTENT;
+use crate::pg::index::index_pages::CONTENT;
 use std::ops::Range;
 
 /// The end of a chain of pages.

@@ -7,10 +7,11 @@ use crate::ann::indexed::{refuse_pages, space_of, tid_of};
 use crate::ann::search::Include;
 use crate::ann::space::Space;
 use crate::ann::stored::element_bytes;
-use crate::pg::build_scan::Row;
+use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::index_pages::{CONTENT, patch, read};
-use crate::pg::{Rel, random};
+use crate::pg::index::build_scan::Row;
+use crate::pg::index::index_pages::{CONTENT, patch, read};
+use crate::pg::server::random;
 use bytemuck::{bytes_of, pod_read_unaligned};
 use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
 

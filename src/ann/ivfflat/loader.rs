@@ -2,7 +2,7 @@
 
 use super::layout::{self, NO_PAGE};
 use super::lists::{Head, Lists};
-use crate::pg::index_pages::{CONTENT, append, read, with_extension_lock, write};
+use crate::pg::index::index_pages::{CONTENT, append, read, with_extension_lock, write};
 
 /// A larger buffer would not speed up builds or scans.
 const MAX_BUFFER_BYTES: usize = 256 << 20;

@@ -7,7 +7,7 @@ use crate::ann::indexed::wanted;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::ann::stored::element_bytes;
 use crate::pg::Rel;
-use crate::pg::index_pages::{prefetch, read};
+use crate::pg::index::index_pages::{prefetch, read};
 use pgrx::pg_sys::Datum;
 
 pub struct ListSearch {

@@ -4,8 +4,8 @@ use super::layout::{self, NO_PAGE};
 use super::lists::Lists;
 use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
-use crate::pg::index_pages::{change, read};
-use crate::pg::vacuum::{self, Removed};
+use crate::pg::index::index_pages::{change, read};
+use crate::pg::index::vacuum::{self, Removed};
 use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 use std::ffi::c_void;
 

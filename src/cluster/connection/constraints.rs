@@ -1,10 +1,12 @@
 //! SET CONSTRAINTS holds on all nodes, also on those that the transaction comes to later.
 
 use crate::cluster::definition::Distribution;
+use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::error::error_fields;
 use crate::pg::memory::ContextOwned;
-use crate::pg::{constraints, error_fields, qualified_name};
+use crate::pg::qualified_name;
 use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;

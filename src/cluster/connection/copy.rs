@@ -2,8 +2,8 @@
 
 use super::link::Link;
 use super::reply::Statement;
+use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
-use crate::pg::libpq::Status;
 use std::rc::Rc;
 
 /// A `COPY ... FROM STDIN` that has begun. Whoever needs its link meanwhile ends it.

@@ -4,7 +4,7 @@
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
-use crate::pg::random;
+use crate::pg::server::random;
 use crate::pg::server::{self, authentication, database};
 use pgrx::{PgSqlErrorCode, Spi, pg_sys, spi};
 use serde::Deserialize;

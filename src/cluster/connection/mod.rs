@@ -34,8 +34,8 @@ pub use planned::Shape;
 pub use reply::Reply;
 
 use super::map::{self, NodeId};
+use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
-use crate::pg::libpq::TransactionState;
 use crate::pg::server;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};

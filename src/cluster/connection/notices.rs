@@ -4,8 +4,8 @@
 
 use super::participant::notify;
 use super::protocol::{NOTIFICATION_SQLSTATE, Notification};
-use crate::pg::libpq::{Answer, NoticeHandler};
-use crate::pg::report::Report;
+use crate::pg::client::libpq::{Answer, NoticeHandler};
+use crate::pg::error::report::Report;
 use crate::pg::server;
 use pgrx::PgLogLevel;
 use std::cell::{Cell, RefCell};

@@ -1,9 +1,9 @@
 //! What comes of a statement, for a reader who may be overtaken by others.
 
 use super::link::Link;
+use crate::pg::client::libpq::{Answer, Status};
+use crate::pg::client::row_buffer::KeptRows;
 use crate::pg::error::OrochiError;
-use crate::pg::kept_rows::KeptRows;
-use crate::pg::libpq::{Answer, Status};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -2,11 +2,11 @@
 
 use super::Reply;
 use crate::cluster::map::{self, NodeId};
+use crate::pg::client::libpq::Status;
 use crate::pg::compat::pointers;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::error_fields;
-use crate::pg::frame::NotNull;
-use crate::pg::libpq::Status;
+use crate::pg::fmgr::frame::NotNull;
 use pgrx::prelude::*;
 use std::ffi::CString;
 

@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use crate::cluster::waits;
-use crate::pg::libpq::Progress;
+use crate::pg::client::libpq::Progress;
 use crate::pg::server::process;
 use pgrx::pg_sys;
 use std::ffi::{c_int, c_long};

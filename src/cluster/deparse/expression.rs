@@ -2,8 +2,9 @@
 
 use super::{normalize, verify};
 use crate::pg::compat::list;
+use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, list_of};
-use crate::pg::{plan_tree, server};
+use crate::pg::server;
 use pgrx::pg_sys::{self, NodeTag, RTEKind, RangeTblEntry, Var};
 use std::ffi::{CStr, CString};
 

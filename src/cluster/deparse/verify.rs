@@ -6,7 +6,7 @@
 use crate::cluster::codec::Encoder;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::externs::guarded;
+use crate::pg::ffi::externs::guarded;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::server;
 use pgrx::pg_sys::{self, NodeTag, Query, TargetEntry};
@@ -94,7 +94,7 @@ impl Tokens {
     }
 
     fn add(&mut self, node: NodeRef) {
-        crate::pg::stack::check_depth();
+        crate::pg::memory::stack::check_depth();
         if let Some(query) = node.cast() {
             self.scope.push(query);
             self.add_query(query);

@@ -3,7 +3,7 @@
 use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed};
 use crate::pg::compat::{pointers, workers::Port};
 use crate::pg::error::OrRaise;
-use crate::pg::error_fields;
+use crate::pg::error::error_fields;
 use crate::pg::server::{self, process, replication};
 use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::pg_sys::{self, XactEvent};

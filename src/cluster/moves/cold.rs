@@ -11,7 +11,7 @@ use crate::objects::{ask::Objects, fault::Fault, settings};
 use crate::partitioning::convert::done;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::Spi;
 use pgrx::pg_sys::{ItemPointerData, Oid};
 

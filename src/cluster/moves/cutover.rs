@@ -11,12 +11,13 @@ use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
 use crate::cluster::tables::AllNodes;
 use crate::partitioning::convert::done;
+use crate::pg::OpenRel;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::locks::Lock;
 use crate::pg::memory::ScratchContext;
 use crate::pg::server::{self, process, worker};
-use crate::pg::{OpenRel, subtransaction};
+use crate::pg::storage::locks::Lock;
+use crate::pg::transaction::subtransaction;
 use pgrx::{PgSqlErrorCode, Spi, pg_sys};
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
 use crate::pg::error::OrochiError;
-use crate::pg::{random, server};
+use crate::pg::server::{self, random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -4,11 +4,13 @@ use super::catalog::{self, Definition};
 use crate::columnar::am;
 use crate::partitioning::convert::{done, partition_table};
 use crate::partitioning::{identity, part};
-use crate::pg::attach::loaded;
+use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
-use crate::pg::repartition::Strategy;
+use crate::pg::partition::attach::loaded;
+use crate::pg::partition::repartition::Strategy;
+use crate::pg::partition::{self, ddl};
 use crate::pg::server::identity::role_name;
-use crate::pg::{OpenRel, ddl, label, partition, rights, server};
+use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::quote_identifier;
 use std::ffi::CString;
@@ -77,9 +79,9 @@ pub fn attach(table: &str, shard: Oid, number: u32) {
     let count = catalog::shard_count(table);
     let attach = || part::attach(open(table).rel(), shard, &format!("WITH (MODULUS {count}, REMAINDER {number})"));
     done(loaded::without_validation(table, shard, (count, number), attach));
-    rights::copy(table, shard);
+    privileges::copy(table, shard);
     for chunk in partition::below(shard) {
-        rights::copy(table, chunk);
+        privileges::copy(table, chunk);
         done(identity::inherit(shard, chunk));
     }
 }

@@ -7,11 +7,12 @@ use super::{capture, cold, restart};
 use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{self, copy_row};
 use crate::cluster::map::NodeId;
-use crate::pg::attach::loaded;
+use crate::pg::access::row_scan;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use crate::pg::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, Rel, partition, row_scan, server};
+use crate::pg::partition::attach::loaded;
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
+use crate::pg::{OpenRel, Rel, partition, server};
 use pgrx::pg_sys::{self, ItemPointerData, Oid};
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Each backend's cache of the shards attached to tables. Relation cache invalidations clear it.
 
 use crate::cluster::definition::{self, Distribution, PROVIDER};
-use crate::pg::horizon::precedes;
-use crate::pg::snapshot::Snap;
-use crate::pg::{OpenRel, heap, partition, row_scan, server};
+use crate::pg::access::{heap, row_scan};
+use crate::pg::transaction::horizon::precedes;
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Oid, TransactionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +86,7 @@ impl Table {
 
     pub fn is_visible_to(&self, snapshot: Snap) -> bool {
         let is_seen = |xid: &u64| precedes((*xid as u32).into(), snapshot.oldest()) || !snapshot.misses(*xid);
-        snapshot.kind() != crate::pg::snapshot::Kind::Mvcc
+        snapshot.kind() != crate::pg::transaction::snapshot::Kind::Mvcc
             || self.filled_by.iter().all(is_seen)
             || self.is_new_empty_partition()
     }

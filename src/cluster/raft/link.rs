@@ -2,7 +2,7 @@
 
 use super::directory::Identity;
 use super::types::Address;
-use crate::pg::remote::{Failure, Remote};
+use crate::pg::client::remote::{Failure, Remote};
 use std::ffi::CStr;
 use std::io;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use super::runtime::lock;
 use super::types::Address;
 use crate::cluster::fence::{self, Mode, peers::Peers};
 use crate::cluster::transaction;
-use crate::pg::libpq;
+use crate::pg::client::libpq;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{process, threads};
 use crate::workers::services::{self, Seat, Service};

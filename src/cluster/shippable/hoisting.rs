@@ -107,7 +107,7 @@ impl Hoisting<'_> {
 
     /// The children that are evaluated whenever the node is, and those that depend on a condition.
     fn branches(self, node: NodeRef) -> (Vec<NodeRef>, Vec<NodeRef>) {
-        crate::pg::stack::check_depth();
+        crate::pg::memory::stack::check_depth();
         let mut all = Vec::new();
         let unconditional = if let Some(case) = node.cast::<CaseExpr>() {
             all.extend(child!(case.arg));

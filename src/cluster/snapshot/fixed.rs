@@ -7,7 +7,7 @@ use super::{gate, take};
 use crate::cluster::connection;
 use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
-use crate::pg::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
+use crate::pg::transaction::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};

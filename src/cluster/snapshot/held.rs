@@ -4,7 +4,7 @@ use super::gate;
 use crate::cluster::part;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use pgrx::pg_sys::{QueryDesc, RangeTblEntry};
 use pgrx::prelude::*;
 use std::cell::RefCell;

@@ -7,7 +7,7 @@ use crate::cluster::parameters;
 use crate::partitioning::moving;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::values::attributes;
+use crate::pg::executor::values::attributes;
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, AlterTableCmd, AlterTableType, Node, Oid};
 use pgrx::spi::quote_literal;

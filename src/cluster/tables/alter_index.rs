@@ -1,7 +1,8 @@
 //! Changes to a partitioned index that PostgreSQL implements only for ordinary indexes.
 
+use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
-use crate::pg::{OpenRel, ddl, partition, stand_in};
+use crate::pg::partition::{self, ddl, stand_in};
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, AlterTableCmd, AlterTableType, Oid};
 use std::collections::HashMap;

@@ -8,7 +8,7 @@ use crate::cluster::definition;
 use crate::partitioning::convert::done;
 use crate::pg::compat::pointers;
 use crate::pg::server::{self, process};
-use crate::pg::subtransaction;
+use crate::pg::transaction::subtransaction;
 use pgrx::pg_sys::{self, ProcessUtilityContext};
 use std::ffi::CStr;
 use std::time::{Duration, Instant};

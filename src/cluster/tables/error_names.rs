@@ -4,7 +4,9 @@
 //! such as deferred constraints at COMMIT, are translated just before they are logged and sent.
 
 use crate::cluster::definition::table_of_shard;
-use crate::pg::{constraints, partition, reraise, server};
+use crate::pg::catalog::constraints;
+use crate::pg::error::reraise;
+use crate::pg::{partition, server};
 use pgrx::pg_sys::{self, ErrorData};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::{CStr, CString, c_char};

@@ -3,7 +3,9 @@
 //! For each shard of the referenced table, PostgreSQL adds a derived constraint to the referencing table, with a name such as
 //! `t_a_fkey1`. Nodes have different numbers of shards, so they would choose different names for the next unnamed key.
 
-use crate::pg::{OpenRel, constraints, ddl, partition};
+use crate::pg::OpenRel;
+use crate::pg::catalog::constraints;
+use crate::pg::partition::{self, ddl};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::quote_identifier;
 

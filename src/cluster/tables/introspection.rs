@@ -6,10 +6,13 @@
 
 use super::dump;
 use crate::partitioning::convert::done;
+use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::executor::select;
+use crate::pg::memory::stack;
 use crate::pg::node::Ref;
-use crate::pg::{constraints, select, server, stack};
+use crate::pg::server;
 use pgrx::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry};
 use std::ffi::{CStr, CString};
 use std::ptr::{null, null_mut};

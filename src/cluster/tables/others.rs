@@ -5,7 +5,7 @@ use super::ddl_propagation::{self, AllNodes};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::{done, one};
 use crate::pg::error::OrRaise;
-use crate::pg::regclass::RegClass;
+use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;

@@ -7,7 +7,8 @@ use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::done;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::{OpenRel, repartition, server};
+use crate::pg::partition::repartition;
+use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use std::ffi::CStr;
 

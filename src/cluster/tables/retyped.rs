@@ -3,7 +3,7 @@
 use crate::pg::OpenRel;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Refuses expressions that depend on more than the row.

@@ -2,10 +2,10 @@
 
 use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{Link, copy_row};
+use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::values::attributes;
 use crate::pg::memory::ScratchContext;
-use crate::pg::progress::{Phase, Progress};
-use crate::pg::values::attributes;
 use crate::pg::{OpenRel, Rel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;

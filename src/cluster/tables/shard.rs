@@ -5,7 +5,7 @@ use crate::partitioning::convert::done;
 use crate::partitioning::part;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::regclass::RegClass;
+use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;

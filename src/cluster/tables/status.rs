@@ -6,7 +6,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::regclass::RegClass;
+use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;
 use pgrx::{pg_sys, spi};
 use std::collections::BTreeMap;

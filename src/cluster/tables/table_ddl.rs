@@ -1,8 +1,9 @@
 //! Deparses a table into the DDL that recreates it, and compares that DDL between nodes.
 
 use super::ddl_propagation::{AllNodes, ask};
+use crate::pg::catalog::operator_schemas;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, operator_schemas, server};
+use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi;
@@ -124,6 +125,6 @@ pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, O
 CREATE FUNCTION orochi_internal.table_statements(table_name regclass) RETURNS SETOF text
     LANGUAGE c STABLE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn table_statements(table_name: crate::pg::regclass::RegClass) -> SetOfIterator<'static, String> {
+fn table_statements(table_name: crate::pg::types::regclass::RegClass) -> SetOfIterator<'static, String> {
     SetOfIterator::new(description(table_name.0))
 }

@@ -6,8 +6,9 @@ use super::{dependents, key, others, partitions, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, label, partition, server};
+use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
@@ -85,7 +86,7 @@ fn keep_local_copy(table: Oid, name: &str, nodes: Option<&AllNodes>) {
 
 fn gather_partitions(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     const BOUND: &str = "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1";
-    crate::pg::stack::check_depth();
+    crate::pg::memory::stack::check_depth();
     let mut attach = String::new();
     let members = partition::own(OpenRel::table(table, pg_sys::NoLock).rel());
     for member in members {

@@ -2,7 +2,7 @@
 
 use crate::cluster::definition::Distribution;
 use crate::pg::error::OrochiError;
-use crate::pg::frame::{Frame, Given};
+use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Datum, Oid};

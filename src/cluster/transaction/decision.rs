@@ -3,7 +3,8 @@
 use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, commit_guard, server};
+use crate::pg::transaction::commit_guard;
+use crate::pg::{OpenRel, server};
 use pgrx::prelude::*;
 
 /// Opens the table for writing, which a restore point blocks.

@@ -8,9 +8,10 @@ use crate::cluster::connection::{self, standby};
 use crate::cluster::map;
 use crate::cluster::snapshot::orphans;
 use crate::pg::compat::locks;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, process};
-use crate::pg::{commit_guard, error_fields, sequence_wal};
+use crate::pg::transaction::{commit_guard, sequence_wal};
 use pgrx::pg_sys::{self, TransactionId, XactEvent};
 use std::cell::Cell;
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::map;
 use crate::monitor::health::{HealthRow, Status, findings};
-use crate::pg::select;
+use crate::pg::executor::select;
 
 /// Recovery takes some seconds where the node that has decided can be reached.
 const STUCK: &str = "SELECT gid, format('This node has prepared it %s seconds ago, and has not learnt from node %s whether it was committed. Its locks are held.',

@@ -27,9 +27,9 @@ use super::connection::wait::{Patience, Stopped};
 use super::connection::{self, Link, serializable};
 use super::{map, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::client::libpq::TransactionState;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::error_fields;
-use crate::pg::libpq::TransactionState;
 use crate::pg::server;
 use durability::Step;
 use pgrx::{PgSqlErrorCode, pg_sys};
@@ -66,7 +66,7 @@ pub fn register() {
     }
     server::shmem::register(&serializable::AREA);
     server::shmem::register(&supervisor::AREA);
-    crate::pg::sequence_wal::register();
+    crate::pg::transaction::sequence_wal::register();
     recovery::register();
     crate::monitor::health::register(health::check);
     crate::monitor::health::register(restore_point::check_health);

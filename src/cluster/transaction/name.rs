@@ -1,7 +1,7 @@
 //! Names of distributed transactions, by which every node knows whom to ask.
 
 use crate::cluster::map::NodeId;
-use crate::pg::random;
+use crate::pg::server::random;
 
 /// What they begin with.
 pub const PREFIX: &str = "orochi_";

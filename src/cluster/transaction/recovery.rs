@@ -11,7 +11,7 @@ use crate::cluster::snapshot::orphans;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
-use crate::pg::subtransaction;
+use crate::pg::transaction::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;

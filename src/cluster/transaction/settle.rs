@@ -5,9 +5,10 @@
 use super::{decision, name};
 use crate::cluster::connection::{self, failover, node_query};
 use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::NotNull;
-use crate::pg::{error_fields, server};
+use crate::pg::fmgr::frame::NotNull;
+use crate::pg::server;
 use pgrx::prelude::*;
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use super::tree;
 use crate::cluster::map::NodeId;
 use crate::cluster::shard_pruning::{DistributionKey, Shards};
 use crate::pg::catalog;
-use crate::pg::externs::datum_image_eq;
+use crate::pg::ffi::externs::datum_image_eq;
 use crate::pg::node::{NodeRef, Ref, children};
 use crate::pg::partition::HashKey;
 use pgrx::pg_sys::{self, Const, NodeTag, OpExpr, Query, TargetEntry, Var};

@@ -4,7 +4,8 @@
 
 use super::target::has_triggers;
 use crate::cluster::{part, snapshot};
-use crate::pg::{OpenRel, Rel, compat, partition, values};
+use crate::pg::executor::values;
+use crate::pg::{OpenRel, Rel, compat, partition};
 use pgrx::pg_sys::*;
 use std::ffi::CStr;
 

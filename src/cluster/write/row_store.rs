@@ -3,11 +3,12 @@
 use super::tree;
 use crate::cluster::codec::Decoder;
 use crate::cluster::connection::Shape;
-use crate::pg::libpq::Answer;
+use crate::pg::client::libpq::Answer;
+use crate::pg::executor::values::{attributes, fetch_columns};
+use crate::pg::ffi::unguarded;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{NodeRef, Ref, list_of};
-use crate::pg::values::{attributes, fetch_columns};
-use crate::pg::{unguarded, unwinding};
+use crate::pg::unwinding;
 use pgrx::pg_sys::{self, Const, Datum, PlanState, TupleDesc, TupleTableSlot, Tuplestorestate};
 use std::cell::RefCell;
 

@@ -135,7 +135,7 @@ fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
     let mut found = triggers(table);
     if table.is_partitioned() {
         // These write only to a shard that is co-located with the row.
-        found.retain(|trigger| trigger.tgisinternal || !crate::pg::row_trigger::is_invalidation(trigger));
+        found.retain(|trigger| trigger.tgisinternal || !crate::pg::commands::row_trigger::is_invalidation(trigger));
     }
     if table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some() {
         for member in partition::own(table) {

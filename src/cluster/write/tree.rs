@@ -1,8 +1,9 @@
 //! Inspecting, building and editing the query trees of writes.
 
+use crate::pg::executor::values::attributes;
+use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, Tagged, bool_expr, child, children, field, items, list_of};
-use crate::pg::values::attributes;
-use crate::pg::{Rel, compat, plan_tree};
+use crate::pg::{Rel, compat};
 use pgrx::pg_sys::{
     self, Alias, CmdType, Datum, FromExpr, List, NodeTag, Oid, Query, RTEKind, RangeTblEntry, TargetEntry, Var,
 };

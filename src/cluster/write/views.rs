@@ -1,8 +1,9 @@
 //! Writes through views. Fragments name the base table, so they have to spell out what the view adds.
 
 use super::tree::{self, Nil, set};
+use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
-use crate::pg::{compat, plan_tree, server};
+use crate::pg::{compat, server};
 use pgrx::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
 
 pgrx::extension_sql!(

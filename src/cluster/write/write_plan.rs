@@ -4,8 +4,8 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template::DELIMITER;
 use crate::pg::compat::{int_list, list, list_of_ints, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, list_of};
-use crate::pg::plan_tree;
 use pgrx::pg_sys::{List, Node, Query};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use crate::columnar::stripe;
 use crate::columnar::stripe::blob::BlobWriter;
 use crate::columnar::write::reservation::{self, Interval};
 use crate::encoding::{StripeMeta, StripeSummary};
+use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
 use pgrx::pg_sys;
 
 /// What a message of a worker was about.

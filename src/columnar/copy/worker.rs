@@ -7,8 +7,9 @@ use crate::columnar::write::write_buffer::writer_error;
 use crate::encoding::{Finished, Limits};
 use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
 use crate::pg::error::OrochiError;
+use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Receiver, Sender};
-use crate::pg::{OpenRel, Rel, error_fields};
+use crate::pg::{OpenRel, Rel};
 use pgrx::{pg_guard, pg_sys};
 
 /// Name under which PostgreSQL finds [`orochi_copy_worker`].

@@ -11,7 +11,7 @@ use super::stripe::{self, Described};
 use super::write::write_buffer;
 use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::snapshot::LatestMvcc;
+use crate::pg::transaction::snapshot::LatestMvcc;
 use pgrx::pg_sys;
 
 /// Opens a columnar table that the user owns.

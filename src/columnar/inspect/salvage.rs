@@ -8,7 +8,7 @@ use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::{self, Described};
 use crate::encoding::Position;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::{LatestMvcc, Snap};
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use pgrx::pg_sys;
 
 /// Hands out each row that the latest snapshot sees; what cannot be read becomes NULL, and a warning.

@@ -6,7 +6,7 @@ use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::encoding::ColumnDirectory;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::regclass::RegClass;
+use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;
 
 /// How many bytes one byte stands for; none where nothing is stored.

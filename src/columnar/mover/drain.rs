@@ -7,7 +7,7 @@ use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::blob;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use crate::settings;
 use std::time::{Duration, Instant};
 

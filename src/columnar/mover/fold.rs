@@ -10,7 +10,7 @@ use crate::encoding::DeleteBitmap;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
-use crate::pg::snapshot::LatestMvcc;
+use crate::pg::transaction::snapshot::LatestMvcc;
 
 /// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
 /// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.

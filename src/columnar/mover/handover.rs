@@ -9,7 +9,7 @@ use crate::columnar::write::write_buffer::writer_error;
 use crate::encoding::{AlignedBuf, ByteSource, DeleteBitmap, StripeMeta};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys::ItemPointerData;
 use serde::{Deserialize, Serialize};
 

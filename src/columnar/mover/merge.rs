@@ -13,7 +13,7 @@ use crate::encoding::StripeMeta;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
-use crate::pg::snapshot::LatestMvcc;
+use crate::pg::transaction::snapshot::LatestMvcc;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -11,11 +11,11 @@ use crate::columnar::store::key::{Item, RowNumber};
 use crate::columnar::store::{Store, Stored, activity, tid, tombstones};
 use crate::columnar::stripe::{self, Described, blob};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::access::free_space;
+use crate::pg::access::page::Page;
+use crate::pg::access::tuple::OVERHEAD;
 use crate::pg::error::OrochiError;
-use crate::pg::page::Page;
-use crate::pg::room;
-use crate::pg::snapshot::LatestMvcc;
-use crate::pg::tuple::OVERHEAD;
+use crate::pg::transaction::snapshot::LatestMvcc;
 use pgrx::pg_sys;
 
 /// Pages of the end that one step looks at.
@@ -165,7 +165,7 @@ fn relocate(store: &Store, now: &mut Packing, stored: Stored) -> Result<bool, Or
     let block = tid::block(&at);
     let wanted = payload.len() + OVERHEAD;
     let room = &mut now.room[usize::from(wanted < pg_sys::BLCKSZ as usize / 2)];
-    while *room < block && room::room(store.relation(), *room, wanted) < wanted {
+    while *room < block && free_space::room(store.relation(), *room, wanted) < wanted {
         pgrx::check_for_interrupts!();
         *room += 1;
     }
@@ -173,7 +173,7 @@ fn relocate(store: &Store, now: &mut Packing, stored: Stored) -> Result<bool, Or
         return Ok(false);
     }
     activity::publish_move()?;
-    room::prefer(store.relation(), *room);
+    free_space::prefer(store.relation(), *room);
     let cid = command();
     store.insert(key, &payload, cid, 0);
     remove(store, at, cid)?;

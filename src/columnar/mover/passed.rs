@@ -6,11 +6,11 @@ use crate::columnar::store::bulk_tombstone::SpanRows;
 use crate::columnar::store::key::{Item, RowNumber, Span};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::stripe::{self, Described};
+use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
-use crate::pg::horizon::Horizon;
 use crate::pg::server::process::breathe_at;
-use crate::pg::snapshot::{LatestMvcc, Snap};
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use hashbrown::HashMap;
 use pgrx::pg_sys::{self, ItemPointerData};
 

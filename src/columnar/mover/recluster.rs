@@ -19,9 +19,9 @@ use crate::encoding::{EncodingError, Limits, Position};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::LatestMvcc;
+use crate::pg::executor::values;
 use crate::pg::sort::{RowSorter, SortKey, maintenance_memory};
-use crate::pg::values;
+use crate::pg::transaction::snapshot::LatestMvcc;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 

@@ -1,7 +1,8 @@
 //! Building the storage relation's index anew once the rows for which it grew have left: VACUUM empties its pages, but never gives them back.
 
 use crate::monitor::counters::{self, Counter};
-use crate::pg::{OpenRel, Rel, reindex};
+use crate::pg::commands::reindex;
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 
 /// Entries that a page has in a new index: 20 bytes each, nine tenths full.

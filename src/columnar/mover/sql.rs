@@ -4,8 +4,8 @@ use super::{Effort, begin, compactor, step};
 use crate::columnar::am;
 use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
-use crate::pg::regclass::RegClass;
 use crate::pg::server::shmem;
+use crate::pg::types::regclass::RegClass;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 

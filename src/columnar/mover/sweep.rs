@@ -5,9 +5,9 @@ use super::rewrite::{command, fresh_snapshot};
 use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
 use crate::columnar::store::{Store, activity, metapage};
 use crate::columnar::stripe;
+use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 
 /// Lock tuples removed in one transaction at most.

@@ -8,7 +8,7 @@ use crate::columnar::store::{Store, row, slot, tid};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::encoding::Position;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 use std::rc::Rc;
 
@@ -46,7 +46,7 @@ impl BlockRows {
             let mut items = store.scan(range, metadata);
             while let Some(stored) = items.next_visible() {
                 let meta = stripe::parse_meta(store, &stored)?;
-                let xmin = crate::pg::heap::raw_xmin(stored.pinned.header());
+                let xmin = crate::pg::access::heap::raw_xmin(stored.pinned.header());
                 if !meta.open && meta.last_row >= first.0 {
                     found.push(stripe::Described { meta, xmin, tid: stored.pinned.tid() });
                 }

@@ -8,7 +8,7 @@ use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::encoding::{MAX_VECTOR_ROWS, checksum};
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 use std::collections::BTreeMap;
 

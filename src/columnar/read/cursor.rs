@@ -14,7 +14,7 @@ use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
 use crate::encoding::{Position, RowBlock, Selection};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::{DirtySnapshot, Kind, Snap};
+use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

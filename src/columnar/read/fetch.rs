@@ -6,10 +6,11 @@ use super::snapshot_stripes::SnapshotStripes;
 use super::{by_number, cursor, last_found, lookup, superseded};
 use crate::columnar::store::{Store, slot, tid};
 use crate::columnar::write::write_buffer;
-use crate::pg::horizon::Horizon;
+use crate::pg::Rel;
+use crate::pg::access::heap;
 use crate::pg::memory::ContextOwned;
-use crate::pg::snapshot::{Kind, Snap};
-use crate::pg::{Rel, heap};
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::{Kind, Snap};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

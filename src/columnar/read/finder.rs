@@ -5,7 +5,7 @@ use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::encoding::Position;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 

@@ -8,7 +8,7 @@ use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::OpenStripe;
 use crate::encoding::Position;
 use crate::pg::Rel;
-use crate::pg::relation::FileId;
+use crate::pg::access::relation::FileId;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 

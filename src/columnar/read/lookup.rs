@@ -7,10 +7,10 @@ use crate::columnar::store::{Store, Stored, activity, metapage, row, tombstones}
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::columnar::write::write_buffer;
 use crate::encoding::{Position, StripeMeta};
+use crate::pg::access::relation::NumberingLock;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::horizon::{Horizon, newer};
-use crate::pg::relation::NumberingLock;
-use crate::pg::snapshot::{DirtySnapshot, Kind, Snap};
+use crate::pg::transaction::horizon::{Horizon, newer};
+use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
 use pgrx::pg_sys;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -307,7 +307,7 @@ pub fn dead_to_all(
                 if stored.pinned.vacuum_state(horizon) != HEAPTUPLE_DEAD {
                     return None;
                 }
-                removed_by = newer(removed_by, crate::pg::heap::update_xid(stored.pinned.header()));
+                removed_by = newer(removed_by, crate::pg::access::heap::update_xid(stored.pinned.header()));
                 never_moved |= stored.pinned.never_moved();
             }
             _ if tombstones::is_on(store, &stored, row) => {

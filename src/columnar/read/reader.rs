@@ -9,7 +9,7 @@ use crate::columnar::store::slot::{self, System};
 use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
 use crate::encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use access::{Access, spare};
 use held::Held;
 use pgrx::pg_sys;

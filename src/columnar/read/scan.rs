@@ -10,11 +10,12 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, slot, tid};
 use crate::columnar::stripe::{far, known_tombstones};
 use crate::columnar::write::write_buffer;
+use crate::pg::Rel;
+use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::horizon::Horizon;
 use crate::pg::memory::ContextOwned;
-use crate::pg::snapshot::{Kind, Snap};
-use crate::pg::{Rel, heap};
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::{Kind, Snap};
 use pgrx::pg_sys;
 use std::sync::atomic::{AtomicU64, Ordering};
 

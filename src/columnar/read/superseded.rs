@@ -4,10 +4,11 @@
 
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::{Probe, Store, Stored};
-use crate::pg::horizon::Horizon;
-use crate::pg::relation::FileId;
-use crate::pg::snapshot::{Kind, Snap};
-use crate::pg::{Rel, heap};
+use crate::pg::Rel;
+use crate::pg::access::heap;
+use crate::pg::access::relation::FileId;
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::{Kind, Snap};
 use pgrx::pg_sys;
 use std::cell::RefCell;
 

@@ -1,7 +1,7 @@
 //! Row numbers and the keys under which a table's storage relation keeps its tuples (docs/internals/storage.md).
 
-use crate::pg::keyscan::SIGNED;
-pub use crate::pg::keyscan::{Key, KeyRange};
+use crate::pg::access::keyscan::SIGNED;
+pub use crate::pg::access::keyscan::{Key, KeyRange};
 
 /// Row numbers in one virtual block: the largest offset that core's bitmap code accepts.
 pub const ROWS_PER_BLOCK: u64 = 291;

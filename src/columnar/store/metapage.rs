@@ -4,10 +4,11 @@
 //! Numbers are never handed out twice, whatever becomes of the transaction that took them.
 
 use super::key::MAX_BLOCKS;
+use crate::pg::access::page::Page;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::page::Page;
 use crate::pg::server::{self, shmem::Area};
-use crate::pg::{OpenRel, Rel, recent_pages};
+use crate::pg::storage::recent_pages;
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -3,7 +3,7 @@
 use super::key::{ROWS_PER_BLOCK, RowNumber, block_start};
 use super::metapage;
 use crate::pg::Rel;
-use crate::pg::relation::FileId;
+use crate::pg::access::relation::FileId;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 

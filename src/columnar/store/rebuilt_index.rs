@@ -5,10 +5,10 @@
 
 use super::key::{Item, KeyRange};
 use super::{Store, tid};
+use crate::pg::access::page::Page;
+use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::page::Page;
-use crate::pg::relation::FileId;
-use crate::pg::snapshot::{Snap, SnapIdentity};
+use crate::pg::transaction::snapshot::{Snap, SnapIdentity};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 

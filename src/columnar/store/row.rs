@@ -3,11 +3,11 @@
 use super::key::{Item, KeyRange, MAX_PARTS, RowNumber};
 use super::tombstones::TombstoneSet;
 use super::{Store, slot};
+use crate::pg::access::heap;
+use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
-use crate::pg::snapshot::Snap;
-use crate::pg::tuple::View;
-use crate::pg::values::{complete, tuple_from_image};
+use crate::pg::executor::values::{complete, tuple_from_image};
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 
 /// Longest part of a row image.

@@ -1,8 +1,8 @@
 //! Values of rows of the row store, taken out of their images where these lie. An image is a heap tuple from `t_infomask2` on.
 
 use crate::encoding::{Physical, next_value};
-use crate::pg::tuple::IMAGE_SKIP;
-use crate::pg::values;
+use crate::pg::access::tuple::IMAGE_SKIP;
+use crate::pg::executor::values;
 use pgrx::pg_sys;
 use std::ops::Range;
 

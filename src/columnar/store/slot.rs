@@ -1,9 +1,9 @@
 //! Tuple slots of columnar tables: heap-tuple slots that also serve system columns of stripe rows.
 
 use super::Store;
+use crate::pg::executor::owned_values::OwnedValues;
+use crate::pg::executor::values;
 use crate::pg::memory::ContextOwned;
-use crate::pg::owned_values::OwnedValues;
-use crate::pg::values;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 use std::cell::Cell;

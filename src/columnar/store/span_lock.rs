@@ -2,9 +2,10 @@
 
 use super::Store;
 use super::key::{RowNumber, Span};
+use crate::pg::Rel;
+use crate::pg::access::heap;
 use crate::pg::server::lwlock::{LwLock, LwLockGuard};
 use crate::pg::server::shmem::Area;
-use crate::pg::{Rel, heap};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Spans that follow each other have counts of their own, so many of them.

@@ -1,7 +1,7 @@
 //! Row numbers as TIDs.
 
 use super::key::RowNumber;
-pub use crate::pg::page::block;
+pub use crate::pg::access::page::block;
 use pgrx::pg_sys;
 
 /// The TID of a row number.

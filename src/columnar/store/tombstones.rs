@@ -5,10 +5,10 @@ use super::key::{Item, KeyRange, RowNumber, Span};
 use super::relation::Seen;
 use super::{Store, Stored};
 use crate::encoding::{Selection, StripeMeta};
+use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
-use crate::pg::horizon::Horizon;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::snapshot::Snap;
 use std::ops::RangeInclusive;
 
 /// Of 64 rows that follow each other: the first's number by 64, and a bit for each.

@@ -5,11 +5,11 @@ use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, metapage};
 use crate::encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
 use crate::objects::fault::Fault;
+use crate::pg::access::heap;
+use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
-use crate::pg::heap;
 use crate::pg::server::process::breathe;
-use crate::pg::snapshot::Snap;
-use crate::pg::tuple::MAX_PAYLOAD;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 
 /// Bytes of one piece.

@@ -21,11 +21,11 @@ use crate::encoding::{
     Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
 };
 use crate::monitor::counters::{self, Counter};
+use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::recent_pages;
-use crate::pg::relation::FileId;
 use crate::pg::server::process::breathe_at;
-use crate::pg::snapshot::{Kind, LatestMvcc, Snap};
+use crate::pg::storage::recent_pages;
+use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
 use far::usage::Usage;
@@ -102,7 +102,7 @@ pub struct Described {
 fn describe(store: &Store, stored: &Stored) -> Result<Described, OrochiError> {
     Ok(Described {
         meta: parse_meta(store, stored)?,
-        xmin: crate::pg::heap::raw_xmin(stored.pinned.header()),
+        xmin: crate::pg::access::heap::raw_xmin(stored.pinned.header()),
         tid: stored.pinned.tid(),
     })
 }

@@ -3,7 +3,7 @@
 use super::{OpenStripe, far};
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
-use crate::pg::read_ahead as blocks;
+use crate::pg::storage::read_ahead as blocks;
 
 /// Vectors that are asked for at first, for a scan may stop soon.
 const FIRST_WINDOW: usize = 4;

@@ -4,7 +4,7 @@
 use super::cache::Located;
 use super::{Described, OpenStripe};
 use crate::encoding::DeleteBitmap;
-use crate::pg::relation::FileId;
+use crate::pg::access::relation::FileId;
 use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::VecDeque;

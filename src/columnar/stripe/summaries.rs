@@ -5,8 +5,8 @@
 
 use super::Described;
 use super::cache::{self, Entry, Part};
-use crate::pg::relation::FileId;
-use crate::pg::statistic::{Subject, Summary};
+use crate::pg::access::relation::FileId;
+use crate::pg::catalog::statistic::{Subject, Summary};
 use lru::LruCache;
 use pgrx::pg_sys::Oid;
 use std::cell::RefCell;

@@ -1,8 +1,9 @@
 //! What a table asks of its stripes.
 
 use crate::encoding::Compression;
+use crate::pg::Rel;
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{Rel, label};
 use crate::settings;
 use std::fmt;
 

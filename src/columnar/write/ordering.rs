@@ -6,9 +6,11 @@
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::PROVIDER;
 use crate::encoding::has_equality_hash;
+use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::values;
 use crate::pg::sort::SortKey;
-use crate::pg::{OpenRel, Rel, compat, label, values};
+use crate::pg::{OpenRel, Rel, compat};
 use pgrx::pg_sys;
 use std::ffi::CStr;
 use std::fmt;

@@ -4,7 +4,7 @@ use crate::columnar::store::key::{ROWS_PER_BLOCK, block_start};
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe;
 use crate::encoding::StripeMeta;
-use crate::pg::relation::NumberingLock;
+use crate::pg::access::relation::NumberingLock;
 use pgrx::pg_sys;
 
 /// Virtual blocks that have numbers for as many rows.

@@ -2,8 +2,8 @@
 
 use super::write_buffer::FIRST_STRIPES;
 use crate::columnar::store::activity;
-use crate::pg::infallible;
-use crate::pg::relation::FileId;
+use crate::pg::access::relation::FileId;
+use crate::pg::ffi::infallible;
 use crate::pg::{OpenRel, Rel};
 use crate::settings;
 use hashbrown::HashMap;

@@ -1,7 +1,7 @@
 //! The values of a slot on their way into a stripe.
 
 use crate::encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
-use crate::pg::values;
+use crate::pg::executor::values;
 use pgrx::pg_sys;
 
 /// Values and NULL flags of a row, dropped columns included.

@@ -6,9 +6,9 @@ use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
 use crate::encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
 use crate::pg::Rel;
-use crate::pg::memory_sort::MemorySorter;
-use crate::pg::ranks::OutOfMemory;
 use crate::pg::server::process::{breathe, breathe_at};
+use crate::pg::sort::memory_sort::MemorySorter;
+use crate::pg::sort::ranks::OutOfMemory;
 use pgrx::pg_sys;
 
 /// Collects rows of a table into a stripe.

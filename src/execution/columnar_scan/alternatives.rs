@@ -5,7 +5,7 @@
 //! the rows of the table that the other conditions leave.
 
 use crate::pg::compat::{list, pointers};
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::*;
 
 /// Has the conditions of a relation hash their subqueries where that costs less.

@@ -14,7 +14,7 @@ use crate::execution::custom_node;
 use crate::execution::expression::{Compiler, Gatherer, Input, Program, Root, is_native_comparison, kind_of, plain};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use nearest::{DistanceCall, Pruner, SharedSearch};
 use pgrx::pg_sys::{self, CustomScanState, TableScanDesc, TupleDesc};
 use std::rc::Rc;

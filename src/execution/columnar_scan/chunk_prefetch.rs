@@ -9,7 +9,7 @@ use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys::{AppendRelInfo, AppendState, CustomScanState, InvalidOid, NodeTag, PlanState, Scan};
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -7,7 +7,7 @@ use crate::columnar::stripe::{self, OpenStripe, summaries};
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys::*;
 use std::result::Result;
 

@@ -4,7 +4,7 @@ use super::{chunk_prefetch, explain::show_s3_usage};
 use crate::columnar::store::slot;
 use crate::columnar::stripe::far::usage;
 use crate::columnar::{am, unique_keys};
-use crate::pg::named_columns::mark_columns;
+use crate::pg::node::named_columns::mark_columns;
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys::*;
 use std::rc::Rc;

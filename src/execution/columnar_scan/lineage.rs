@@ -8,7 +8,7 @@ use crate::encoding::{Order, Test};
 use crate::execution::appended;
 use crate::execution::batch_node::{Keys, kind_of_node};
 use crate::pg::compat::pointers;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
 
 /// Calls `found` with each scan that a column of a node's output comes from as it is, and what the column is there: through joins and Appends, as long as nothing else comes

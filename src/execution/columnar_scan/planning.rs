@@ -9,7 +9,7 @@ use crate::execution::custom_node::Methods;
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
-use crate::pg::named_columns::wanted_columns;
+use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::server::shmem;
 use crate::settings;
 use pgrx::pg_guard;

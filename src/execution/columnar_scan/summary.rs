@@ -4,7 +4,7 @@ use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, known_tombstones};
 use crate::encoding::{Order, Zone};
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 
 /// What stripes hold by their metadata alone; the scan leaves these out.
 pub struct Summary {

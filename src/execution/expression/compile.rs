@@ -9,7 +9,7 @@ use super::{Node, Op, Program, Root, kind_of};
 use crate::execution::batch::{Comparison, Kind};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Adds expressions to a program.

@@ -5,7 +5,7 @@ use crate::columnar::stripe::columns;
 use crate::encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use crate::execution::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::rc::Rc;
 

@@ -5,7 +5,7 @@ use super::row_by_row::RowByRow;
 use crate::encoding::{Physical, Selection};
 use crate::execution::batch::{Column, Values, content};
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use pgrx::pg_sys::{self, Oid};
 use std::collections::HashSet;
 

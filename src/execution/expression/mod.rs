@@ -24,7 +24,7 @@ mod substring;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind};
 use crate::pg::error::OrochiError;
-use crate::pg::stack;
+use crate::pg::memory::stack;
 pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};

@@ -9,7 +9,7 @@ use crate::execution::batch::{
     compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words, double, double_word,
     equal_bytes, float_arithmetic, float4, integer_arithmetic, unpadded,
 };
-use crate::pg::collation::{equal_by_bytes, sorted_by_bytes};
+use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
 

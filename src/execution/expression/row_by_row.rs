@@ -5,7 +5,7 @@ use super::datums::{Datums, Gatherer};
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind};
 use crate::pg::error::OrochiError;
-use crate::pg::unguarded;
+use crate::pg::ffi::unguarded;
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, Datum, ExprContext, ExprState, TupleTableSlot};
 

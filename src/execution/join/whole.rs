@@ -8,7 +8,7 @@ use super::table::CommonTable;
 use super::{Marks, Stored, Table};
 use crate::execution::aggregate::{Equality, OutOfMemory, Reader};
 use crate::execution::batch::Kind;
-use crate::pg::block::Block;
+use crate::pg::parallel::block::Block;
 
 /// Why the shares could not be put together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,12 +1,12 @@
 //! The parts of approximate aggregates that need PostgreSQL: hashing the argument, and returning the result.
 
 use crate::approx::call::{Output, SketchCall, SketchKind};
+use crate::approx::hashing::{self, Hasher, Method, scalars};
 use crate::encoding::Selection;
 use crate::execution::aggregate::Sketch;
 use crate::execution::batch::{Column, Values};
 use crate::execution::expression::Datums;
 use crate::pg::error::OrRaise;
-use crate::pg::hashed::{self, Hasher, Method, scalars};
 use crate::pg::node::{Ref, items};
 use pgrx::IntoDatum;
 use pgrx::pg_sys::{Aggref, Datum};
@@ -42,7 +42,7 @@ impl Approximate {
             (Method::Float8, Values::Words(words)) => scalars::hash_floats(words, &mut hashes),
             (Method::Bytes, Values::Bytes(bytes)) => {
                 let contents = bytes.contents();
-                let hash = |entry| hashed::bytes(contents.get(entry)).0 as i64;
+                let hash = |entry| hashing::bytes(contents.get(entry)).0 as i64;
                 // A small dictionary's entries are hashed once.
                 let mut cached = vec![None; if bytes.starts.len() < len { bytes.starts.len() } else { 0 }];
                 for row in rows.iter() {

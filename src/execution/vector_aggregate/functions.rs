@@ -6,7 +6,7 @@ use crate::encoding;
 use crate::execution::aggregate::{Equality, Function, Order};
 use crate::execution::batch::Kind;
 use crate::execution::expression::kind_of;
-use crate::pg::collation::{equal_by_bytes, sorted_by_bytes};
+use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
 use crate::pg::node::Ref;
 use pgrx::pg_sys::{self, Aggref, Oid};

@@ -11,7 +11,7 @@ use crate::execution::columnar_scan::summary::{Known, Summary};
 use crate::execution::columnar_scan::zone_filter::SharedFilter;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys::{self, CustomScanState, PlanState, Var};
 
 /// What was asked of the stripes: for each aggregate the column, if it has one.

@@ -161,7 +161,7 @@ unsafe fn find_group(node: *mut CustomScanState, state: &mut State) -> Result<bo
 #[pg_guard]
 unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
     // SAFETY: called by ExecScan with the node that `execute` passed.
-    crate::pg::error_fields::keep(|| unsafe {
+    crate::pg::error::error_fields::keep(|| unsafe {
         let node = scan.cast::<CustomScanState>();
         let slot = (*scan).ss_ScanTupleSlot;
         let state = state(node);

@@ -1,7 +1,7 @@
 //! What aggregation asks PostgreSQL for.
 
 use crate::execution::aggregate;
-use crate::pg::values::pointed_bytes;
+use crate::pg::executor::values::pointed_bytes;
 use pgrx::pg_sys::{self, Datum, FmgrInfo, Oid};
 use std::cmp::Ordering;
 

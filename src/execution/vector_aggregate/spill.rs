@@ -11,8 +11,8 @@ use crate::execution::records::{self, Records};
 use crate::execution::spread::{self, BITS, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::temp_file::TempFile;
-use crate::pg::values::{fetch_columns, pointed_bytes};
+use crate::pg::executor::values::{fetch_columns, pointed_bytes};
+use crate::pg::storage::temp_file::TempFile;
 use pgrx::pg_sys::{self, Datum};
 
 /// So often groups are spread: beyond that memory has to do.

@@ -13,7 +13,7 @@ use crate::execution::join::{Marks, Table};
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::named_columns::wanted_columns;
+use crate::pg::node::named_columns::wanted_columns;
 use pgrx::pg_sys::{self, *};
 use std::rc::Rc;
 use std::result::Result;

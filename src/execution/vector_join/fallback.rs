@@ -2,9 +2,9 @@
 
 use super::planning::alike;
 use crate::execution::explain_fallback::DEARER;
-use crate::pg::collation::equal_by_bytes;
+use crate::pg::catalog::collation::equal_by_bytes;
+use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::pointers;
-use crate::pg::equality::is_default_equality;
 use pgrx::pg_sys::*;
 
 /// Why it is there; `None` if it does something else.

@@ -96,7 +96,7 @@ unsafe fn next_batch(
 #[pg_guard]
 unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
     // SAFETY: called by ExecScan with the node that `execute` passed.
-    crate::pg::error_fields::keep(|| unsafe {
+    crate::pg::error::error_fields::keep(|| unsafe {
         let node = scan.cast::<CustomScanState>();
         let slot = (*scan).ss_ScanTupleSlot;
         state(node).next_row(slot, contexts(node)).or_raise();

@@ -11,7 +11,7 @@ use crate::execution::shared_state::SharedState;
 use crate::execution::spread::{BITS, FILES, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::temp_file::TempFile;
+use crate::pg::storage::temp_file::TempFile;
 use pgrx::pg_sys;
 use std::rc::Rc;
 

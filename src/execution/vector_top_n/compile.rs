@@ -14,7 +14,7 @@ use crate::execution::expression::kind_of;
 use crate::execution::order::{SortKey, Way};
 use crate::execution::vector_aggregate::{Server, equality_of};
 use crate::pg;
-use crate::pg::collation::sorted_by_bytes;
+use crate::pg::catalog::collation::sorted_by_bytes;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys::{self, *};

@@ -7,7 +7,7 @@ use crate::execution::batch::Column;
 use crate::execution::expression::Gatherer;
 use crate::execution::order::{Key, KeyColumn, SortKey};
 use crate::pg::error::OrochiError;
-use crate::pg::values::fetch_columns;
+use crate::pg::executor::values::fetch_columns;
 use pgrx::pg_sys::{self, MinimalTuple, TupleTableSlot};
 
 /// Rows in their order.

@@ -41,7 +41,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
 #[pg_guard]
 unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
     // SAFETY: called by ExecScan with the node that `execute` passed.
-    crate::pg::error_fields::keep(|| unsafe {
+    crate::pg::error::error_fields::keep(|| unsafe {
         let slot = (*scan).ss_ScanTupleSlot;
         let state = state(scan.cast());
         let estate = (*scan).ps.state;

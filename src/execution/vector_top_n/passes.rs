@@ -12,7 +12,7 @@ use crate::execution::columnar_scan::zone_filter::all_can_pass;
 use crate::execution::order::{SortKey, Way, ranges};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys::{CustomScanState, PlanState};
 
 /// Fewer vectors are read in one go.

@@ -4,10 +4,10 @@ use super::marker::{BucketCall, unaliased};
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::Frame;
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{NodeRef, Ref, child, children};
-use crate::pg::stack;
 use pgrx::pg_sys::{FromExpr, FunctionCallInfo, JoinExpr, JoinType, MinMaxOp, Query};
 use pgrx::prelude::*;
 

@@ -3,8 +3,9 @@
 
 use super::marker;
 use crate::pg::error::OrochiError;
+use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, field, list_of};
-use crate::pg::{server, stack};
+use crate::pg::server;
 use pgrx::datum::Internal;
 use pgrx::pg_sys::{FuncExpr, NodeTag, Oid, Query, SysCacheIdentifier};
 use pgrx::prelude::*;

@@ -4,7 +4,7 @@ use super::bounds::time_argument;
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::Frame;
+use crate::pg::fmgr::frame::Frame;
 use crate::pg::{catalog, compat};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::{Datum, FunctionCallInfo, Oid};

@@ -1,6 +1,6 @@
 //! Recognizes calls of the marker functions.
 
-use crate::pg::frame::Frame;
+use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::build::{self, orochi_function_name};
 use crate::pg::node::{NodeRef, Ref, items};
 use pgrx::datum::Internal;

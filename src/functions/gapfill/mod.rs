@@ -19,10 +19,11 @@ mod series;
 
 pub use inlining::prevents_inlining;
 
+use crate::pg::catalog;
 use crate::pg::compat::{group_expressions, walk_unguarded};
 use crate::pg::error::OrRaise;
+use crate::pg::memory::{reserve, stack};
 use crate::pg::node::{NodeRef, Ref};
-use crate::pg::{catalog, reserve, stack};
 use marker::Marker;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{FuncExpr, List, Node, NodeTag, Query, RTEKind, RangeTblEntry, TargetEntry};

@@ -4,7 +4,7 @@ use super::aggregate::Aggregate;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::Given;
+use crate::pg::fmgr::frame::Given;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{self, NodeRef, Ref, field, items};
 use crate::pg::{OpenRel, compat};

@@ -34,7 +34,8 @@ pub(super) use aggregate::storage_or_self;
 
 use crate::partitioning::convert::done;
 use crate::pg::error::OrochiError;
-use crate::pg::{select, server};
+use crate::pg::executor::select;
+use crate::pg::server;
 use pgrx::datum::DatumWithOid;
 use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 

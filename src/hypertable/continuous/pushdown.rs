@@ -6,7 +6,7 @@
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog;
-use crate::pg::frame::{Frame, Given};
+use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::node::{self, NodeRef, Planner, Ref, child, children, field, items};
 use pgrx::pg_extern;
 use pgrx::pg_sys::{self, AttrNumber, FuncExpr, Oid};

@@ -16,7 +16,7 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::regclass::RegClass;
+use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::quote_literal;

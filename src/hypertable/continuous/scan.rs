@@ -6,11 +6,12 @@ use super::ranges::Ranges;
 use super::{compute, state};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::frame::Frame;
+use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::Ref;
 use crate::pg::statement::SetTuplestoreDestReceiverParams;
-use crate::pg::{OpenRel, catalog, error_fields};
+use crate::pg::{OpenRel, catalog};
 use pgrx::{FromDatum, PgSqlErrorCode, pg_extern, pg_sys};
 
 /// More stale ranges than this are merged, since each is planned separately.

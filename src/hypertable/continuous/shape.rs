@@ -6,10 +6,11 @@ use super::unsupported;
 use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
+use crate::pg::OpenRel;
 use crate::pg::catalog::{self, Function};
 use crate::pg::error::OrochiError;
+use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
-use crate::pg::{OpenRel, stack};
 use pgrx::pg_sys::{self, AttrNumber, Oid, Query, Var};
 use std::rc::Rc;
 

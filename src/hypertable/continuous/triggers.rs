@@ -5,8 +5,8 @@ use super::{distribute, run};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::here;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::error::OrochiError;
-use crate::pg::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::{OpenRel, catalog, partition, server};
 use pgrx::PgSqlErrorCode;
 use pgrx::pg_sys::{self, Oid};
@@ -121,7 +121,7 @@ pub fn enable(table: Oid) {
         for trigger in of(member).into_iter().filter(|trigger| !trigger.always_fires) {
             let statement =
                 format!("ALTER TABLE {} ENABLE ALWAYS TRIGGER {}", sql_name(member), quote_identifier(trigger.name));
-            server::with_system_names(|| here(|| crate::pg::ddl::execute(&statement)));
+            server::with_system_names(|| here(|| crate::pg::partition::ddl::execute(&statement)));
         }
     }
 }

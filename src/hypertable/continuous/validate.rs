@@ -4,10 +4,11 @@ use super::aggregate::Aggregate;
 use super::buckets::Buckets;
 use super::shape::{Shape, invalid, members};
 use crate::cluster::definition::Distribution;
+use crate::pg::catalog::label;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, items};
-use crate::pg::{label, partition, server};
+use crate::pg::{partition, server};
 use pgrx::pg_sys::{self, JoinType, Oid, Query, RTEKind};
 
 const MAX_STACK_HEIGHT: usize = 16;

@@ -9,9 +9,10 @@ use super::{retention, run, table_ddl};
 use crate::cluster::tables::{is_here, others};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::{catalog, error_fields, server};
+use crate::pg::{catalog, server};
 use pgrx::pg_guard;
 use pgrx::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
 use pgrx::pg_sys::{self, AlterTableType, NodeTag, Oid, PlannedStmt, RangeVar};
@@ -249,7 +250,7 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
     Some(())
 }
 
-crate::pg::externs::guarded! {
+crate::pg::ffi::externs::guarded! {
     /// Whether the relation that a statement is to create exists (commands/createas.h).
     fn CreateTableAsRelExists(statement: *mut pg_sys::CreateTableAsStmt) -> bool;
 }

@@ -6,8 +6,10 @@
 use crate::cluster::map;
 use crate::cluster::tables::error_names;
 use crate::hypertable::definition::PROVIDER;
+use crate::pg::catalog::label;
+use crate::pg::compat;
+use crate::pg::error::reraise;
 use crate::pg::partition::topmost;
-use crate::pg::{compat, label, reraise};
 use pgrx::pg_guard;
 use pgrx::pg_sys::errcodes::PgSqlErrorCode;
 use pgrx::pg_sys::*;

@@ -1,9 +1,9 @@
 //! Catalog lookups about relations that need not be locked, and may have been dropped.
 
 use super::Object;
+use crate::pg::access::row_scan::catalog_rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref};
-use crate::pg::row_scan::catalog_rows;
 use crate::pg::{qualified_name, server};
 use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
 use std::ffi::CStr;

@@ -16,7 +16,7 @@ pub use dead_rows::dead_rows;
 pub use nodes::*;
 pub use queries::*;
 
-use super::relation::FileId;
+use super::access::relation::FileId;
 use pgrx::pg_sys;
 
 #[cfg(any(feature = "pg15", feature = "pg16"))]
@@ -392,7 +392,7 @@ pub type Locator = pg_sys::RelFileNode;
 #[cfg(not(feature = "pg15"))]
 pub type Locator = pg_sys::RelFileLocator;
 
-super::externs::guarded! {
+super::ffi::externs::guarded! {
     /// Logs the creation of a fork (catalog/storage_xlog.h).
     fn log_smgrcreate(locator: *const Locator, fork: pg_sys::ForkNumber::Type);
 }

@@ -1,6 +1,6 @@
 //! PostgreSQL 18.
 
-use crate::pg::attach::ForeignKey;
+use crate::pg::partition::attach::ForeignKey;
 use pgrx::pg_sys;
 use std::ffi::{c_char, c_int};
 
@@ -57,7 +57,7 @@ struct LocaleFront {
     collate_is_c: bool,
 }
 
-crate::pg::externs::guarded! {
+crate::pg::ffi::externs::guarded! {
     /// Stores a table anew, and closes it (commands/cluster.h).
     fn cluster_rel(table: pg_sys::Relation, index: pg_sys::Oid, options: *const u32);
     /// Makes an entry of pg_constraint (catalog/pg_constraint.h).

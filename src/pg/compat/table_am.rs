@@ -134,7 +134,7 @@ unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(desc: TableScanDesc
 }
 
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-crate::pg::externs::guarded! {
+crate::pg::ffi::externs::guarded! {
     /// The next block that a stream would read (storage/read_stream.h).
     fn read_stream_next_block(stream: *mut ReadStream, strategy: *mut BufferAccessStrategy) -> BlockNumber;
 }

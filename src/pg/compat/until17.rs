@@ -1,6 +1,6 @@
 //! PostgreSQL 15 to 17.
 
-use crate::pg::attach::ForeignKey;
+use crate::pg::partition::attach::ForeignKey;
 use pgrx::pg_sys;
 use std::ffi::{c_char, c_int};
 
@@ -48,7 +48,7 @@ pub unsafe fn stop_bitmap_prefetch(scan: *mut pg_sys::BitmapHeapScanState) {
     unsafe { (*scan).prefetch_maximum = 0 };
 }
 
-crate::pg::externs::guarded! {
+crate::pg::ffi::externs::guarded! {
     /// Stores a table anew (commands/cluster.h).
     fn cluster_rel(table: pg_sys::Oid, index: pg_sys::Oid, options: *const u32);
     /// Makes an entry of pg_constraint (catalog/pg_constraint.h).

@@ -3,7 +3,8 @@
 use super::place::Place;
 use super::safety::column_name;
 use super::target::RowTarget;
-use crate::pg::{Rel, values};
+use crate::pg::Rel;
+use crate::pg::executor::values;
 use pgrx::PgSqlErrorCode::ERRCODE_BAD_COPY_FILE_FORMAT;
 use pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use pgrx::{PgLogLevel, pg_sys};

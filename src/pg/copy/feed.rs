@@ -1,7 +1,7 @@
 //! Rows in memory as the input of a COPY.
 
 use super::{CopyInput, Load, Router, Statement};
-use crate::pg::row_feed::{Blame, Cell, RowBuffer};
+use crate::pg::executor::row_feed::{Blame, Cell, RowBuffer};
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys;
 use std::ops::Range;

@@ -7,8 +7,8 @@ use super::target::RowTarget;
 use crate::pg::Rel;
 use crate::pg::compat::copy::CopyState;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::row_feed::Blame;
 use crate::pg::memory::new_context;
-use crate::pg::row_feed::Blame;
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
 

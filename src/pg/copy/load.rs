@@ -3,9 +3,9 @@
 use super::input::CopyInput;
 use super::statement::ParseState;
 use crate::pg::compat::copy as compat;
-use crate::pg::externs::guarded;
+use crate::pg::executor::row_queue::RowQueue;
+use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::Routing;
-use crate::pg::row_queue::RowQueue;
 use crate::pg::{Rel, unwinding};
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary as ffi;
 use pgrx::pg_sys::{self, CmdType, EState, ModifyTableState, ResultRelInfo, TupleTableSlot};

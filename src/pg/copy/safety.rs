@@ -1,6 +1,8 @@
 //! Whether parallel workers may make rows of a table out of texts.
 
-use crate::pg::{OpenRel, Rel, stack, values};
+use crate::pg::executor::values;
+use crate::pg::memory::stack;
+use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
 use std::ffi::CStr;
 

@@ -4,8 +4,9 @@
 //! the table fetch instead.
 
 use super::scan_node::{Expression, ScanNode, is_repeatable};
+use crate::pg::Rel;
+use crate::pg::executor::values;
 use crate::pg::node::{NodeRef, children};
-use crate::pg::{Rel, values};
 use pgrx::pg_sys::{self, Datum};
 
 /// Space for a variable-length value with its 4-byte header; enough for a UUID as text.

@@ -60,7 +60,7 @@ pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
 /// # Safety
 /// Both arguments must be null or initialised nodes of one query.
 unsafe fn register(node: *mut PlanState, limit: *mut LimitState) {
-    crate::pg::stack::check_depth();
+    crate::pg::memory::stack::check_depth();
     // SAFETY: the tag gives the node's type, and its arrays of children have the stated lengths.
     unsafe {
         let Some(state) = node.as_ref() else { return };

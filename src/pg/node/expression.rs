@@ -79,7 +79,7 @@ impl NodeRef {
 
     /// The operands of nested ANDs, or else the condition itself.
     pub fn conjuncts(self) -> Vec<Self> {
-        crate::pg::stack::check_depth();
+        crate::pg::memory::stack::check_depth();
         let operands = match self.cast::<BoolExpr>() {
             Some(all) if all.boolop == pg_sys::BoolExprType::AND_EXPR => children!(all.args),
             _ if self.tag() == NodeTag::T_List => self.list_members(),

@@ -1,7 +1,7 @@
 //! Passwords, message authentication codes and parameter reports.
 
 use crate::pg::error::OrochiError;
-use crate::pg::externs::guarded;
+use crate::pg::ffi::externs::guarded;
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
 

@@ -95,7 +95,7 @@ pub fn is_other_than(wanted: &str) -> bool {
     // Hooks that have no guard ask, too. The row is in the cache since the process has connected.
     // SAFETY: within a transaction; the name is null or terminated.
     let look_up = || unsafe {
-        let name = crate::pg::unguarded::get_database_name(current());
+        let name = crate::pg::ffi::unguarded::get_database_name(current());
         (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
     };
     OWN.with(|own| {

@@ -1,6 +1,6 @@
 //! The roles of a session, and adopting those of another one as a parallel worker does.
 
-use crate::pg::session_settings;
+use super::session_settings;
 use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
 

@@ -1,7 +1,7 @@
 //! Lightweight locks in named tranches.
 
 use super::shmem::SharedPart;
-use crate::pg::infallible;
+use crate::pg::ffi::infallible;
 use pgrx::pg_sys::{self, LWLockMode};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicPtr, Ordering};

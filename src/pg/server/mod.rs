@@ -8,8 +8,10 @@ pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;
 pub mod process;
+pub mod random;
 pub mod replication;
 pub mod restored;
+pub mod session_settings;
 pub mod shared_words;
 pub mod shmem;
 pub mod threads;
@@ -19,7 +21,7 @@ pub mod utility;
 pub mod worker;
 
 use super::error::OrochiError;
-use crate::pg::infallible;
+use super::ffi::infallible;
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucRegistry, GucSetting};
 use pgrx::pg_sys;
 use std::ffi::CStr;
@@ -171,7 +173,7 @@ pub fn version() -> String {
 
 /// Runs `work` in a transaction of its own, with an active snapshot. An ERROR inside leaves the transaction to be aborted.
 pub fn transaction<T>(work: impl FnOnce() -> T) -> T {
-    super::reserve::hold();
+    super::memory::reserve::hold();
     // SAFETY: called outside a transaction, in a background worker.
     unsafe {
         pg_sys::SetCurrentStatementStartTimestamp();

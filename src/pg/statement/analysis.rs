@@ -8,9 +8,9 @@
 //! the first function is called, and user functions get the client's `search_path`.
 
 use super::privileges::{self, CheckAs};
-use crate::pg::externs::guarded;
+use crate::pg::ffi::externs::guarded;
+use crate::pg::server::session_settings;
 use crate::pg::server::{self, function_language, identity::CurrentUser};
-use crate::pg::session_settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
 use std::cell::{Cell, RefCell};

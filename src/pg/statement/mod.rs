@@ -9,7 +9,7 @@ mod privileges;
 pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 
 use super::error::OrochiError;
-use super::externs::guarded;
+use super::ffi::externs::guarded;
 use super::server;
 use analysis::Setup;
 use pgrx::pg_sys::{self, DestReceiver, Tuplestorestate};
@@ -98,7 +98,7 @@ pub unsafe fn execute_deparsed(
     let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).map(|plan| plan.raw)));
     let text = to_c(statement.text)?;
     // Parameters are text, which the statement casts while it runs.
-    let _exact = super::exact::ExactArrays::begin();
+    let _exact = super::types::exact_text::ExactArrays::begin();
     // SAFETY: `run` connects SPI, and cached plans are not freed while any plan runs. SPI returns an error code for a null plan.
     unsafe {
         run(parameters, rows, |options| {

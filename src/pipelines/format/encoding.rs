@@ -1,7 +1,7 @@
 //! Text encodings. A byte-order mark takes precedence over the option; the default is UTF-8.
 
 use super::Malformed;
-use crate::pg::encoding;
+use crate::pg::types::encoding;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 

@@ -4,7 +4,7 @@ use super::config::Config;
 use super::epoch::{self, Number, Unit};
 use super::logical_types;
 use crate::pg::catalog;
-use crate::pg::columns::Type;
+use crate::pg::catalog::columns::Type;
 use crate::pipelines::message::{LoadError, Scope};
 use pgrx::pg_sys;
 use std::borrow::Cow;

@@ -2,10 +2,11 @@
 
 use super::coercion::Coercion;
 use super::config::{Config, Rule};
-use crate::pg::columns::Type;
+use crate::pg::catalog;
+use crate::pg::catalog::columns::Type;
 use crate::pg::error::OrochiError;
-use crate::pg::row_feed::Expression;
-use crate::pg::{catalog, subtransaction};
+use crate::pg::executor::row_feed::Expression;
+use crate::pg::transaction::subtransaction;
 use crate::pipelines::format::{Field, Fields, Kind, Selector};
 use crate::pipelines::write::Target;
 use pgrx::pg_sys;

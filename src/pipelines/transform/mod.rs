@@ -18,7 +18,7 @@ use super::format::{Field, Fields, Kind, Layout, Parser, Selector};
 use super::message::{INSUFFICIENT_PRIVILEGE, Input, LoadError, Outcome, Scope};
 use super::source::Payload;
 use super::write::Changes;
-use crate::pg::row_feed::{self, Evaluator};
+use crate::pg::executor::row_feed::{self, Evaluator};
 use debezium::Event;
 use row::{Record, RowBuilder, Step, Values};
 use std::rc::Rc;

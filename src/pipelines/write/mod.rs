@@ -9,7 +9,7 @@ pub use target::Target;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, LoadError, Outcome, Scope};
 use crate::pg::copy;
-use crate::pg::row_feed::{self, Blame, Cell, RowBuffer};
+use crate::pg::executor::row_feed::{self, Blame, Cell, RowBuffer};
 use std::ops::Range;
 
 /// COPY's blame can be wrong. With this many splits pending, the search bisects instead.

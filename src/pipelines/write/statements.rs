@@ -5,10 +5,10 @@ use crate::cluster::connection::serializable;
 use crate::cluster::{self, fence, map};
 use crate::columnar::write::write_buffer;
 use crate::hypertable;
-use crate::pg::columns::Column;
+use crate::pg::catalog::columns::Column;
 use crate::pg::copy::{Feed, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::row_feed::{self, Selection};
+use crate::pg::executor::row_feed::{self, Selection};
 use crate::pg::server;
 use crate::pipelines::done;
 use pgrx::prelude::*;
@@ -103,7 +103,7 @@ pub fn to_json(changes: &Changes, row: usize) -> Option<String> {
         format!("SELECT pg_catalog.row_to_json(r.*)::pg_catalog.text FROM {}", source(changes.target, &columns));
     done(
         Selection { buffer: &changes.rows, rows: &[row], columns: &columns }
-            .offer(|| crate::pg::select::one(&query, &[])),
+            .offer(|| crate::pg::executor::select::one(&query, &[])),
     )
 }
 

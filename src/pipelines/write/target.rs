@@ -1,9 +1,10 @@
 //! The target table, as one transaction sees it.
 
 use crate::cluster::placement;
-use crate::pg::columns::{self, Column};
+use crate::pg::catalog::columns::{self, Column};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, Rel, select, server};
+use crate::pg::executor::select;
+use crate::pg::{OpenRel, Rel, server};
 use crate::pipelines::done;
 use pgrx::datum::DatumWithOid;
 use pgrx::{PgSqlErrorCode, pg_sys};

@@ -8,7 +8,7 @@
 use crate::columnar::am;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use crate::planner::joined_subqueries;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;

@@ -5,8 +5,8 @@
 //! which it expects just that. A thousand brands, a hundred classes and ten categories are then no million combinations in a table of
 //! 18,000 items.
 
+use crate::pg::catalog::statistic::different_values;
 use crate::pg::compat::{list, pointers};
-use crate::pg::statistic::different_values;
 use pgrx::pg_sys::*;
 
 /// Columns that two relations are joined by.

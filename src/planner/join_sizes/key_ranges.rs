@@ -12,7 +12,7 @@ use crate::execution::ranks::{Ranks, ranks};
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 use std::result::Result;

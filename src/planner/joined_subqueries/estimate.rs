@@ -2,8 +2,8 @@
 
 use super::Form;
 use super::rewrite::GROUPED;
+use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
-use crate::pg::statistic;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, EquivalenceClass, EquivalenceMember, PlannerInfo, RTEKind, RangeTblEntry, RelOptInfo};
 use std::cell::Cell;

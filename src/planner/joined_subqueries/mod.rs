@@ -16,8 +16,9 @@ mod subquery;
 pub use estimate::{correct_groups, is_grouped, plan_as};
 
 use crate::columnar::am;
-use crate::pg::subtransaction::attempt;
-use crate::pg::{OpenRel, compat, label};
+use crate::pg::catalog::label;
+use crate::pg::transaction::subtransaction::attempt;
+use crate::pg::{OpenRel, compat};
 use crate::settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;

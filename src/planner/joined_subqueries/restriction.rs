@@ -9,7 +9,7 @@ use super::rewrite::column_like;
 use super::safety::is_count;
 use super::subquery::Correlated;
 use crate::pg::compat::{self, list, pointers};
-use crate::pg::stack;
+use crate::pg::memory::stack;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, CmdType, FromExpr, JoinExpr, JoinType, Node, NodeTag, Param, Query, QuerySource, RTEKind, RangeTblEntry,

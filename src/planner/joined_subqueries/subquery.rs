@@ -1,9 +1,9 @@
 //! A subquery that can be computed for all its keys at once.
 
 use super::safety::{cannot_fail, cannot_fail_in_groups};
-use crate::pg::collation::equal_by_bytes;
+use crate::pg::catalog::collation::equal_by_bytes;
+use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
-use crate::pg::equality::is_default_equality;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, Aggref, Node, NodeTag, OpExpr, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType, TargetEntry,

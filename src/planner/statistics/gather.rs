@@ -6,8 +6,8 @@ use crate::columnar::stripe::{self, Described, Keep, OpenStripe, columns};
 use crate::encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::snapshot::Snap;
-use crate::pg::values;
+use crate::pg::executor::values;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 use std::rc::Rc;
 

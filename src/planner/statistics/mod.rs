@@ -7,12 +7,13 @@ mod growth;
 mod outputs;
 
 use crate::columnar::stripe::summaries;
+use crate::pg::catalog::statistic::{self, Scalars, Slot, Subject, Summary};
 use crate::pg::error::OrRaise;
+use crate::pg::executor::values;
 use crate::pg::memory::ScratchContext;
-use crate::pg::ranks::{Different, Kind, Result};
 use crate::pg::server::shmem;
-use crate::pg::statistic::{self, Scalars, Slot, Subject, Summary};
-use crate::pg::{OpenRel, Rel, values};
+use crate::pg::sort::ranks::{Different, Kind, Result};
+use crate::pg::{OpenRel, Rel};
 use distribution::{Facts, Sampled, count_distinct, describe};
 use gather::{Gathered, Weighted, gather, widths};
 use pgrx::pg_sys::*;

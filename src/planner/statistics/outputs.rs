@@ -3,9 +3,9 @@
 //! Core knows that of a subquery's column only where it is one of a table's, and not grouped; before PostgreSQL 17 it knows nothing of common
 //! table expressions. It takes a condition such as `kind = 'store'` to leave one of 200 rows then, though a UNION ALL has put out two kinds.
 
+use crate::pg::catalog::statistic::{Scalars, Subject, Summary, different_values, free};
 use crate::pg::compat::{int_list, pointers};
-use crate::pg::stack;
-use crate::pg::statistic::{Scalars, Subject, Summary, different_values, free};
+use crate::pg::memory::stack;
 use crate::planner::join_sizes::left_by_join;
 use pgrx::pg_sys::*;
 use std::ffi::CStr;

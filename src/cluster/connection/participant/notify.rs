@@ -6,10 +6,10 @@
 use crate::cluster::connection::protocol::{NOTIFICATION_SQLSTATE, Notification};
 use crate::pg::compat::list;
 use crate::pg::error::OrochiError;
-use crate::pg::externs::guarded;
+use crate::pg::error::report::Report;
+use crate::pg::ffi::externs::guarded;
 use crate::pg::node::NodeRef;
-use crate::pg::plan_tree;
-use crate::pg::report::Report;
+use crate::pg::node::plan_tree;
 use crate::pg::server::{self, authentication, function_language};
 use pgrx::pg_sys::{NodeTag, Oid};
 use pgrx::prelude::*;

@@ -7,7 +7,7 @@ use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
-use crate::pg::session_settings;
+use crate::pg::server::session_settings;
 use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -9,9 +9,12 @@ use super::{
 };
 use crate::cluster::connection::{self, credentials};
 use crate::cluster::map::{self, NodeId};
+use crate::pg::client::remote::{Remote, Rows};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::remote::{Remote, Rows};
-use crate::pg::{ddl, select, server, subtransaction};
+use crate::pg::executor::select;
+use crate::pg::partition::ddl;
+use crate::pg::server;
+use crate::pg::transaction::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::{PgMemoryContexts, PgSqlErrorCode, PgTryBuilder};
 use std::ffi::CString;

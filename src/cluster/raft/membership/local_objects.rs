@@ -3,7 +3,8 @@
 use super::{RPC_TIMEOUT, connect_to_node, refuse};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::error::OrochiError;
-use crate::pg::{select, server};
+use crate::pg::executor::select;
+use crate::pg::server;
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode};
 use std::ffi::CString;
 use std::time::Instant;

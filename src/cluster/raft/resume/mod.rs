@@ -15,7 +15,7 @@ use super::types::Address;
 use crate::cluster::fence::{self, peers::Role};
 use crate::cluster::map::NodeId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::select;
+use crate::pg::executor::select;
 use crate::pg::server::{self, replication};
 use pgrx::prelude::*;
 use protocol::{DETECTION_TIME, Description, Request, call};

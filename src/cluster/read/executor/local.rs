@@ -2,8 +2,8 @@
 
 use super::remote_explain;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::nested_query::{NestedQuery, Run};
 use crate::pg::memory::ScratchContext;
-use crate::pg::nested_query::{NestedQuery, Run};
 use crate::pg::node::Ref;
 use crate::pg::statement::{CheckAs, Deparsed};
 use lru::LruCache;

@@ -6,8 +6,8 @@ use super::rows::RowBuffer;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::read::remote_query::LookupKey;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::values::fetch_columns;
 use crate::pg::memory::{ScratchContext, new_context};
-use crate::pg::values::fetch_columns;
 use pgrx::pg_sys::{self, Datum, MinimalTuple, TupleTableSlot};
 use std::collections::HashMap;
 

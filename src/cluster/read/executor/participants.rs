@@ -10,7 +10,7 @@ use crate::pg::catalog;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
-use crate::pg::plan_tree::plans_below;
+use crate::pg::node::plan_tree::plans_below;
 use pgrx::pg_sys::{self, CustomScan, NodeTag, QueryDesc};
 
 /// # Safety

@@ -9,8 +9,9 @@ use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{error_fields, unguarded};
+use crate::pg::ffi::unguarded;
 use pgrx::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot};
 use pgrx::{PgSqlErrorCode, pg_guard};
 

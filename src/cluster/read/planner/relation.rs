@@ -1,9 +1,10 @@
 //! What is known of a relation that every node can compute from its own shards.
 
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
+use crate::pg::OpenRel;
 use crate::pg::memory::ContextOwned;
+use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
-use crate::pg::{OpenRel, stack};
 use pgrx::pg_sys::{self, Cost, Oid, Var};
 use std::rc::Rc;
 

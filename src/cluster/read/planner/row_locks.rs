@@ -7,8 +7,8 @@ use crate::cluster::read::executor::row_locks::SCAN_METHODS;
 use crate::cluster::read::remote_query::Locking;
 use crate::execution::custom_node;
 use crate::pg::compat::{self, list, pointers};
+use crate::pg::node::plan_tree::plans_below;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, field, items, list_of};
-use crate::pg::plan_tree::plans_below;
 use pgrx::pg_sys::{self, CustomScan, List, NodeTag, Plan, PlanRowMark, PlannedStmt, RangeTblEntry};
 use std::ffi::CString;
 

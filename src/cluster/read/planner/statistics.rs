@@ -4,8 +4,8 @@ use super::table_scope;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::cluster::shard_pruning::DistributionKey;
+use crate::pg::catalog::statistic;
 use crate::pg::node::Ref;
-use crate::pg::statistic;
 use pgrx::pg_sys::{self, RangeTblEntry};
 
 /// Scales the number of distinct values to the whole table. Returns false for other columns.

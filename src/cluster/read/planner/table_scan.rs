@@ -317,7 +317,7 @@ fn is_excluded(root: Planner, rel: PlannerRel) -> bool {
             // A member of a UNION ALL does not keep the conditions that excluded it.
             let is_false = |member: Ref<pg_sys::AppendRelInfo>| {
                 let parent = pg_sys::find_base_rel(root.raw(), member.parent_relid.cast_signed());
-                !crate::pg::externs::apply_child_basequals(
+                !crate::pg::ffi::externs::apply_child_basequals(
                     root.raw(),
                     parent,
                     rel.raw(),

@@ -7,7 +7,7 @@ use crate::pg::node::{Planner, PlannerRel, Ref, items, list_of};
 use pgrx::pg_sys;
 
 pub fn restore_members(root: Planner, rel: PlannerRel) {
-    crate::pg::stack::check_depth();
+    crate::pg::memory::stack::check_depth();
     if !rel.is_dummy() {
         return;
     }

@@ -16,7 +16,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::{map, part, unseen};
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
-use crate::pg::values::attributes;
+use crate::pg::executor::values::attributes;
 use crate::pg::{Rel, server};
 use buffer::{CopyBuffer, CopyError};
 use pgrx::pg_sys::{self, CopyStmt, List, PlannedStmt};

@@ -7,9 +7,10 @@
 use super::subquery::Subqueries;
 use crate::cluster::shippable::{self, hoisting::Hoisting, hoisting::in_whole_query};
 use crate::cluster::write::tree::{self, Nil, set};
+use crate::pg::catalog;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{NodeRef, Ref, child, children, list_of};
-use crate::pg::{catalog, subtransaction};
+use crate::pg::transaction::subtransaction;
 use pgrx::pg_sys::{self, NodeTag, Param, ParamKind, Query, SubLink, SubLinkType};
 
 pub fn fold(statement: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {

@@ -19,9 +19,10 @@ use crate::cluster::map;
 use crate::cluster::snapshot::{self, Point, Reads};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::pointers;
+use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::stack;
 use crate::pg::node::Ref;
-use crate::pg::{error_fields, stack};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, EState, NodeTag, Plan, PlanState, PlannedStmt, TupleTableSlot,

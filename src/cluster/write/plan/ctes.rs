@@ -4,8 +4,9 @@
 
 use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::write_plan::cte_name;
+use crate::pg::memory::stack;
+use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, child, items, list_of};
-use crate::pg::{plan_tree, stack};
 use pgrx::pg_sys::{self, CTEMaterialize, CmdType, CommonTableExpr, CteScan, NodeTag, Plan, Query, RTEKind};
 use std::ffi::{CStr, CString};
 

@@ -3,9 +3,9 @@
 use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
 use crate::cluster::write::target::hides_rows;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::exact::ExactText;
+use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::memory::ContextOwned;
-use crate::pg::row_queue::RowQueue;
+use crate::pg::types::exact_text::ExactText;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid, ResultRelInfo, TupleTableSlot, Tuplestorestate};
 use pgrx::prelude::*;

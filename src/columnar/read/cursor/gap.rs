@@ -2,7 +2,7 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
-use crate::pg::snapshot::{Kind, Snap};
+use crate::pg::transaction::snapshot::{Kind, Snap};
 use std::ops::Range;
 
 /// Row numbers of which the row store has none that the scan's snapshot could see.

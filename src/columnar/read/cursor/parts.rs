@@ -7,11 +7,11 @@ use crate::columnar::store::row_image::{Field, Layout};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, Stored, row};
 use crate::encoding::Selection;
+use crate::pg::access::keyscan::contains;
+use crate::pg::access::page;
+use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
-use crate::pg::keyscan::contains;
-use crate::pg::page;
-use crate::pg::snapshot::Snap;
-use crate::pg::tuple::View;
+use crate::pg::transaction::snapshot::Snap;
 use pgrx::pg_sys;
 
 /// What a scan has come to.

@@ -6,7 +6,7 @@ use crate::columnar::stripe::{Keep, shared_cache};
 use crate::encoding::Position;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::values;
+use crate::pg::executor::values;
 use pgrx::pg_sys::{self, Datum};
 
 impl RowReader {

@@ -5,7 +5,7 @@ use crate::encoding::{Decimal, Physical};
 use crate::execution::aggregate::{Equality, OutOfMemory, Reader};
 use crate::execution::batch::{Kind, Memory};
 use crate::execution::join::whole::Room;
-use crate::pg::block::Block;
+use crate::pg::parallel::block::Block;
 use std::rc::Rc;
 
 /// How the values of one or of all processes are held.

@@ -4,7 +4,7 @@ use super::{Cells, Index, NONE, Table, UNCHAINED, hashed_places, span};
 use crate::execution::aggregate::{Equality, Key, OutOfMemory, Reader, mix};
 use crate::execution::batch::{Kind, MAX_ROWS};
 use crate::execution::join::whole::{Fault, Room};
-use crate::pg::block::Block;
+use crate::pg::parallel::block::Block;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Words that are cleared at a time.

@@ -1,6 +1,6 @@
 //! The parts of data-modifying queries that differ between majors.
 
-use crate::pg::externs::guarded;
+use crate::pg::ffi::externs::guarded;
 use crate::pg::node::{NodeRef, Ref, child};
 use pgrx::pg_sys::{self, CmdType, MergeAction, Oid, Query};
 use std::ptr::null_mut;

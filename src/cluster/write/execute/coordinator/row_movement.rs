@@ -82,7 +82,7 @@ fn new_row(update: Ref<Query>, table: Rel) -> Vec<NodeRef> {
 
 fn obstacle(update: Ref<Query>, table: Rel) -> Option<&'static str> {
     let mut triggers = target::triggers(table);
-    triggers.retain(|trigger| !crate::pg::row_trigger::is_invalidation(trigger));
+    triggers.retain(|trigger| !crate::pg::commands::row_trigger::is_invalidation(trigger));
     let is_row_trigger =
         |trigger: &pg_sys::Trigger| !trigger.tgisinternal && trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 != 0;
     // SAFETY: reads a field of a handle's node.

@@ -1,0 +1,362 @@
+//! Where the entries of a storage relation's index lead to, leaf by leaf.
+//!
+//! An index scan compares each entry with both ends of the range and hands it on through several functions, which takes as long as looking at the tuple that it
+//! leads to. Here a leaf is locked once, and what lies between the ends is copied. Pages are laid out as access/nbtree.h says for B-trees of version 4, which
+//! PostgreSQL 12 to 18 make.
+
+mod insert;
+
+pub use insert::insert;
+
+use super::keyscan::{Key, KeyRange};
+use super::page::Page;
+use super::relation::FileId;
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use crate::pg::ffi::infallible;
+use crate::pg::storage::recent_pages;
+use crate::search;
+use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
+use std::cell::RefCell;
+
+/// What a B-tree says of itself in its first block, behind the page header.
+#[repr(C)]
+#[derive(Clone, Copy)]
+struct Meta {
+    magic: u32,
+    version: u32,
+    root: BlockNumber,
+}
+
+/// The end of each other page.
+#[repr(C)]
+#[derive(Clone, Copy)]
+struct Opaque {
+    previous: BlockNumber,
+    next: BlockNumber,
+    level: u32,
+    flags: u16,
+    cycle: u16,
+}
+
+/// An entry of a storage relation's index, which has two columns that are never NULL.
+#[repr(C)]
+#[derive(Clone, Copy)]
+struct Entry {
+    tid: ItemPointerData,
+    info: u16,
+    id: u32,
+    seq: i32,
+}
+
+const MAGIC: u32 = 0x053162;
+const VERSION: u32 = 4;
+/// BTP_LEAF
+const LEAF: u16 = 1;
+/// BTP_DELETED and BTP_HALF_DEAD
+const GONE: u16 = 1 << 2 | 1 << 4;
+/// INDEX_ALT_TID_MASK: the TID says something else than where a tuple is.
+const ALTERNATIVE: u16 = 0x2000;
+/// BT_IS_POSTING: it says where a list of TIDs begins, and how many there are.
+const LIST: u16 = 0x2000;
+/// BT_OFFSET_MASK: a number, of these or of columns.
+const NUMBER: u16 = 0x0fff;
+/// TIDs on a page, at most (MaxTIDsPerBTreePage).
+const MOST: usize = pg_sys::BLCKSZ as usize / size_of::<ItemPointerData>();
+
+/// What separates two pages: columns that it lacks are before all values.
+type Separator = (i64, i64);
+
+/// Ranges that begin above the first, and not above the second, begin on a leaf.
+#[derive(Clone, Copy)]
+struct Bounds(Separator, Separator);
+
+impl Bounds {
+    fn have(self, from: Separator) -> bool {
+        self.0 < from && from <= self.1
+    }
+}
+
+/// A leaf that has been read.
+#[derive(Clone, Copy)]
+struct Recent {
+    file: FileId,
+    bounds: Bounds,
+    block: BlockNumber,
+    /// The entry at which the last range began.
+    start: Option<u16>,
+}
+
+thread_local! {
+    /// Leaves at which ranges have begun lately, the last one first. A change of a row asks for the same few several times.
+    static RECENT: RefCell<[Option<Recent>; 8]> = const { RefCell::new([None; 8]) };
+}
+
+/// A page that is locked until it is dropped. Nothing may raise an ERROR meanwhile.
+struct Locked(Page);
+
+impl Locked {
+    fn new(page: Page) -> Self {
+        Self::in_mode(page, pg_sys::BUFFER_LOCK_SHARE)
+    }
+
+    fn in_mode(page: Page, mode: u32) -> Self {
+        // SAFETY: the page is pinned.
+        unsafe { infallible::LockBuffer(page.buffer(), mode as i32) };
+        Self(page)
+    }
+
+    /// Locks it in a mode, unless that is the shared one. It may be changed in between.
+    fn raise(self, mode: u32) -> Self {
+        if mode != pg_sys::BUFFER_LOCK_SHARE {
+            // SAFETY: the page is pinned and locked.
+            unsafe {
+                infallible::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
+                infallible::LockBuffer(self.0.buffer(), mode as i32);
+            }
+        }
+        self
+    }
+
+    /// What a leaf says of itself, whatever its block was used for before.
+    fn bounds(&self) -> Option<Bounds> {
+        let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | GONE) == LEAF)?;
+        let (first, high) = if opaque.next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
+        let low = if opaque.previous == 0 { (i64::MIN, i64::MIN) } else { widened(self.key(first)?) };
+        Some(Bounds(low, high))
+    }
+
+    /// What lies at a place of the page, which must be within it.
+    fn at<T: Copy>(&self, place: usize) -> Option<T> {
+        let fits = place.checked_add(size_of::<T>()).is_some_and(|end| end <= pg_sys::BLCKSZ as usize);
+        // SAFETY: the page is pinned and has so many bytes; `T` is made of numbers.
+        fits.then(|| unsafe {
+            pg_sys::BufferGetPage(self.0.buffer()).cast::<u8>().add(place).cast::<T>().read_unaligned()
+        })
+    }
+
+    fn opaque(&self) -> Option<Opaque> {
+        self.at(pg_sys::BLCKSZ as usize - size_of::<Opaque>())
+    }
+
+    /// Where an entry begins, whose number counts from 1, and whether somebody has found that it leads to nothing.
+    fn place(&self, number: u16) -> Option<(usize, bool)> {
+        let (start, _, flags) = self.0.item(number)?;
+        Some((start, flags == pg_sys::LP_DEAD))
+    }
+
+    fn entry(&self, number: u16) -> Option<Entry> {
+        self.at(self.place(number)?.0)
+    }
+
+    fn key(&self, number: u16) -> Option<Key> {
+        self.entry(number).map(|entry| Key { id: entry.id, seq: entry.seq })
+    }
+
+    /// An entry that separates pages.
+    fn separator(&self, number: u16) -> Option<Separator> {
+        let start = self.place(number)?.0;
+        let (info, columns): (u16, u16) = (self.at(start + 6)?, self.at(start + 4)?);
+        let columns = if info & ALTERNATIVE == 0 { 2 } else { columns & NUMBER };
+        let id = if columns < 1 { i64::MIN } else { self.at::<u32>(start + 8)?.into() };
+        Some((id, if columns < 2 { i64::MIN } else { self.at::<i32>(start + 12)?.into() }))
+    }
+
+    /// The block that an entry of an inner page leads down to.
+    fn child(&self, number: u16) -> Option<BlockNumber> {
+        let tid = self.at::<ItemPointerData>(self.place(number)?.0)?;
+        Some(pgrx::itemptr::item_pointer_get_both(tid).0)
+    }
+
+    /// The first of the entries `from..end` of which something is not true; it must be true of all before.
+    fn first_not(&self, from: u16, end: u16, guess: Option<u16>, holds: impl Fn(u16) -> Option<bool>) -> Option<u16> {
+        let found = search::first_not(from.into()..end.into(), guess.map(usize::from), |number| holds(number as u16));
+        found.map(|number| number as u16)
+    }
+
+    /// The first of the entries `from..end` that is not before a key, on the leaf that [`Leaves::first`] has just given. It is mostly next to the last one.
+    fn seek(&self, from: u16, end: u16, key: Key) -> Option<u16> {
+        RECENT.with_borrow_mut(|[last, ..]| {
+            let guess = last.and_then(|last| last.start);
+            let start = self.first_not(from, end, guess, |number| Some(self.key(number)? < key));
+            last.iter_mut().for_each(|last| last.start = start);
+            start
+        })
+    }
+
+    /// Adds the TIDs of an entry that is not in the way of later ones.
+    fn add(&self, number: u16, with_dead: bool, any_seq: bool, places: &mut Vec<ItemPointerData>) -> Option<()> {
+        let (start, is_dead) = self.place(number)?;
+        let entry = self.at::<Entry>(start)?;
+        if (is_dead && !with_dead) || (entry.seq < 0 && !any_seq) {
+            return Some(());
+        }
+        if entry.info & ALTERNATIVE == 0 {
+            places.push(entry.tid);
+            return Some(());
+        }
+        let (list, count) = pgrx::itemptr::item_pointer_get_both(entry.tid);
+        if count & LIST == 0 {
+            return None;
+        }
+        let first = start.checked_add(list as usize)?;
+        for number in 0..usize::from(count & NUMBER) {
+            places.push(self.at(first + number * size_of::<ItemPointerData>())?);
+        }
+        Some(())
+    }
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        if !crate::pg::unwinding() {
+            // SAFETY: locked by `new`.
+            unsafe { infallible::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32) };
+        }
+    }
+}
+
+/// Reads the entries of a range of keys.
+pub struct Leaves {
+    index: Rel,
+    range: KeyRange,
+    next: Next,
+    /// Entries that a primary server has found to lead to nothing may lead to something on its standby.
+    with_dead: bool,
+}
+
+/// The leaf that comes next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    First,
+    Block(BlockNumber),
+    None,
+}
+
+impl Leaves {
+    /// A snapshot must be in use, as it keeps pages from being used for something else while this is under way.
+    pub fn new(index: Rel, range: KeyRange) -> Self {
+        // SAFETY: a flag of the transaction.
+        let with_dead = unsafe { infallible::TransactionStartedDuringRecovery() };
+        // While TRUNCATE rebuilds indexes there is none to look into, and the range ends before it starts.
+        let next = if range.from <= range.to { Next::First } else { Next::None };
+        Self { index, range, next, with_dead }
+    }
+
+    fn damaged(&self, block: BlockNumber) -> OrochiError {
+        OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not one of its B-tree") }
+    }
+
+    /// The leaf where the range begins; none if the index is empty. If it is locked exclusively it may have been split or deleted just now.
+    fn first(&self, mode: u32) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
+        let (file, from) = (self.index.file(), widened(self.range.from));
+        let known = RECENT.with_borrow_mut(|recent| {
+            let found =
+                recent.iter().position(|leaf| leaf.is_some_and(|leaf| leaf.file == file && leaf.bounds.have(from)));
+            let place = found.unwrap_or(recent.len() - 1);
+            recent[..=place].rotate_right(1);
+            recent[0].take().filter(|_| found.is_some())
+        });
+        let with_bounds = |(block, leaf): (BlockNumber, Locked)| (block, leaf.bounds(), leaf);
+        let again = known.and_then(|Recent { block, .. }| {
+            Some((block, Locked::in_mode(recent_pages::again(self.index, block)?, mode)))
+        });
+        let found = match again.map(with_bounds).filter(|(_, bounds, _)| bounds.is_some_and(|it| it.have(from))) {
+            None => self.search(from)?.map(|(block, leaf)| with_bounds((block, leaf.raise(mode)))),
+            found => found,
+        };
+        Ok(found.map(|(block, bounds, leaf)| {
+            let start = known.filter(|known| known.block == block).and_then(|known| known.start);
+            RECENT.with_borrow_mut(|recent| recent[0] = bounds.map(|bounds| Recent { file, bounds, block, start }));
+            (block, leaf)
+        }))
+    }
+
+    /// The same from the root.
+    fn search(&self, from: Separator) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
+        let header = size_of::<pg_sys::PageHeaderData>();
+        let meta = Locked::new(recent_pages::read(self.index, 0)).at::<Meta>(header);
+        let known = meta.filter(|meta| meta.magic == MAGIC && meta.version == VERSION);
+        let mut block = known.ok_or_else(|| self.damaged(0))?.root;
+        if block == 0 {
+            return Ok(None);
+        }
+        loop {
+            pgrx::check_for_interrupts!();
+            let page = Locked::new(recent_pages::read(self.index, block));
+            page.0.fetch_all_line_pointers();
+            match descend(&page, from).ok_or_else(|| self.damaged(block))? {
+                Some(next) => block = next,
+                None => return Ok(Some((block, page))),
+            }
+        }
+    }
+
+    /// Adds the places that the entries of the next leaf lead to, in the order of their keys; false if there are no more. What is there may be another tuple by
+    /// the time it is looked at, but none that an ordinary snapshot taken before sees.
+    pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
+        pgrx::check_for_interrupts!();
+        // Most looks at a single row find one place or none.
+        let room = if places.is_empty() { 0 } else { MOST };
+        places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
+            detail: format!("{} places of rows could not be kept.", places.len() + MOST),
+        })?;
+        let is_first = self.next == Next::First;
+        let leaf = match std::mem::replace(&mut self.next, Next::None) {
+            Next::First => self.first(pg_sys::BUFFER_LOCK_SHARE)?,
+            Next::Block(block) => Some((block, Locked::new(Page::read(self.index, block)))),
+            Next::None => None,
+        };
+        let Some((block, leaf)) = leaf else { return Ok(false) };
+        self.next =
+            self.read(&leaf, is_first, places).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
+        Ok(self.next != Next::None)
+    }
+
+    /// Reads a leaf, and says which one is next. `None` if it is damaged.
+    fn read(&self, page: &Locked, is_first: bool, places: &mut Vec<ItemPointerData>) -> Option<Option<BlockNumber>> {
+        let KeyRange { from, to } = self.range;
+        let opaque = page.opaque()?;
+        let next = (opaque.next != 0).then_some(opaque.next);
+        if opaque.flags & GONE != 0 {
+            return Some(next);
+        }
+        // All but the last page of a level begin with what separates them from the next.
+        let (first, end) = (if next.is_some() { 2 } else { 1 }, page.0.items() + 1);
+        let start = match is_first {
+            true => page.seek(first, end, from)?,
+            false => page.first_not(first, end, Some(first), |number| Some(page.key(number)? < from))?,
+        };
+        let is_within = |number| Some(page.key(number)? <= to);
+        // Most looks at a single row find nothing, and most others the rest of the leaf.
+        let stop = page.first_not(start, end, Some(if is_first { start } else { end }), is_within)?;
+        // Within one id all numbers count, else only those of rows, tombstones and stripes: byte streams have others.
+        let any_seq = from.id == to.id;
+        for number in start..stop {
+            page.add(number, self.with_dead, any_seq, places)?;
+        }
+        let goes_on = stop == end && next.is_some() && page.separator(1)? <= widened(to);
+        Some(next.filter(|_| goes_on))
+    }
+}
+
+fn widened(key: Key) -> Separator {
+    (key.id.into(), key.seq.into())
+}
+
+/// The page to look at after this one on the way to the leaf where `from` would be: one further right if this one was split meanwhile, or below it. `Some(None)` at the
+/// leaf, `None` if the page is damaged.
+fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
+    let opaque = page.opaque()?;
+    let is_last = opaque.next == 0;
+    if !is_last && (opaque.flags & GONE != 0 || page.separator(1)? < from) {
+        return Some(Some(opaque.next));
+    }
+    if opaque.level == 0 {
+        return Some(None);
+    }
+    // The first child has no lower end.
+    let (first, end) = (if is_last { 1 } else { 2 }, page.0.items() + 1);
+    let after = page.first_not(first + 1, end, None, |number| Some(page.separator(number)? < from))?;
+    page.child(after - 1).map(Some)
+}

@@ -1,0 +1,65 @@
+//! Adding an entry to a leaf that has room for it. The B-tree would search from its root for the leaf that has just been looked at.
+//!
+//! The change and its WAL record are the B-tree's own. Splits, and keys that are there already, are left to it.
+
+use super::{Entry, GONE, LEAF, Leaves, Locked, widened};
+use crate::pg::Rel;
+use crate::pg::access::heap;
+use crate::pg::access::keyscan::{Key, KeyRange};
+use crate::pg::error::OrochiError;
+use crate::pg::ffi::infallible;
+use pgrx::pg_sys::{self, ItemPointerData};
+
+/// BTP_INCOMPLETE_SPLIT
+const SPLITTING: u16 = 1 << 7;
+/// XLOG_BTREE_INSERT_LEAF
+const RECORD: u8 = 0;
+
+/// Adds an entry to the index of a storage relation, which is open for writing; false if that is still to be done.
+pub fn insert(index: Rel, key: Key, tid: ItemPointerData) -> Result<bool, OrochiError> {
+    // The B-tree looks for conflicts of serializable transactions.
+    if heap::is_serializable() {
+        return Ok(false);
+    }
+    let leaves = Leaves::new(index, KeyRange { from: key, to: key });
+    let Some((_, leaf)) = leaves.first(pg_sys::BUFFER_LOCK_EXCLUSIVE)? else { return Ok(false) };
+    let entry = Entry { tid, info: size_of::<Entry>() as u16, id: key.id, seq: key.seq };
+    // SAFETY: the leaf is locked exclusively, and the entry belongs at that number.
+    Ok(free_place(&leaf, key).is_some_and(|number| unsafe { add(index, &leaf, number, entry) }))
+}
+
+/// The number that the entry of a new key gets on the leaf that was found for it, unless that has been split since, or is full.
+fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
+    let opaque = leaf.opaque().filter(|opaque| opaque.flags & (LEAF | GONE | SPLITTING) == LEAF)?;
+    let [lower, upper]: [u16; 2] = leaf.at(std::mem::offset_of!(pg_sys::PageHeaderData, pd_lower))?;
+    let room = usize::from(upper.checked_sub(lower)?);
+    let belongs = opaque.next == 0 || widened(key) < leaf.separator(1)?;
+    let (first, end) = (if opaque.next == 0 { 1 } else { 2 }, leaf.0.items() + 1);
+    let number = leaf.seek(first, end, key)?;
+    let is_new = number == end || leaf.key(number)? > key;
+    (belongs && is_new && room >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
+}
+
+/// # Safety
+/// The leaf must be one of the index and locked exclusively, and the entry belong at the number.
+unsafe fn add(index: Rel, leaf: &Locked, mut number: u16, mut entry: Entry) -> bool {
+    let (buffer, len, needs_wal) = (leaf.0.buffer(), size_of::<Entry>(), index.needs_wal());
+    // SAFETY: the caller's promise; number and entry outlive XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
+    unsafe {
+        pg_sys::CritSectionCount += 1;
+        let page = pg_sys::BufferGetPage(buffer);
+        let is_added = infallible::PageAddItemExtended(page, (&raw mut entry).cast(), len, number, 0) == number;
+        if is_added {
+            infallible::MarkBufferDirty(buffer);
+        }
+        if is_added && needs_wal {
+            infallible::XLogBeginInsert();
+            infallible::XLogRegisterData((&raw mut number).cast(), size_of_val(&number) as _);
+            infallible::XLogRegisterBuffer(0, buffer, pg_sys::REGBUF_STANDARD as u8);
+            infallible::XLogRegisterBufData(0, (&raw mut entry).cast(), len as _);
+            leaf.0.set_lsn(infallible::XLogInsert(pg_sys::RmgrIds::RM_BTREE_ID as u8, RECORD));
+        }
+        pg_sys::CritSectionCount -= 1;
+        is_added
+    }
+}

@@ -1,0 +1,16 @@
+//! Heap and relation access: tuples, pages and B-tree scans below the executor.
+
+pub mod free_space;
+pub mod heap;
+pub mod heap_rewrite;
+pub mod in_place;
+pub mod keyscan;
+pub mod leaves;
+pub mod page;
+pub mod page_delete;
+pub mod relation;
+pub mod row_scan;
+pub mod sample;
+pub mod speculative;
+pub mod storage_index;
+pub mod tuple;

@@ -1,0 +1,281 @@
+//! Pages of heaps, and which of their tuples a snapshot sees.
+
+use super::tuple::View;
+use crate::pg::Rel;
+use crate::pg::ffi::infallible;
+use crate::pg::server::process::breathe;
+use crate::pg::transaction::snapshot::Snap;
+use pgrx::pg_sys;
+
+/// A pinned page.
+pub struct Page(pg_sys::Buffer);
+
+impl Page {
+    /// Pins a page of the relation.
+    pub fn read(relation: Rel, block: pg_sys::BlockNumber) -> Self {
+        let (main, normal) = (pg_sys::ForkNumber::MAIN_FORKNUM, pg_sys::ReadBufferMode::RBM_NORMAL);
+        // SAFETY: the relation is open; a block that is not there is an error.
+        Self(unsafe { pg_sys::ReadBufferExtended(relation.raw(), main, block, normal, std::ptr::null_mut()) })
+    }
+
+    /// Takes over a pin.
+    ///
+    /// # Safety
+    /// The buffer must be pinned, and nobody else is to release that pin.
+    pub(in crate::pg) unsafe fn pinned(buffer: pg_sys::Buffer) -> Self {
+        Self(buffer)
+    }
+
+    /// Leaves the pin to the caller.
+    pub fn into_buffer(self) -> pg_sys::Buffer {
+        std::mem::ManuallyDrop::new(self).0
+    }
+
+    /// The buffer that it is in.
+    pub fn buffer(&self) -> pg_sys::Buffer {
+        self.0
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        if !crate::pg::unwinding() {
+            // SAFETY: the pin is this one's own.
+            unsafe { infallible::ReleaseBuffer(self.0) };
+        }
+    }
+}
+
+/// Where line pointers begin on a page.
+const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp);
+
+/// Reads tuples of a heap of which many that follow one another are on the same page: that is pinned and locked once for all of them.
+///
+/// It notes no reads for serializable transactions.
+pub struct Reader {
+    heap: Rel,
+    snapshot: Snap,
+    open: Option<(Page, pg_sys::BlockNumber)>,
+    /// The page after that one. What is read of it next is on its way into the processor's cache.
+    ahead: Option<(Page, pg_sys::BlockNumber)>,
+    all_certain: bool,
+}
+
+/// Places on the same page.
+#[derive(Debug, Clone, Copy)]
+pub struct Run<'a> {
+    places: &'a [pg_sys::ItemPointerData],
+    gone: u64,
+    seen: u64,
+}
+
+impl<'a> Run<'a> {
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// How many of them hold no tuple.
+    pub fn gone(&self) -> usize {
+        self.gone.count_ones() as usize
+    }
+
+    /// Those whose tuple the snapshot sees, and how many come before each.
+    pub fn seen(&self) -> impl Iterator<Item = (usize, pg_sys::ItemPointerData)> + use<'a> {
+        let seen = self.seen;
+        self.places.iter().copied().enumerate().filter(move |(number, _)| seen >> number & 1 == 1)
+    }
+}
+
+impl Reader {
+    /// `None` if the snapshot is none of those that see the same for as long as they live, or if reads have to be noted.
+    pub fn new(heap: Rel, snapshot: Snap) -> Option<Self> {
+        let plain = snapshot.is_plain() && !super::heap::is_serializable();
+        plain.then_some(Self { heap, snapshot, open: None, ahead: None, all_certain: true })
+    }
+
+    /// Pins the page of the first place and looks at those that follow on the same page; `None` without a place. The others say which page is the next.
+    pub fn open<'a>(&mut self, places: &'a [pg_sys::ItemPointerData]) -> Option<Run<'a>> {
+        let block = block(places.first()?);
+        let (here, rest) = places.split_at(on_one_page(places));
+        if self.open.as_ref().is_none_or(|(_, open)| *open != block) {
+            breathe();
+            self.open = None;
+            self.open = Some(self.ahead.take().filter(|(_, ahead)| *ahead == block).unwrap_or_else(|| {
+                let page = Page::read(self.heap, block);
+                page.fetch_tuples(here);
+                (page, block)
+            }));
+        }
+        if let Some(next) = rest.first().map(self::block).filter(|next| *next != block) {
+            let page = Page::read(self.heap, next);
+            page.fetch_line_pointers();
+            self.ahead = Some((page, next));
+        }
+        let (page, _) = self.open.as_ref()?;
+        let (run, all_certain) = self.look(page, here);
+        self.all_certain &= all_certain;
+        let (page, _) = self.ahead.as_ref().or(self.open.as_ref())?;
+        page.fetch_tuples(&rest[..on_one_page(rest)]);
+        Some(run)
+    }
+
+    /// Whether later snapshots see the same of all the tuples that were looked at, unless somebody deletes some.
+    pub fn all_certain(&self) -> bool {
+        self.all_certain
+    }
+
+    fn look<'a>(&self, page: &Page, places: &'a [pg_sys::ItemPointerData]) -> (Run<'a>, bool) {
+        let (mut run, mut all_certain) = (Run { places, gone: 0, seen: 0 }, true);
+        // SAFETY: the page is pinned, and locked while transactions are looked up and hints written.
+        unsafe {
+            infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
+            for (number, place) in places.iter().enumerate() {
+                let Some((header, len)) = page.tuple(pgrx::itemptr::item_pointer_get_both(*place).1) else {
+                    run.gone |= 1 << number;
+                    continue;
+                };
+                let seen = self.snapshot.certainly_sees(&*header).unwrap_or_else(|| {
+                    let seen = sees(self.heap, self.snapshot, page.0, *place, header, len);
+                    all_certain &= self.snapshot.certainly_sees(&*header).is_some();
+                    seen
+                });
+                run.seen |= u64::from(seen) << number;
+            }
+            infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+        }
+        (run, all_certain)
+    }
+
+    /// A tuple that [`Self::open`] has seen on the page that it opened last.
+    #[inline]
+    pub fn tuple(&self, place: pg_sys::ItemPointerData) -> Option<View<'_>> {
+        let (page, _) = self.open.as_ref()?;
+        let (header, len) = page.tuple(pgrx::itemptr::item_pointer_get_both(place).1)?;
+        // SAFETY: the tuple was there when the page was locked, and the pin keeps it where it is.
+        Some(unsafe { View::new(header, len) })
+    }
+}
+
+impl Page {
+    /// Whether the WAL is on disk as far as the page depends on it. A transaction that commits asynchronously is over before that, and a crash brings back what
+    /// it has deleted.
+    pub fn is_durable(&self) -> bool {
+        // SAFETY: the page is pinned.
+        unsafe { !pg_sys::XLogNeedsFlush(pg_sys::BufferGetLSNAtomic(self.0)) }
+    }
+
+    /// Says where the WAL record of its last change ends.
+    ///
+    /// # Safety
+    /// The page must be locked exclusively.
+    pub(super) unsafe fn set_lsn(&self, end: pg_sys::XLogRecPtr) {
+        // SAFETY: the page is pinned, and the caller's promise.
+        let lsn = unsafe { &mut (*pg_sys::BufferGetPage(self.0).cast::<pg_sys::PageHeaderData>()).pd_lsn };
+        (lsn.xlogid, lsn.xrecoff) = ((end >> 32) as u32, end as u32);
+    }
+
+    /// Whether the page says that every snapshot sees all of its tuples. It must be locked.
+    pub fn is_all_visible(&self) -> bool {
+        // SAFETY: the page is pinned.
+        let flags = unsafe { (*pg_sys::BufferGetPage(self.0).cast::<pg_sys::PageHeaderData>()).pd_flags };
+        u32::from(flags) & pg_sys::PD_ALL_VISIBLE != 0
+    }
+
+    /// Has the processor bring tuples near: they lie apart from each other, and it does not guess where the next one is.
+    fn fetch_tuples(&self, places: &[pg_sys::ItemPointerData]) {
+        let offsets = places.iter().map(|place| pgrx::itemptr::item_pointer_get_both(*place).1);
+        offsets.filter_map(|offset| self.tuple(offset)).for_each(|(header, len)| fetch(header.cast(), len));
+    }
+
+    /// The same for all line pointers, before a search jumps about among them.
+    #[inline]
+    pub fn fetch_all_line_pointers(&self) {
+        let len = LINE_POINTERS + usize::from(self.items()) * size_of::<pg_sys::ItemIdData>();
+        (0..len).step_by(AHEAD).for_each(|place| fetch(self.start().wrapping_add(place), AHEAD));
+    }
+
+    fn fetch_line_pointers(&self) {
+        // SAFETY: the page is pinned.
+        fetch(unsafe { pg_sys::BufferGetPage(self.0) }.cast_const().cast(), LINE_POINTERS_AHEAD);
+    }
+
+    /// Where a tuple lies, and its length; `None` if the place holds none.
+    #[inline]
+    pub fn tuple(&self, offset: u16) -> Option<(*const pg_sys::HeapTupleHeaderData, usize)> {
+        let (start, len, _) = self.item(offset).filter(|(_, _, flags)| *flags == pg_sys::LP_NORMAL)?;
+        // SAFETY: the page is pinned. A line pointer that leads to a tuple does not change meanwhile.
+        Some((unsafe { self.start().add(start).cast() }, len))
+    }
+
+    /// Where what a line pointer leads to begins, how long it is, and the pointer's flags; they count from 1.
+    #[inline]
+    pub fn item(&self, number: u16) -> Option<(usize, usize, u32)> {
+        let place = usize::from(number).checked_sub(1).filter(|_| number <= self.items())?;
+        // SAFETY: the page is pinned, and has that many.
+        let item = unsafe { self.start().add(LINE_POINTERS).cast::<pg_sys::ItemIdData>().add(place).read() };
+        Some((item.lp_off() as usize, item.lp_len() as usize, item.lp_flags()))
+    }
+
+    /// Number of line pointers. Those that lead to tuples stay while the page is pinned.
+    #[inline]
+    pub fn items(&self) -> u16 {
+        // SAFETY: the page is pinned.
+        let end = unsafe { (*self.start().cast::<pg_sys::PageHeaderData>()).pd_lower };
+        let bytes = usize::from(end).min(pg_sys::BLCKSZ as usize).saturating_sub(LINE_POINTERS);
+        (bytes / size_of::<pg_sys::ItemIdData>()) as u16
+    }
+
+    #[inline]
+    fn start(&self) -> *const u8 {
+        // SAFETY: the page is pinned.
+        unsafe { pg_sys::BufferGetPage(self.0).cast_const().cast() }
+    }
+}
+
+/// Block that a place names.
+pub fn block(place: &pg_sys::ItemPointerData) -> pg_sys::BlockNumber {
+    pgrx::itemptr::item_pointer_get_both(*place).0
+}
+
+/// How many places, 64 at most, are on the page of the first.
+pub fn on_one_page<'a>(places: impl IntoIterator<Item = &'a pg_sys::ItemPointerData>) -> usize {
+    let mut first = None;
+    places.into_iter().take(64).map(block).take_while(|block| *first.get_or_insert(*block) == *block).count()
+}
+
+/// Bytes of a tuple that are fetched before it is looked at, at most.
+const AHEAD: usize = 128;
+/// Bytes of a page that are fetched before its line pointers are looked at: as many as tuples of middling length have.
+const LINE_POINTERS_AHEAD: usize = 192;
+
+/// Has the processor bring memory near that will be read soon.
+#[inline]
+fn fetch(start: *const u8, len: usize) {
+    #[cfg(target_arch = "x86_64")]
+    for line in (0..len.min(AHEAD)).step_by(64) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: this reads nothing, and may be given any address.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(line).cast()) }
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (start, len);
+}
+
+/// Asks PostgreSQL whether a snapshot sees a tuple.
+///
+/// # Safety
+/// The tuple must be at the place, on the page in `buffer`, which is pinned and locked.
+unsafe fn sees(
+    heap: Rel,
+    snapshot: Snap,
+    buffer: pg_sys::Buffer,
+    place: pg_sys::ItemPointerData,
+    header: *const pg_sys::HeapTupleHeaderData,
+    len: usize,
+) -> bool {
+    let mut tuple =
+        pg_sys::HeapTupleData { t_len: len as u32, t_self: place, t_tableOid: heap.oid(), t_data: header.cast_mut() };
+    // SAFETY: the caller's promise.
+    unsafe { pg_sys::HeapTupleSatisfiesVisibility(&mut tuple, snapshot.raw(), buffer) }
+}

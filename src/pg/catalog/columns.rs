@@ -1,0 +1,153 @@
+//! The writable columns of a table, and their types.
+
+use crate::pg::error::OrochiError;
+use crate::pg::executor::values;
+use crate::pg::node::NodeRef;
+use crate::pg::{Rel, catalog};
+use pgrx::pg_sys::{self, Node, Oid};
+use std::ffi::{CStr, CString, c_char};
+
+/// A data type that a column can have.
+#[derive(Debug, Clone, Copy)]
+pub struct Type {
+    pub oid: Oid,
+    pub(in crate::pg) typmod: i32,
+    pub(in crate::pg) collation: Oid,
+    pub(in crate::pg) length: i16,
+    pub(in crate::pg) by_value: bool,
+    pub(in crate::pg) is_domain: bool,
+}
+
+impl Type {
+    pub fn of(oid: Oid) -> Self {
+        let (mut length, mut by_value) = (0, false);
+        // SAFETY: a catalog lookup that fills in the arguments.
+        unsafe { pg_sys::get_typlenbyval(oid, &mut length, &mut by_value) };
+        let is_domain = catalog::type_kind(oid) == pg_sys::TYPTYPE_DOMAIN;
+        Self { oid, typmod: -1, collation: catalog::type_collation(oid), length, by_value, is_domain }
+    }
+
+    /// Parses a name such as `numeric(10, 2)`.
+    pub fn named(name: &str) -> Self {
+        let (oid, typmod) = crate::pg::compat::copy::parse_type(&CString::new(name).unwrap_or_default());
+        if catalog::type_kind(oid) == pg_sys::TYPTYPE_PSEUDO {
+            OrochiError::WrongObject { what: format!("type {name} is a pseudo-type") }.raise();
+        }
+        Self { typmod, ..Self::of(oid) }
+    }
+
+    /// The type without domains and without a length or precision.
+    pub fn base(self) -> Self {
+        Self { collation: self.collation, ..Self::of(catalog::base_type(self.oid)) }
+    }
+
+    /// `pg_type.typcategory`.
+    pub fn category(self) -> u8 {
+        let (mut category, mut preferred) = (0, false);
+        // SAFETY: a catalog lookup that fills in the arguments.
+        unsafe { pg_sys::get_type_category_preferred(self.oid, &mut category, &mut preferred) };
+        category as u8
+    }
+
+    /// The qualified name, with length or precision.
+    pub fn sql_name(self) -> String {
+        const FLAGS: u32 = pg_sys::FORMAT_TYPE_TYPEMOD_GIVEN | pg_sys::FORMAT_TYPE_FORCE_QUALIFY;
+        // SAFETY: returns a terminated string or raises an error.
+        unsafe { string(pg_sys::format_type_extended(self.oid, self.typmod, FLAGS as pg_sys::bits16)) }
+    }
+
+    /// SQL that compares two operands of this type with its default equality operator, whatever the search path is.
+    pub fn sql_equality(self, left: &str, right: &str) -> String {
+        let [left, right] = [left, right].map(|operand| CString::new(operand).unwrap_or_default());
+        // SAFETY: the operands are terminated, and a missing operator raises an error.
+        unsafe {
+            let operator = (*pg_sys::lookup_type_cache(self.base().oid, pg_sys::TYPECACHE_EQ_OPR as i32)).eq_opr;
+            let sql = pg_sys::makeStringInfo();
+            pg_sys::generate_operator_clause(sql, left.as_ptr(), self.oid, operator, right.as_ptr(), self.oid);
+            string((*sql).data)
+        }
+    }
+
+    /// Whether the input function would only put a varlena header before this string.
+    #[inline]
+    pub(in crate::pg) fn holds_verbatim(&self, text: &str) -> bool {
+        let fits = || usize::try_from(self.typmod).ok().is_none_or(|limit| text.len() + pg_sys::VARHDRSZ <= limit);
+        self.oid == pg_sys::TEXTOID || self.oid == pg_sys::VARCHAROID && fits()
+    }
+
+    /// Adds an assignment cast to this type.
+    ///
+    /// # Safety
+    /// `node` must be an analyzed expression, and `state` its parse state or null.
+    pub(in crate::pg) unsafe fn assign(self, state: *mut pg_sys::ParseState, node: *mut Node) -> *mut Node {
+        let (context, form) =
+            (pg_sys::CoercionContext::COERCION_ASSIGNMENT, pg_sys::CoercionForm::COERCE_IMPLICIT_CAST);
+        // SAFETY: both functions accept any analyzed expression.
+        let (found, cast) = unsafe {
+            let found = pg_sys::exprType(node);
+            (found, pg_sys::coerce_to_target_type(state, node, found, self.oid, self.typmod, context, form, -1))
+        };
+        if cast.is_null() {
+            OrochiError::NotDone {
+                what: format!("expected type {}", self.sql_name()),
+                sqlstate: pgrx::PgSqlErrorCode::ERRCODE_DATATYPE_MISMATCH,
+                detail: format!("The expression is of type {}.", Self::of(found).sql_name()),
+                hint: Some("Add a cast."),
+            }
+            .raise();
+        }
+        cast
+    }
+}
+
+/// A column that statements can write. Valid within the transaction that has read it.
+pub struct Column {
+    pub name: String,
+    /// Quoted where SQL needs it.
+    pub sql_name: String,
+    pub number: pg_sys::AttrNumber,
+    pub kind: Type,
+    /// GENERATED ALWAYS AS IDENTITY.
+    pub is_always_identity: bool,
+    /// NOT NULL without a default.
+    pub is_required: bool,
+    /// What INSERT computes when the column is omitted, unless that is a plain NULL.
+    pub default: Option<NodeRef>,
+    /// Whether `default` only checks NULL against a domain.
+    pub(in crate::pg) is_default_null: bool,
+}
+
+/// The columns that can be written, in the table's order.
+pub fn insertable(table: Rel) -> Vec<Column> {
+    // SAFETY: the table is open.
+    let attributes = unsafe { values::attributes(table.desc()) };
+    let written = attributes.iter().filter(|attribute| !attribute.attisdropped && attribute.attgenerated == 0);
+    let column = |attribute: &pg_sys::FormData_pg_attribute| {
+        let kind =
+            Type { typmod: attribute.atttypmod, collation: attribute.attcollation, ..Type::of(attribute.atttypid) };
+        // SAFETY: the attribute belongs to the open table. Both expressions are built in the current memory context.
+        let (declared, null) = unsafe {
+            let base = || pg_sys::makeNullConst(kind.base().oid, -1, kind.collation).cast();
+            let null = kind.is_domain.then(|| NodeRef::new(kind.assign(std::ptr::null_mut(), base())));
+            (NodeRef::new(pg_sys::build_column_default(table.raw(), attribute.attnum.into())), null.flatten())
+        };
+        Column {
+            name: table.column_name(attribute.attnum),
+            sql_name: table.sql_column(attribute.attnum),
+            number: attribute.attnum,
+            kind,
+            is_always_identity: attribute.attidentity as u8 == pg_sys::ATTRIBUTE_IDENTITY_ALWAYS,
+            is_required: attribute.attnotnull && declared.is_none(),
+            default: declared.or(null),
+            is_default_null: declared.is_none(),
+        }
+    };
+    written.map(column).collect()
+}
+
+/// # Safety
+/// `text` must be terminated.
+unsafe fn string(text: *const c_char) -> String {
+    // SAFETY: the string is terminated, and is copied at once.
+    unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
+}

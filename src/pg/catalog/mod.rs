@@ -1,0 +1,220 @@
+//! Catalog lookups by OID. They need a transaction, and raise an error for an object that does not exist.
+
+pub mod collation;
+pub mod columns;
+pub mod constraints;
+pub mod equality;
+pub mod label;
+pub mod operator_schemas;
+pub mod privileges;
+pub mod relations;
+pub mod statistic;
+
+use super::error::OrochiError;
+use pgrx::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
+use std::ffi::{CStr, CString};
+
+macro_rules! lookups {
+    ($($(#[$doc:meta])* $name:ident: $function:ident -> $result:ty;)*) => {$(
+        $(#[$doc])*
+        pub fn $name(object: Oid) -> $result {
+            // SAFETY: a system cache lookup that takes and returns plain values.
+            unsafe { pg_sys::$function(object) as $result }
+        }
+    )*};
+}
+
+lookups! {
+    volatility: func_volatile -> u8;
+    is_strict: func_strict -> bool;
+    is_leakproof: get_func_leakproof -> bool;
+    /// The type below all domains.
+    base_type: getBaseType -> Oid;
+    /// Invalid unless the type is an array.
+    element_type: get_element_type -> Oid;
+    type_kind: get_typtype -> u8;
+    type_collation: get_typcollation -> Oid;
+    /// Invalid unless the type is composite.
+    type_relation: get_typ_typrelid -> Oid;
+    relation_kind: get_rel_relkind -> u8;
+    is_temporary_schema: isAnyTempNamespace -> bool;
+}
+
+/// Whether an object has the same OID in every installation of this major.
+pub fn is_builtin(object: Oid) -> bool {
+    object.to_u32() < pg_sys::FirstGenbkiObjectId
+}
+
+/// Whether strings that are equal under a collation, or without one, have the same bytes.
+pub fn is_deterministic(collation: Oid) -> bool {
+    // SAFETY: a system cache lookup.
+    collation == pg_sys::InvalidOid || unsafe { pg_sys::get_collation_isdeterministic(collation) }
+}
+
+/// Whether an operator is an equality of a hash operator family.
+pub fn is_hash_equality(operator: Oid, family: Oid) -> bool {
+    // SAFETY: a system cache lookup.
+    unsafe { pg_sys::get_op_opfamily_strategy(operator, family) == pg_sys::HTEqualStrategyNumber as i32 }
+}
+
+/// The name of a type in SQL, with its schema.
+pub fn type_name(kind: Oid) -> String {
+    let flags = (pg_sys::FORMAT_TYPE_TYPEMOD_GIVEN | pg_sys::FORMAT_TYPE_FORCE_QUALIFY) as u16;
+    // SAFETY: returns a terminated string or raises an error.
+    unsafe { CStr::from_ptr(pg_sys::format_type_extended(kind, -1, flags)) }.to_string_lossy().into_owned()
+}
+
+/// The types of the fields of a composite type.
+pub fn field_types(kind: Oid) -> Vec<Oid> {
+    // SAFETY: the descriptor is a copy in the current memory context.
+    let fields = unsafe { super::compat::attributes(pg_sys::lookup_rowtype_tupdesc_copy(kind, -1)) };
+    fields.iter().filter(|field| !field.attisdropped).map(|field| field.atttypid).collect()
+}
+
+/// Whether a relation has this name, in a schema or else on the search path.
+pub fn relation_exists(schema: Option<&str>, name: &str) -> bool {
+    let text = |name: &str| CString::new(name).ok().filter(|_| name.len() < pg_sys::NAMEDATALEN as usize);
+    let Some(name) = text(name) else { return false };
+    // SAFETY: lookups by terminated names.
+    let found = unsafe {
+        match schema.and_then(text) {
+            Some(schema) => pg_sys::get_relname_relid(name.as_ptr(), pg_sys::get_namespace_oid(schema.as_ptr(), true)),
+            None => pg_sys::RelnameGetRelid(name.as_ptr()),
+        }
+    };
+    found != pg_sys::InvalidOid
+}
+
+/// Calls `read` with a function that returns the columns of a catalog row by number. Values by reference are valid until it returns.
+fn with_row<R>(cache: SysCacheIdentifier::Type, key: Oid, read: impl FnOnce(&dyn Fn(u32) -> Datum) -> R) -> R {
+    // SAFETY: the row is pinned until it is released here, or by the resource owner after an error.
+    unsafe {
+        let row = pg_sys::SearchSysCache1(cache as i32, key.into());
+        if row.is_null() {
+            OrochiError::Internal(format!("cache lookup failed for object {}", key.to_u32())).raise();
+        }
+        let result = read(&|column| pg_sys::SysCacheGetAttr(cache as i32, row, column as i16, &mut false));
+        pg_sys::ReleaseSysCache(row);
+        result
+    }
+}
+
+fn oid(value: Datum) -> Oid {
+    Oid::from(value.value() as u32)
+}
+
+/// A row of `pg_proc`.
+pub struct Function {
+    pub name: String,
+    pub is_aggregate: bool,
+    pub arguments: Vec<Oid>,
+    pub result: Oid,
+    pub source: String,
+}
+
+impl Function {
+    /// Invalid if there is none. Checks no privileges.
+    pub fn find(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Oid {
+        // SAFETY: the keys of this cache are a name, an oidvector and a schema.
+        unsafe {
+            let (schema, types) = (
+                pg_sys::get_namespace_oid(schema.as_ptr(), true),
+                pg_sys::buildoidvector(arguments.as_ptr(), arguments.len() as i32),
+            );
+            pg_sys::GetSysCacheOid(
+                SysCacheIdentifier::PROCNAMEARGSNSP as i32,
+                1,
+                name.as_ptr().into(),
+                types.into(),
+                schema.into(),
+                0.into(),
+            )
+        }
+    }
+
+    pub fn get(function: Oid) -> Self {
+        // SAFETY: these columns are NOT NULL and of type name, oidvector and text.
+        with_row(SysCacheIdentifier::PROCOID, function, |column| unsafe {
+            let arguments = &*column(pg_sys::Anum_pg_proc_proargtypes).cast_mut_ptr::<pg_sys::oidvector>();
+            let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
+            Self {
+                name: text(column(pg_sys::Anum_pg_proc_proname).cast_mut_ptr()),
+                is_aggregate: column(pg_sys::Anum_pg_proc_prokind).value() as u8 == pg_sys::PROKIND_AGGREGATE,
+                arguments: arguments.values.as_slice(arguments.dim1 as usize).to_vec(),
+                result: oid(column(pg_sys::Anum_pg_proc_prorettype)),
+                source: text(pg_sys::text_to_cstring(column(pg_sys::Anum_pg_proc_prosrc).cast_mut_ptr())),
+            }
+        })
+    }
+}
+
+/// The support functions in a row of `pg_aggregate`.
+pub struct Aggregate {
+    pub transition: Option<Oid>,
+    pub finalize: Option<Oid>,
+    pub serialize: Option<Oid>,
+}
+
+impl Aggregate {
+    pub fn get(aggregate: Oid) -> Self {
+        /// aggtransfn, aggfinalfn and aggserialfn; pgrx has no bindings for this catalog.
+        const COLUMNS: [u32; 3] = [4, 5, 7];
+        let functions = with_row(SysCacheIdentifier::AGGFNOID, aggregate, |column| COLUMNS.map(column).map(oid));
+        let [transition, finalize, serialize] = functions.map(|found| (found != pg_sys::InvalidOid).then_some(found));
+        Self { transition, finalize, serialize }
+    }
+}
+
+/// An object, as its catalog and its OID.
+pub type Object = (Oid, Oid);
+
+/// What `pg_depend` says an object depends on. That never includes built-in objects.
+pub fn dependencies((catalog, object): Object) -> Vec<Object> {
+    const PG_DEPEND: u32 = 2608;
+    const DEPENDER_INDEX: u32 = 2673;
+    let keys = [(1, pg_sys::F_OIDEQ, catalog.into()), (2, pg_sys::F_OIDEQ, object.into())];
+    // SAFETY: the keys are the index's first columns. Rows start with six NOT NULL columns of four bytes each.
+    unsafe {
+        super::access::row_scan::catalog_rows(PG_DEPEND.into(), DEPENDER_INDEX, &keys, |row| {
+            let [_, _, _, catalog, object] = *pg_sys::heap_tuple_get_struct::<[Oid; 5]>(row);
+            (catalog, object)
+        })
+    }
+}
+
+pub fn is_extension_member((catalog, object): Object) -> bool {
+    // SAFETY: a catalog scan that takes and returns plain values.
+    unsafe { pg_sys::getExtensionOfObject(catalog, object) != pg_sys::InvalidOid }
+}
+
+/// Their text is a name, and their value differs between servers.
+const OID_ALIASES: [Oid; 11] = [
+    pg_sys::REGCLASSOID,
+    pg_sys::REGCOLLATIONOID,
+    pg_sys::REGCONFIGOID,
+    pg_sys::REGDICTIONARYOID,
+    pg_sys::REGNAMESPACEOID,
+    pg_sys::REGOPEROID,
+    pg_sys::REGOPERATOROID,
+    pg_sys::REGPROCOID,
+    pg_sys::REGPROCEDUREOID,
+    pg_sys::REGROLEOID,
+    pg_sys::REGTYPEOID,
+];
+
+/// Whether the text of a type's values depends on `search_path`.
+pub fn contains_oid_alias(kind: Oid) -> bool {
+    type_contains(kind, &OID_ALIASES)
+}
+
+/// Looks through domains, arrays and composite types.
+pub fn type_contains(kind: Oid, wanted: &[Oid]) -> bool {
+    crate::pg::memory::stack::check_depth();
+    wanted.contains(&kind)
+        || match type_kind(kind) {
+            pg_sys::TYPTYPE_DOMAIN => type_contains(base_type(kind), wanted),
+            pg_sys::TYPTYPE_COMPOSITE => field_types(kind).into_iter().any(|field| type_contains(field, wanted)),
+            _ => Some(element_type(kind))
+                .is_some_and(|element| element != pg_sys::InvalidOid && type_contains(element, wanted)),
+        }
+}

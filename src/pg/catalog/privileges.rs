@@ -1,0 +1,143 @@
+//! Owner, privileges and row security of relations, as pg_class has them.
+
+use crate::pg::access::heap;
+use crate::pg::memory::ScratchContext;
+use crate::pg::partition::stand_in::entry;
+use pgrx::pg_sys::{self, HeapTuple, LOCKMODE, Oid};
+use std::ffi::c_int;
+
+const CACHE: c_int = pg_sys::SysCacheIdentifier::RELOID as c_int;
+const PRIVILEGES: usize = pg_sys::Anum_pg_class_relacl as usize - 1;
+
+/// A copy of a relation's row; null if there is none.
+unsafe fn row(relation: Oid) -> HeapTuple {
+    // SAFETY: within a transaction.
+    unsafe { entry(CACHE, relation, 0) }
+}
+
+/// The fixed part of a row.
+unsafe fn form<'a>(row: HeapTuple) -> &'a mut pg_sys::FormData_pg_class {
+    // SAFETY: the caller passes a row of pg_class that outlives the reference.
+    unsafe { &mut *pg_sys::GETSTRUCT(row).cast() }
+}
+
+/// The privileges in a row; null if they are those that an owner has by default.
+unsafe fn privileges(row: HeapTuple) -> *mut pg_sys::Acl {
+    let mut null = false;
+    // SAFETY: the caller passes a row of pg_class.
+    unsafe {
+        let found = pg_sys::SysCacheGetAttr(CACHE, row, pg_sys::Anum_pg_class_relacl as i16, &mut null);
+        if null { std::ptr::null_mut() } else { pg_sys::pg_detoast_datum_copy(found.cast_mut_ptr()).cast() }
+    }
+}
+
+/// The bytes of privileges.
+unsafe fn bytes<'a>(privileges: *const pg_sys::Acl) -> &'a [u8] {
+    if privileges.is_null() {
+        return &[];
+    }
+    // SAFETY: the caller passes null or a value that outlives the reference, whose header says how long it is.
+    unsafe { std::slice::from_raw_parts(privileges.cast(), pgrx::varsize_any(privileges.cast())) }
+}
+
+/// Who is named in privileges.
+unsafe fn members(privileges: *const pg_sys::Acl) -> (c_int, *mut Oid) {
+    let mut members = std::ptr::null_mut();
+    // SAFETY: the caller passes null or valid privileges.
+    let count = if privileges.is_null() { 0 } else { unsafe { pg_sys::aclmembers(privileges, &mut members) } };
+    (count, members)
+}
+
+/// Gives a relation the owner, the privileges and the row security of another one. What cannot have row security, as foreign tables, is its owner's alone if the other one has it. Rights
+/// on single columns are not copied.
+pub fn copy(from: Oid, to: Oid) {
+    let _scratch = ScratchContext::enter();
+    // SAFETY: within a transaction; all rows are copies.
+    unsafe {
+        let (source, target) = (row(from), row(to));
+        if source.is_null() || target.is_null() {
+            return;
+        }
+        let (owner, secured, forced) =
+            (form(source).relowner, form(source).relrowsecurity, form(source).relforcerowsecurity);
+        if form(target).relowner != owner {
+            pg_sys::ATExecChangeOwner(to, owner, true, pg_sys::AccessExclusiveLock as LOCKMODE);
+            pg_sys::CommandCounterIncrement();
+        }
+        let can_be_secured =
+            [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE].contains(&(form(target).relkind as u8));
+        let wanted = if secured && !can_be_secured { std::ptr::null_mut() } else { privileges(source) };
+        let (secured, forced) = (secured && can_be_secured, forced && can_be_secured);
+        let is_right = |target| {
+            let form = form(target);
+            form.relrowsecurity == secured
+                && form.relforcerowsecurity == forced
+                && bytes(privileges(target)) == bytes(wanted)
+        };
+        if is_right(row(to)) {
+            return;
+        }
+        // Who stores the relation anew, as a policy that compresses it does, changes the same row: the second of both would fail.
+        pg_sys::LockRelationOid(to, pg_sys::AccessShareLock as LOCKMODE);
+        let catalog = pg_sys::table_open(pg_sys::RelationRelationId, pg_sys::RowExclusiveLock as LOCKMODE);
+        let target = lock(catalog, to);
+        if !target.is_null() {
+            let mut place = (*target).t_self;
+            let (old_count, old) = members(privileges(target));
+            let (new_count, new) = members(wanted);
+            form(target).relrowsecurity = secured;
+            form(target).relforcerowsecurity = forced;
+            let mut values = [pg_sys::Datum::null(); pg_sys::Natts_pg_class as usize];
+            let (mut nulls, mut replaced) =
+                ([false; pg_sys::Natts_pg_class as usize], [false; pg_sys::Natts_pg_class as usize]);
+            (values[PRIVILEGES], nulls[PRIVILEGES], replaced[PRIVILEGES]) = (wanted.into(), wanted.is_null(), true);
+            let changed = pg_sys::heap_modify_tuple(
+                target,
+                (*catalog).rd_att,
+                values.as_mut_ptr(),
+                nulls.as_mut_ptr(),
+                replaced.as_mut_ptr(),
+            );
+            pg_sys::CatalogTupleUpdate(catalog, &mut (*changed).t_self, changed);
+            pg_sys::updateAclDependencies(pg_sys::RelationRelationId, to, 0, owner, old_count, old, new_count, new);
+            pg_sys::UnlockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+        }
+        pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+        pg_sys::CommandCounterIncrement();
+    }
+}
+
+/// The row of a relation, locked: VACUUM changes rows of pg_class in place, and that must not be lost.
+unsafe fn lock(catalog: pg_sys::Relation, relation: Oid) -> HeapTuple {
+    // SAFETY: the caller passes pg_class, open.
+    unsafe {
+        let mut found = row(relation);
+        loop {
+            if found.is_null() {
+                return found;
+            }
+            let mut place = (*found).t_self;
+            pg_sys::LockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+            pg_sys::AcceptInvalidationMessages();
+            found = row(relation);
+            if !found.is_null() && pg_sys::ItemPointerEquals(&mut (*found).t_self, &mut place) {
+                return found;
+            }
+            pg_sys::UnlockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+        }
+    }
+}
+
+/// Whether this transaction has changed what pg_class says of a relation: others would wait for its end before they change that.
+pub fn changed_by_me(relation: Oid) -> bool {
+    // SAFETY: within a transaction; the copy of the row has its header.
+    unsafe {
+        let row = row(relation);
+        if row.is_null() {
+            return false;
+        }
+        let writer = heap::xmin(&*(*row).t_data);
+        pg_sys::heap_freetuple(row);
+        pg_sys::TransactionIdIsCurrentTransactionId(writer)
+    }
+}

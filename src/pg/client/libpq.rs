@@ -1,0 +1,508 @@
+//! PostgreSQL's client library, for connections to other servers.
+//!
+//! The server has it beside itself, for its replication: loading that part loads the library that belongs to this server, so Orochi is linked
+//! with none, and a server that talks to nobody has none in memory.
+
+use super::row_buffer::KeptRows;
+use crate::pg::error::OrochiError;
+use crate::pg::error::report::Report;
+use pgrx::pg_sys;
+use std::cell::Cell;
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::mem::ManuallyDrop;
+use std::ptr::{null, null_mut};
+use std::sync::OnceLock;
+
+/// `PGconn`, `PGresult` and `PGcancel`, which only the library knows.
+type Opaque = *mut c_void;
+
+/// Declares the functions that are used, and finds them.
+macro_rules! functions {
+    ($($name:ident: fn($($argument:ty),*) $(-> $result:ty)?;)+) => {
+        #[allow(non_snake_case)]
+        struct Functions { $($name: unsafe extern "C" fn($($argument),*) $(-> $result)?),+ }
+
+        impl Functions {
+            fn find() -> Option<Self> {
+                Some(Self { $($name: {
+                    let name = concat!(stringify!($name), "\0");
+                    // SAFETY: the name is terminated; the library that has it stays loaded as long as the process lives.
+                    let found = unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr().cast()) };
+                    if found.is_null() { return None; }
+                    // SAFETY: libpq's documented signature, which it has kept since PostgreSQL 9.
+                    unsafe { std::mem::transmute::<*mut c_void, unsafe extern "C" fn($($argument),*) $(-> $result)?>(found) }
+                }),+ })
+            }
+        }
+    };
+}
+
+functions! {
+    PQconnectStartParams: fn(*const *const c_char, *const *const c_char, c_int) -> Opaque;
+    PQconnectPoll: fn(Opaque) -> c_int;
+    PQstatus: fn(Opaque) -> c_int;
+    PQtransactionStatus: fn(Opaque) -> c_int;
+    PQsocket: fn(Opaque) -> c_int;
+    PQbackendPID: fn(Opaque) -> c_int;
+    PQerrorMessage: fn(Opaque) -> *const c_char;
+    PQparameterStatus: fn(Opaque, *const c_char) -> *const c_char;
+    PQsetNoticeReceiver: fn(Opaque, unsafe extern "C" fn(Opaque, Opaque), Opaque) -> Opaque;
+    PQfinish: fn(Opaque);
+    PQsetnonblocking: fn(Opaque, c_int) -> c_int;
+    PQflush: fn(Opaque) -> c_int;
+    PQsendQuery: fn(Opaque, *const c_char) -> c_int;
+    PQsendQueryParams: fn(Opaque, *const c_char, c_int, *const pg_sys::Oid, *const *const c_char, *const c_int, *const c_int, c_int) -> c_int;
+    PQsendPrepare: fn(Opaque, *const c_char, *const c_char, c_int, *const pg_sys::Oid) -> c_int;
+    PQsendQueryPrepared: fn(Opaque, *const c_char, c_int, *const *const c_char, *const c_int, *const c_int, c_int) -> c_int;
+    PQenterPipelineMode: fn(Opaque) -> c_int;
+    PQpipelineSync: fn(Opaque) -> c_int;
+    PQexitPipelineMode: fn(Opaque) -> c_int;
+    PQpipelineStatus: fn(Opaque) -> c_int;
+    PQsetSingleRowMode: fn(Opaque) -> c_int;
+    PQconsumeInput: fn(Opaque) -> c_int;
+    PQisBusy: fn(Opaque) -> c_int;
+    PQgetResult: fn(Opaque) -> Opaque;
+    PQputCopyData: fn(Opaque, *const c_char, c_int) -> c_int;
+    PQputCopyEnd: fn(Opaque, *const c_char) -> c_int;
+    PQgetCancel: fn(Opaque) -> Opaque;
+    PQcancel: fn(Opaque, *mut c_char, c_int) -> c_int;
+    PQfreeCancel: fn(Opaque);
+    PQresultStatus: fn(Opaque) -> c_int;
+    PQresultErrorField: fn(Opaque, c_int) -> *const c_char;
+    PQntuples: fn(Opaque) -> c_int;
+    PQnfields: fn(Opaque) -> c_int;
+    PQgetisnull: fn(Opaque, c_int, c_int) -> c_int;
+    PQgetvalue: fn(Opaque, c_int, c_int) -> *const c_char;
+    PQcmdTuples: fn(Opaque) -> *const c_char;
+    PQclear: fn(Opaque);
+}
+
+static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
+
+/// The library; loaded when it is first asked for, which threads must not be the first to do.
+fn library() -> Result<&'static Functions, OrochiError> {
+    if let Some(functions) = FUNCTIONS.get() {
+        return Ok(functions);
+    }
+    // SAFETY: a file of the server itself, loaded once.
+    unsafe { pg_sys::load_file(c"libpqwalreceiver".as_ptr(), false) };
+    let found = Functions::find().ok_or_else(|| OrochiError::Internal("libpq lacks a function".into()))?;
+    Ok(FUNCTIONS.get_or_init(|| found))
+}
+
+/// Loads the library, so that threads of this process can use it.
+pub fn load() -> Result<(), OrochiError> {
+    library().map(|_| ())
+}
+
+/// Terminated values for the library, null for NULL, and their number.
+fn pointers(values: &[Option<CString>]) -> (c_int, Vec<*const c_char>) {
+    let pointers = values.iter().map(|value| value.as_ref().map_or(null(), |value| value.as_ptr()));
+    (c_int::try_from(values.len()).unwrap_or(c_int::MAX), pointers.collect())
+}
+
+fn text(pointer: *const c_char) -> String {
+    // SAFETY: null, or a terminated string that the library keeps for the moment.
+    let text = (!pointer.is_null()).then(|| unsafe { CStr::from_ptr(pointer) }.to_string_lossy().trim().to_owned());
+    text.unwrap_or_default()
+}
+
+/// What a connection waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    Read,
+    Write,
+    Done,
+    Failed,
+}
+
+/// Whether a connection has a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TransactionState {
+    Idle,
+    Active,
+    Open,
+    Aborted,
+    Unknown,
+}
+
+/// Receives a notice while libpq reads from the server. It must not raise errors or use the connection.
+pub type NoticeHandler = fn(&Answer);
+
+unsafe extern "C" fn receive_notice(handler: Opaque, raw: Opaque) {
+    let Some(library) = FUNCTIONS.get() else { return };
+    // libpq frees the result.
+    let notice = ManuallyDrop::new(Answer(Source::Library(Raw { raw, library })));
+    // SAFETY: `on_notice` registered a static handler as the argument.
+    unsafe { (*handler.cast::<NoticeHandler>())(&notice) };
+}
+
+/// A `PGcancel`, or null.
+pub struct CancelRequest(Opaque, &'static Functions);
+
+// SAFETY: libpq makes the request independent of its connection, for use in other threads.
+unsafe impl Send for CancelRequest {}
+
+impl CancelRequest {
+    /// Blocks until the postmaster has processed the request.
+    pub fn send(self) -> bool {
+        let mut message = [0; 256];
+        // SAFETY: the buffer is passed with its length, and libpq rejects a null request.
+        unsafe { (self.1.PQcancel)(self.0, message.as_mut_ptr(), message.len() as c_int) == 1 }
+    }
+}
+
+impl Drop for CancelRequest {
+    fn drop(&mut self) {
+        // SAFETY: owned by this value, and null is accepted.
+        unsafe { (self.1.PQfreeCancel)(self.0) }
+    }
+}
+
+/// A connection, which closes when dropped. No method waits for the server.
+pub struct Connection {
+    /// Null once it is closed, which libpq takes for a connection that is of no use.
+    raw: Cell<Opaque>,
+    library: &'static Functions,
+}
+
+// SAFETY: libpq allows a connection in any thread, in one at a time.
+unsafe impl Send for Connection {}
+
+impl Connection {
+    /// Begins to connect with these parameters, given as libpq names them.
+    pub fn start(parameters: &[(&CStr, &CStr)]) -> Result<Self, OrochiError> {
+        let library = library()?;
+        let end = std::iter::once(null());
+        let names: Vec<_> = parameters.iter().map(|(name, _)| name.as_ptr()).chain(end.clone()).collect();
+        let values: Vec<_> = parameters.iter().map(|(_, value)| value.as_ptr()).chain(end).collect();
+        // SAFETY: both lists are as long, and end with null.
+        let raw = unsafe { (library.PQconnectStartParams)(names.as_ptr(), values.as_ptr(), 0) };
+        if raw.is_null() {
+            return Err(OrochiError::OutOfMemory { detail: "No memory for a connection.".into() });
+        }
+        Ok(Self { raw: Cell::new(raw), library })
+    }
+
+    /// Goes on connecting.
+    pub fn go_on_connecting(&self) -> Progress {
+        // SAFETY: the connection is open or null, here and below.
+        match unsafe { (self.library.PQconnectPoll)(self.raw.get()) } {
+            1 => Progress::Read,
+            2 => Progress::Write,
+            3 => {
+                // SAFETY: as above.
+                unsafe { (self.library.PQsetnonblocking)(self.raw.get(), 1) };
+                Progress::Done
+            }
+            _ => Progress::Failed,
+        }
+    }
+
+    /// Whether the connection is of use.
+    pub fn is_usable(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQstatus)(self.raw.get()) == 0 }
+    }
+
+    pub fn transaction(&self) -> TransactionState {
+        // SAFETY: as above.
+        match unsafe { (self.library.PQtransactionStatus)(self.raw.get()) } {
+            0 => TransactionState::Idle,
+            1 => TransactionState::Active,
+            2 => TransactionState::Open,
+            3 => TransactionState::Aborted,
+            _ => TransactionState::Unknown,
+        }
+    }
+
+    /// The socket to wait for; -1 if there is none.
+    pub fn socket(&self) -> c_int {
+        // SAFETY: as above.
+        unsafe { (self.library.PQsocket)(self.raw.get()) }
+    }
+
+    /// The process at the other end.
+    pub fn process(&self) -> c_int {
+        // SAFETY: as above.
+        unsafe { (self.library.PQbackendPID)(self.raw.get()) }
+    }
+
+    /// A parameter that the server has reported; empty if it has not.
+    pub fn parameter(&self, name: &CStr) -> String {
+        // SAFETY: the connection is open or null, and the name is terminated.
+        text(unsafe { (self.library.PQparameterStatus)(self.raw.get(), name.as_ptr()) })
+    }
+
+    pub fn on_notice(&self, handler: &'static NoticeHandler) {
+        let argument = std::ptr::from_ref(handler).cast_mut().cast();
+        // SAFETY: the connection is open or null, and the handler outlives it.
+        unsafe { (self.library.PQsetNoticeReceiver)(self.raw.get(), receive_notice, argument) };
+    }
+
+    /// What went wrong last.
+    pub fn message(&self) -> String {
+        // SAFETY: as above.
+        text(unsafe { (self.library.PQerrorMessage)(self.raw.get()) })
+    }
+
+    /// Sends a statement with parameters as text; false if that failed. Results come as text.
+    pub fn send(&self, statement: &CStr, parameters: &[Option<CString>]) -> bool {
+        let (count, values) = pointers(parameters);
+        let (raw, text) = (self.raw.get(), statement.as_ptr());
+        // SAFETY: as many values as said, which are terminated; types are the server's to find.
+        unsafe { (self.library.PQsendQueryParams)(raw, text, count, null(), values.as_ptr(), null(), null(), 0) == 1 }
+    }
+
+    /// Has a statement planned under a name; false if that failed.
+    pub fn prepare(&self, name: &CStr, statement: &CStr) -> bool {
+        // SAFETY: both are terminated; types are the server's to find.
+        unsafe { (self.library.PQsendPrepare)(self.raw.get(), name.as_ptr(), statement.as_ptr(), 0, null()) == 1 }
+    }
+
+    /// Executes a statement that was prepared, with parameters as text; false if that failed. Results come as text.
+    pub fn send_prepared(&self, name: &CStr, parameters: &[Option<CString>]) -> bool {
+        let (count, values) = pointers(parameters);
+        let (raw, name) = (self.raw.get(), name.as_ptr());
+        // SAFETY: as many values as said, which are terminated.
+        unsafe { (self.library.PQsendQueryPrepared)(raw, name, count, values.as_ptr(), null(), null(), 0) == 1 }
+    }
+
+    /// From now on several statements can be sent before the first one has been answered, until [`Self::sync`].
+    pub fn begin_pipeline(&self) -> bool {
+        // SAFETY: the connection is open or null, here and below.
+        unsafe { (self.library.PQenterPipelineMode)(self.raw.get()) == 1 }
+    }
+
+    /// Ends what is sent at once. The last result has the status `Synced`.
+    pub fn sync(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQpipelineSync)(self.raw.get()) == 1 }
+    }
+
+    /// All has been answered that was sent at once.
+    pub fn end_pipeline(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQexitPipelineMode)(self.raw.get()) == 1 }
+    }
+
+    /// Whether statements are sent at once.
+    pub fn is_in_pipeline(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQpipelineStatus)(self.raw.get()) != 0 }
+    }
+
+    /// Sends one or more statements without parameters; false if that failed. Each has a result of its own.
+    pub fn send_script(&self, statements: &CStr) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQsendQuery)(self.raw.get(), statements.as_ptr()) == 1 }
+    }
+
+    /// Has rows of what was sent just now come one by one.
+    pub fn give_rows_singly(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { (self.library.PQsetSingleRowMode)(self.raw.get()) == 1 }
+    }
+
+    /// Sends what is waiting to be sent: `Write` if some is left, for which the socket has no room.
+    pub fn flush(&self) -> Progress {
+        // SAFETY: as above.
+        match unsafe { (self.library.PQflush)(self.raw.get()) } {
+            0 => Progress::Done,
+            1 => Progress::Write,
+            _ => Progress::Failed,
+        }
+    }
+
+    /// Whether a result is complete, of what was taken in.
+    pub fn has_result(&self) -> bool {
+        // SAFETY: as above.
+        unsafe { !self.raw.get().is_null() && (self.library.PQisBusy)(self.raw.get()) == 0 }
+    }
+
+    /// Takes in what has arrived: `Read` if a result is not complete yet.
+    pub fn receive(&self) -> Progress {
+        // SAFETY: as above.
+        unsafe {
+            if (self.library.PQconsumeInput)(self.raw.get()) == 0 {
+                return Progress::Failed;
+            }
+            if (self.library.PQisBusy)(self.raw.get()) == 1 { Progress::Read } else { Progress::Done }
+        }
+    }
+
+    /// The next result, which has to be complete; `None` after the last.
+    pub fn result(&self) -> Option<Answer> {
+        // SAFETY: as above.
+        let raw = unsafe { (self.library.PQgetResult)(self.raw.get()) };
+        (!raw.is_null()).then_some(Answer(Source::Library(Raw { raw, library: self.library })))
+    }
+
+    /// Sends bytes of a COPY: `Write` if there is no room for them yet.
+    pub fn copy(&self, data: &[u8]) -> Progress {
+        let Ok(length) = c_int::try_from(data.len()) else { return Progress::Failed };
+        // SAFETY: as many bytes as said.
+        match unsafe { (self.library.PQputCopyData)(self.raw.get(), data.as_ptr().cast(), length) } {
+            1 => Progress::Done,
+            0 => Progress::Write,
+            _ => Progress::Failed,
+        }
+    }
+
+    /// Ends a COPY, with an error if a reason is given.
+    pub fn end_copy(&self, reason: Option<&CStr>) -> Progress {
+        // SAFETY: null or a terminated string.
+        match unsafe { (self.library.PQputCopyEnd)(self.raw.get(), reason.map_or(null(), CStr::as_ptr)) } {
+            1 => Progress::Done,
+            0 => Progress::Write,
+            _ => Progress::Failed,
+        }
+    }
+
+    /// A request to cancel the current statement.
+    pub fn cancel_request(&self) -> CancelRequest {
+        // SAFETY: the connection is open or null.
+        CancelRequest(unsafe { (self.library.PQgetCancel)(self.raw.get()) }, self.library)
+    }
+
+    pub fn swap(&self, other: &Self) {
+        self.raw.swap(&other.raw);
+    }
+
+    /// Closes the connection, whoever still refers to it.
+    pub fn close(&self) {
+        // SAFETY: open until now, or null.
+        unsafe { (self.library.PQfinish)(self.raw.replace(null_mut())) }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// What a result is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Status {
+    /// A statement has ended that gives no rows, or has given all.
+    Done,
+    /// Rows.
+    Rows,
+    /// The server waits for the data of a COPY.
+    CopyIn,
+    /// The server sends the data of a COPY.
+    CopyOut,
+    /// All that was sent at once has been answered.
+    Synced,
+    Failed,
+}
+
+/// A result or a part of it.
+pub struct Answer(Source);
+
+enum Source {
+    Library(Raw),
+    Kept(KeptRows),
+}
+
+/// A result that belongs to the library.
+struct Raw {
+    raw: Opaque,
+    library: &'static Functions,
+}
+
+// SAFETY: results are memory of their own.
+unsafe impl Send for Raw {}
+
+impl From<KeptRows> for Answer {
+    fn from(rows: KeptRows) -> Self {
+        Self(Source::Kept(rows))
+    }
+}
+
+impl Answer {
+    pub fn status(&self) -> Status {
+        let Source::Library(Raw { raw, library }) = &self.0 else { return Status::Rows };
+        // SAFETY: the result is there, here and below.
+        match unsafe { (library.PQresultStatus)(*raw) } {
+            // PGRES_COMMAND_OK, and PGRES_TUPLES_OK: in single-row mode without rows, after the last
+            1 => Status::Done,
+            2 if self.rows() == 0 => Status::Done,
+            2 | 9 => Status::Rows,
+            3 => Status::CopyOut,
+            4 => Status::CopyIn,
+            10 => Status::Synced,
+            _ => Status::Failed,
+        }
+    }
+
+    /// A field of an error: its code in libpq-fe.h, such as `b'M'`.
+    pub fn error_field(&self, code: u8) -> Option<String> {
+        let Source::Library(Raw { raw, library }) = &self.0 else { return None };
+        // SAFETY: as above.
+        let field = unsafe { (library.PQresultErrorField)(*raw, c_int::from(code)) };
+        (!field.is_null()).then(|| text(field))
+    }
+
+    /// The fields of an error or notice.
+    pub fn report(&self) -> Report {
+        Report {
+            sqlstate: self.error_field(b'C').unwrap_or_default(),
+            message: self.error_field(b'M').unwrap_or_default(),
+            detail: self.error_field(b'D'),
+            hint: self.error_field(b'H'),
+            context: self.error_field(b'W'),
+            schema: self.error_field(b's'),
+            table: self.error_field(b't'),
+            column: self.error_field(b'c'),
+            data_type: self.error_field(b'd'),
+            constraint: self.error_field(b'n'),
+        }
+    }
+
+    pub fn rows(&self) -> usize {
+        match &self.0 {
+            // SAFETY: as above.
+            Source::Library(from) => usize::try_from(unsafe { (from.library.PQntuples)(from.raw) }).unwrap_or(0),
+            Source::Kept(rows) => rows.rows(),
+        }
+    }
+
+    pub fn columns(&self) -> usize {
+        match &self.0 {
+            // SAFETY: as above.
+            Source::Library(from) => usize::try_from(unsafe { (from.library.PQnfields)(from.raw) }).unwrap_or(0),
+            Source::Kept(rows) => rows.columns(),
+        }
+    }
+
+    /// A value as text, `None` if it is null. Row and column must be there.
+    pub fn value(&self, row: usize, column: usize) -> Option<&CStr> {
+        debug_assert!(row < self.rows() && column < self.columns());
+        let Raw { raw, library } = match &self.0 {
+            Source::Library(from) => from,
+            Source::Kept(rows) => return rows.value(row, column),
+        };
+        let (row, column) = (row as c_int, column as c_int);
+        // SAFETY: the caller's promise; values in text format are terminated, and live as long as the result.
+        unsafe {
+            let is_null = (library.PQgetisnull)(*raw, row, column) == 1;
+            (!is_null).then(|| CStr::from_ptr((library.PQgetvalue)(*raw, row, column)))
+        }
+    }
+
+    /// How many rows a statement has written or read.
+    pub fn affected(&self) -> u64 {
+        let Source::Library(Raw { raw, library }) = &self.0 else { return 0 };
+        // SAFETY: as above.
+        text(unsafe { (library.PQcmdTuples)(*raw) }).parse().unwrap_or(0)
+    }
+}
+
+impl Drop for Raw {
+    fn drop(&mut self) {
+        // SAFETY: there until now.
+        unsafe { (self.library.PQclear)(self.raw) }
+    }
+}

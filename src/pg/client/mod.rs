@@ -1,0 +1,5 @@
+//! Connections to other servers through libpq.
+
+pub mod libpq;
+pub mod remote;
+pub mod row_buffer;

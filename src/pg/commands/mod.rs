@@ -1,0 +1,6 @@
+//! Utility commands and their progress reports.
+
+pub mod progress;
+pub mod reindex;
+pub mod row_trigger;
+pub mod truncate;

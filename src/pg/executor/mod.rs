@@ -1,0 +1,9 @@
+//! The executor and SPI: slots, expressions and nested queries.
+
+pub mod index_expressions;
+pub mod nested_query;
+pub mod owned_values;
+pub mod row_feed;
+pub mod row_queue;
+pub mod select;
+pub mod values;

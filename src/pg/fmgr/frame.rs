@@ -1,0 +1,133 @@
+//! What a function written in Rust was called with, where pgrx's types do not say it.
+
+use crate::pg::error::OrochiError;
+use pgrx::callconv::{Arg, ArgAbi};
+use pgrx::pg_catalog::pg_proc::PgProc;
+use pgrx::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
+use pgrx::pgrx_sql_entity_graph::metadata::{
+    ArgumentError, ReturnsError, ReturnsRef, SqlMappingRef, SqlTranslatable, TypeOrigin,
+};
+
+/// An argument that may not be NULL, of a function that is not STRICT because others of its arguments may. NULL is an error that names it.
+#[derive(Debug, Clone, Copy)]
+pub struct NotNull<T>(pub T);
+
+// SAFETY: an argument of this type is one of the type inside.
+unsafe impl<'fcx, T: ArgAbi<'fcx>> ArgAbi<'fcx> for NotNull<T> {
+    unsafe fn unbox_arg_unchecked(arg: Arg<'_, 'fcx>) -> Self {
+        // SAFETY: the caller's promise.
+        Self(unsafe { given(arg) })
+    }
+}
+
+// SAFETY: as above.
+unsafe impl<T: SqlTranslatable> SqlTranslatable for NotNull<T> {
+    const TYPE_IDENT: &'static str = T::TYPE_IDENT;
+    const TYPE_ORIGIN: TypeOrigin = T::TYPE_ORIGIN;
+    const ARGUMENT_SQL: Result<SqlMappingRef, ArgumentError> = T::ARGUMENT_SQL;
+    const RETURN_SQL: Result<ReturnsRef, ReturnsError> = T::RETURN_SQL;
+}
+
+/// The value of an argument; raises an error that names it if it is NULL.
+///
+/// # Safety
+/// The argument must be of the type.
+pub unsafe fn given<'fcx, T: ArgAbi<'fcx>>(arg: Arg<'_, 'fcx>) -> T {
+    if !arg.is_null() {
+        // SAFETY: the caller's promise, and not null.
+        return unsafe { T::unbox_arg_unchecked(arg) };
+    }
+    let number = arg.index();
+    // SAFETY: the frame that the argument belongs to, which pgrx hands out for any argument; whatever calls a function says which.
+    let function = unsafe { (*(*FunctionCallInfo::unbox_arg_unchecked(arg)).flinfo).fn_oid };
+    let name = PgProc::new(function).and_then(|function| function.proargnames().get(number).cloned().flatten());
+    OrochiError::NullArgument { argument: name.unwrap_or_else(|| format!("${}", number + 1)) }.raise()
+}
+
+/// An argument, counted from 0.
+///
+/// # Safety
+/// `info` must be the frame of a call with so many arguments.
+pub unsafe fn argument(info: FunctionCallInfo, number: usize) -> NullableDatum {
+    // SAFETY: the caller's promise.
+    unsafe { *(&raw const (*info).args).cast::<NullableDatum>().add(number) }
+}
+
+/// The memory that lives as long as the groups of the aggregate whose function this is; raises an error if it was called otherwise.
+///
+/// # Safety
+/// `info` must be the frame of a call.
+pub unsafe fn aggregate_memory(info: FunctionCallInfo) -> MemoryContext {
+    let mut memory = std::ptr::null_mut();
+    // SAFETY: the caller's promise.
+    if unsafe { pg_sys::AggCheckCallContext(info, &mut memory) } == 0 {
+        OrochiError::WrongObject { what: "this function is part of an aggregate".into() }.raise();
+    }
+    memory
+}
+
+/// A call whose arguments are looked at one by one: a function may get fewer than it knows, where a database has the definition of an older version.
+#[derive(Clone, Copy)]
+pub struct Frame(FunctionCallInfo);
+
+/// An argument of a type that the caller has chosen.
+#[derive(Clone, Copy)]
+pub struct Given {
+    pub r#type: pg_sys::Oid,
+    /// `None` if it is NULL.
+    pub value: Option<pg_sys::Datum>,
+}
+
+impl Frame {
+    /// # Safety
+    /// `info` must be the frame of a call that lasts as long as the value is used.
+    pub unsafe fn new(info: FunctionCallInfo) -> Self {
+        Self(info)
+    }
+
+    /// An argument, counted from 0; `None` if it is NULL or was not passed.
+    pub fn value(self, number: usize) -> Option<pg_sys::Datum> {
+        // SAFETY: `new` was promised the frame of a call, which says how many arguments there are.
+        let found = unsafe { (number < (*self.0).nargs as usize).then(|| argument(self.0, number)) };
+        found.filter(|argument| !argument.isnull).map(|argument| argument.value)
+    }
+
+    /// An argument of type `regclass`.
+    pub fn relation(self, number: usize) -> Option<pg_sys::Oid> {
+        self.value(number).map(|value| pg_sys::Oid::from(value.value() as u32))
+    }
+
+    /// An argument of type `boolean`, or what it is where nothing was passed.
+    pub fn flag(self, number: usize, default: bool) -> bool {
+        self.value(number).map_or(default, |value| value.value() as u8 != 0)
+    }
+
+    /// An argument of any type.
+    pub fn given(self, number: usize) -> Given {
+        // SAFETY: as above; the type is `InvalidOid` where nothing is known.
+        let r#type = unsafe { pg_sys::get_fn_expr_argtype((*self.0).flinfo, number as i32) };
+        Given { r#type, value: self.value(number) }
+    }
+}
+
+impl Given {
+    /// Whether a value was computed that turned out to be NULL, other than the word NULL or nothing at all.
+    pub fn is_null_of_a_type(self) -> bool {
+        self.value.is_none() && ![pg_sys::InvalidOid, pg_sys::UNKNOWNOID].contains(&self.r#type)
+    }
+
+    /// The text of a literal without a type, or of a text.
+    pub fn text(self) -> Option<String> {
+        use pgrx::FromDatum;
+        match (self.r#type, self.value?) {
+            (pg_sys::UNKNOWNOID, value) => {
+                // SAFETY: such a literal is a terminated string.
+                let text = unsafe { std::ffi::CStr::from_ptr(value.cast_mut_ptr()) };
+                Some(text.to_string_lossy().into_owned())
+            }
+            // SAFETY: the value is what its type says.
+            (pg_sys::TEXTOID | pg_sys::VARCHAROID, value) => unsafe { String::from_datum(value, false) },
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! The function manager: call frames and aggregate states.
+
+pub mod aggregate_state;
+pub mod frame;

@@ -1,0 +1,141 @@
+//! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
+
+pub mod reserve;
+pub mod stack;
+
+use super::unwinding;
+use pgrx::pg_sys;
+
+#[repr(C)]
+struct Bound<T> {
+    callback: pg_sys::MemoryContextCallback,
+    value: Option<T>,
+}
+
+/// Drops the value when its context is reset: at the end of the query, or after an ERROR, when nothing else would.
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn drop_bound<T>(argument: *mut std::ffi::c_void) {
+    // SAFETY: `argument` is the Bound that `bind` registered; the callback runs once.
+    unsafe { drop(Box::from_raw(argument.cast::<Bound<T>>())) }
+}
+
+/// A value owned by a memory context.
+pub struct ContextOwned<T>(*mut Bound<T>);
+
+impl<T> Clone for ContextOwned<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+impl<T> Copy for ContextOwned<T> {}
+
+impl<T> ContextOwned<T> {
+    fn bind_option(value: Option<T>) -> Self {
+        let raw = Box::into_raw(Box::new(Bound { callback: Default::default(), value }));
+        // SAFETY: the Bound lives until its callback runs.
+        unsafe {
+            (*raw).callback.func = Some(drop_bound::<T>);
+            (*raw).callback.arg = raw.cast();
+            pg_sys::MemoryContextRegisterResetCallback(pg_sys::CurrentMemoryContext, &mut (*raw).callback);
+        }
+        Self(raw)
+    }
+
+    /// Binds the place for a value to the current memory context.
+    pub fn bind_nothing() -> Self {
+        Self::bind_option(None)
+    }
+
+    /// Binds a value to the current memory context.
+    pub fn bind(value: T) -> Self {
+        Self::bind_option(Some(value))
+    }
+
+    /// Binds a value to another one.
+    ///
+    /// # Safety
+    /// `context` must be a memory context.
+    pub unsafe fn bind_to(context: pg_sys::MemoryContext, value: T) -> Self {
+        // SAFETY: the caller's promise; the current context is put back.
+        unsafe {
+            let before = pg_sys::MemoryContextSwitchTo(context);
+            let bound = Self::bind(value);
+            pg_sys::MemoryContextSwitchTo(before);
+            bound
+        }
+    }
+
+    /// Puts a value there.
+    ///
+    /// # Safety
+    /// As for [`Self::get`].
+    pub unsafe fn set(self, value: T) {
+        // SAFETY: the caller's promise.
+        unsafe { (*self.0).value = Some(value) }
+    }
+
+    /// The value, unless it was taken.
+    ///
+    /// # Safety
+    /// The context must not have been reset, and no other reference to the value may be in use.
+    #[inline]
+    pub unsafe fn get<'a>(self) -> Option<&'a mut T> {
+        // SAFETY: the caller's promise.
+        unsafe { (*self.0).value.as_mut() }
+    }
+
+    /// Takes the value out.
+    ///
+    /// # Safety
+    /// As for [`Self::get`].
+    pub unsafe fn take(self) -> Option<T> {
+        // SAFETY: the caller's promise.
+        unsafe { (*self.0).value.take() }
+    }
+}
+
+/// A memory context of its own for a piece of work that leaves things behind.
+pub struct ScratchContext {
+    own: pg_sys::MemoryContext,
+    before: pg_sys::MemoryContext,
+}
+
+impl ScratchContext {
+    /// Makes one, a child of the current context, and works in it until it is dropped.
+    pub fn enter() -> Self {
+        // SAFETY: the current context is one; the new one goes with it if an ERROR comes in between.
+        unsafe {
+            let own = new_context(pg_sys::CurrentMemoryContext, c"Orochi scratch");
+            Self { own, before: pg_sys::MemoryContextSwitchTo(own) }
+        }
+    }
+}
+
+impl Drop for ScratchContext {
+    fn drop(&mut self) {
+        if !unwinding() {
+            // SAFETY: both contexts are as they were; nothing in the own one is used any more.
+            unsafe {
+                pg_sys::MemoryContextSwitchTo(self.before);
+                pg_sys::MemoryContextDelete(self.own);
+            }
+        }
+    }
+}
+
+/// A context of PostgreSQL's default sizes.
+///
+/// # Safety
+/// `parent` must be a memory context.
+pub unsafe fn new_context(parent: pg_sys::MemoryContext, name: &'static std::ffi::CStr) -> pg_sys::MemoryContext {
+    // SAFETY: the caller's promise; the name is a constant.
+    unsafe {
+        pg_sys::AllocSetContextCreateInternal(
+            parent,
+            name.as_ptr(),
+            pg_sys::ALLOCSET_DEFAULT_MINSIZE as usize,
+            pg_sys::ALLOCSET_DEFAULT_INITSIZE as usize,
+            pg_sys::ALLOCSET_DEFAULT_MAXSIZE as usize,
+        )
+    }
+}

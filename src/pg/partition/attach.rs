@@ -1,0 +1,227 @@
+//! ATTACH PARTITION beside writers of the tables that foreign keys name.
+//!
+//! PostgreSQL locks such a table against writers while it attaches a partition, so that nobody deletes a row to which the partition refers before
+//! its triggers are there. Whoever loads devices and their measurements in one transaction would wait for all others who do. An empty partition
+//! refers to nothing. So the statement is made to see a partitioned table without foreign keys, and the partition gets its constraints and
+//! triggers afterwards, as children of the partitioned table's, by the functions that the statement uses.
+
+pub mod loaded;
+
+use super::ddl;
+use crate::pg::{OpenRel, compat};
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{Spi, spi};
+use std::cell::Cell;
+use std::ffi::{CString, c_char};
+use std::sync::Once;
+
+/// OID of pg_constraint.
+const CONSTRAINTS: u32 = 2606;
+
+thread_local! {
+    /// The table whose foreign keys are not to be seen.
+    static WITHOUT: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
+}
+
+/// A foreign key of a partitioned table. [`compat`] hands it to PostgreSQL.
+pub struct ForeignKey {
+    oid: Oid,
+    pub name: CString,
+    pub deferrable: bool,
+    pub deferred: bool,
+    pub enforced: bool,
+    pub validated: bool,
+    pub period: bool,
+    /// The table that it names, and the unique index there.
+    pub target: Oid,
+    pub index: Oid,
+    /// What happens on UPDATE and DELETE there, and the match type, as letters.
+    pub letters: [c_char; 3],
+    /// Numbers of the columns here and there.
+    pub columns: Vec<i16>,
+    pub target_columns: Vec<i16>,
+    /// Equality operators between there and here, there and there, here and here.
+    pub operators: [Vec<Oid>; 3],
+    /// Columns that ON DELETE SET sets, if not all.
+    pub set_columns: Vec<i16>,
+    /// Triggers that check inserted and updated rows.
+    triggers: [Option<Oid>; 2],
+}
+
+impl ForeignKey {
+    /// OID of the constraint.
+    pub fn oid(&self) -> Oid {
+        self.oid
+    }
+}
+
+/// Makes an empty table a partition of another one; both belong to `owner`. `statement` is the ALTER TABLE that does it; it locks no table that a foreign key names. Statements
+/// of this session may be using the parent.
+pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) -> Result<(), spi::Error> {
+    let keys = foreign_keys(parent)?;
+    if keys.is_empty() {
+        ddl::attach(parent, partition, owner, statement);
+        return Ok(());
+    }
+    let hidden = Hidden::new(parent);
+    ddl::attach(parent, partition, owner, statement);
+    drop(hidden);
+    for key in &keys {
+        copy_to(key, parent, partition);
+    }
+    Ok(())
+}
+
+/// Makes this process see a table without foreign keys, until it is dropped.
+struct Hidden(OpenRel);
+
+impl Hidden {
+    fn new(table: Oid) -> Self {
+        // Open, so that its entry in the relation cache stays where it is.
+        let open = OpenRel::table(table, pg_sys::NoLock);
+        hide_foreign_keys(table);
+        Self(open)
+    }
+}
+
+impl Drop for Hidden {
+    fn drop(&mut self) {
+        WITHOUT.set(pg_sys::InvalidOid);
+        // SAFETY: the table is open; PostgreSQL makes the list when it next needs it.
+        unsafe { (*self.0.rel().raw()).rd_fkeyvalid = false };
+    }
+}
+
+/// The foreign keys of a table, without those that belong to another one because the table that it names is partitioned.
+fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
+    // SAFETY: the table is open; the list is the relation cache's own. Planning the query takes as long as making a small table.
+    if unsafe { pg_sys::RelationGetFKeyList(OpenRel::table(table, pg_sys::NoLock).rel().raw()) }.is_null() {
+        return Ok(Vec::new());
+    }
+    let query = "SELECT c.oid, c.conname::text, c.condeferrable, c.condeferred, c.convalidated, c.confrelid, c.conindid,
+            ascii(c.confupdtype::text), ascii(c.confdeltype::text), ascii(c.confmatchtype::text),
+            c.conkey, c.confkey, c.conpfeqop, c.conppeqop, c.conffeqop, c.confdelsetcols,
+            (SELECT t.oid FROM pg_catalog.pg_trigger t
+                WHERE t.tgconstraint = c.oid AND t.tgrelid = c.conrelid AND t.tgfoid = 'pg_catalog.\"RI_FKey_check_ins\"'::regproc),
+            (SELECT t.oid FROM pg_catalog.pg_trigger t
+                WHERE t.tgconstraint = c.oid AND t.tgrelid = c.conrelid AND t.tgfoid = 'pg_catalog.\"RI_FKey_check_upd\"'::regproc),
+            coalesce((to_jsonb(c) ->> 'conenforced')::bool, true), coalesce((to_jsonb(c) ->> 'conperiod')::bool, false)
+        FROM pg_catalog.pg_constraint c
+        WHERE c.conrelid = $1 AND c.contype = 'f'
+            AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint p WHERE p.oid = c.conparentid AND p.conrelid = c.conrelid)
+        ORDER BY c.conname";
+    Spi::connect(|client| {
+        let mut keys = Vec::new();
+        for row in client.select(query, None, &[table.into()])? {
+            let letter = |column| row.get::<i32>(column).map(|code| code.unwrap_or(0) as c_char);
+            let flag = |column| row.get::<bool>(column).map(|flag| flag.unwrap_or(false));
+            let oid = |column| row.get::<Oid>(column).map(|oid| oid.unwrap_or(pg_sys::InvalidOid));
+            let numbers = |column| row.get::<Vec<i16>>(column).map(Option::unwrap_or_default);
+            let oids = |column| row.get::<Vec<Oid>>(column).map(Option::unwrap_or_default);
+            keys.push(ForeignKey {
+                oid: oid(1)?,
+                name: CString::new(row.get::<String>(2)?.unwrap_or_default()).unwrap_or_default(),
+                deferrable: flag(3)?,
+                deferred: flag(4)?,
+                validated: flag(5)?,
+                target: oid(6)?,
+                index: oid(7)?,
+                letters: [letter(8)?, letter(9)?, letter(10)?],
+                columns: numbers(11)?,
+                target_columns: numbers(12)?,
+                operators: [oids(13)?, oids(14)?, oids(15)?],
+                set_columns: numbers(16)?,
+                triggers: [row.get(17)?, row.get(18)?],
+                enforced: flag(19)?,
+                period: flag(20)?,
+            });
+        }
+        Ok(keys)
+    })
+}
+
+/// Makes this process see a table without foreign keys, until [`WITHOUT`] says otherwise.
+fn hide_foreign_keys(table: Oid) {
+    #[pgrx::pg_guard]
+    unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
+        let hidden = WITHOUT.get();
+        // At the end of a transaction that an ERROR has ended nothing can be looked up, nor needs to be.
+        if hidden != pg_sys::InvalidOid
+            && crate::pg::server::in_transaction()
+            && (relation == hidden || relation == pg_sys::InvalidOid)
+        {
+            empty_list(hidden);
+        }
+    }
+    static REGISTERED: Once = Once::new();
+    // SAFETY: the callback lives as long as the process.
+    REGISTERED
+        .call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), pg_sys::Datum::from(0)) });
+    WITHOUT.set(table);
+    empty_list(table);
+}
+
+/// Sets the list of a table's foreign keys, which PostgreSQL makes when it first needs it, to an empty one. Nothing is freed: the list belongs
+/// to the entry of the relation cache.
+fn empty_list(table: Oid) {
+    // Opening a table may process invalidations, which lead here again.
+    let hidden = WITHOUT.replace(pg_sys::InvalidOid);
+    // SAFETY: this process holds a lock on the table; the reference is given back.
+    unsafe {
+        let relation = pg_sys::RelationIdGetRelation(table);
+        if !relation.is_null() {
+            (*relation).rd_fkeylist = std::ptr::null_mut();
+            (*relation).rd_fkeyvalid = true;
+            pg_sys::RelationClose(relation);
+        }
+    }
+    WITHOUT.set(hidden);
+}
+
+/// Gives a partition the constraint and the triggers of a foreign key.
+fn copy_to(key: &ForeignKey, parent: Oid, partition: Oid) {
+    use pg_sys::DependencyType::{DEPENDENCY_PARTITION_PRI, DEPENDENCY_PARTITION_SEC};
+    let address =
+        |class: u32, object| pg_sys::ObjectAddress { classId: Oid::from(class), objectId: object, objectSubId: 0 };
+    // SAFETY: within a transaction that holds locks on both tables; columns of a partition have the names of the parent's.
+    unsafe {
+        let own_number = |number: &i16| pg_sys::get_attnum(partition, pg_sys::get_attname(parent, *number, false));
+        let columns: Vec<i16> = key.columns.iter().map(own_number).collect();
+        let constraint = compat::create_foreign_key(key, partition, &columns);
+        let own = address(CONSTRAINTS, constraint);
+        pg_sys::recordDependencyOn(&own, &address(CONSTRAINTS, key.oid), DEPENDENCY_PARTITION_PRI);
+        let table = address(pg_sys::RelationRelationId.to_u32(), partition);
+        pg_sys::recordDependencyOn(&own, &table, DEPENDENCY_PARTITION_SEC);
+        pg_sys::CommandCounterIncrement();
+        let events =
+            [(c"RI_FKey_check_ins", pg_sys::TRIGGER_TYPE_INSERT), (c"RI_FKey_check_upd", pg_sys::TRIGGER_TYPE_UPDATE)];
+        for (trigger, (function, event)) in key.triggers.iter().zip(events) {
+            let Some(parent_trigger) = *trigger else { continue };
+            let statement = pg_sys::palloc0(size_of::<pg_sys::CreateTrigStmt>()).cast::<pg_sys::CreateTrigStmt>();
+            (*statement).type_ = pg_sys::NodeTag::T_CreateTrigStmt;
+            (*statement).isconstraint = true;
+            (*statement).trigname = pg_sys::pstrdup(c"RI_ConstraintTrigger_c".as_ptr());
+            (*statement).funcname = pg_sys::SystemFuncName(function.as_ptr().cast_mut());
+            (*statement).row = true;
+            (*statement).timing = pg_sys::TRIGGER_TYPE_AFTER as i16;
+            (*statement).events = event as i16;
+            (*statement).deferrable = key.deferrable;
+            (*statement).initdeferred = key.deferred;
+            let (nothing, none) = (std::ptr::null_mut(), pg_sys::InvalidOid);
+            pg_sys::CreateTrigger(
+                statement,
+                std::ptr::null(),
+                partition,
+                key.target,
+                constraint,
+                key.index,
+                none,
+                parent_trigger,
+                nothing,
+                true,
+                false,
+            );
+            pg_sys::CommandCounterIncrement();
+        }
+    }
+}

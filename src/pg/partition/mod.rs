@@ -1,0 +1,505 @@
+//! Tables partitioned by ranges of one column: the column, which values have a partition, and where a statement sends its rows.
+
+pub mod attach;
+pub mod ddl;
+pub mod frozen_partitions;
+mod owner_guard;
+pub mod partition_index;
+pub mod repartition;
+pub mod stand_in;
+
+use super::catalog::label;
+use super::ffi::externs::guarded;
+use super::memory::ScratchContext;
+use super::{Rel, compat};
+use pgrx::pg_sys;
+use pgrx::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
+
+/// The front of `struct PartitionKeyData` (utils/partcache.h).
+#[repr(C)]
+pub struct Key {
+    strategy: compat::PartitionStrategy,
+    pub(super) columns: i16,
+    /// Their numbers, 0 for expressions.
+    numbers: *const pg_sys::AttrNumber,
+    expressions: *mut pg_sys::List,
+    /// Of their operator classes.
+    families: *const pg_sys::Oid,
+    types: *const pg_sys::Oid,
+    /// What hashes or compares their values.
+    functions: *mut pg_sys::FmgrInfo,
+    collations: *mut pg_sys::Oid,
+}
+
+guarded! {
+    /// By what a table is partitioned, null if it is not (utils/partcache.h).
+    fn RelationGetPartitionKey(relation: pg_sys::Relation) -> *const Key;
+    /// The table whose partition a relation is (catalog/partition.h).
+    fn get_partition_parent(relation: pg_sys::Oid, even_if_detached: bool) -> pg_sys::Oid;
+    /// A table, its partitions, theirs and so on (catalog/pg_inherits.h).
+    fn find_all_inheritors(table: pg_sys::Oid, lock: pg_sys::LOCKMODE, parents: *mut *mut pg_sys::List) -> *mut pg_sys::List;
+    /// Says that a relation inherits from another one (catalog/pg_inherits.h).
+    fn StoreSingleInheritance(relation: pg_sys::Oid, parent: pg_sys::Oid, number: i32);
+    /// Says that it does not any more (catalog/pg_inherits.h).
+    fn DeleteInheritsTuple(relation: pg_sys::Oid, parent: pg_sys::Oid, detaching: bool, name: *const std::ffi::c_char) -> bool;
+    /// Prepares to find partitions for rows (executor/execPartition.h).
+    fn ExecSetupPartitionTupleRouting(estate: *mut EState, relation: pg_sys::Relation) -> *mut PartitionTupleRouting;
+    /// The partition of a row; raises an error if there is none (executor/execPartition.h).
+    fn ExecFindPartition(
+        state: *mut ModifyTableState,
+        root: *mut pg_sys::ResultRelInfo,
+        routing: *mut PartitionTupleRouting,
+        slot: *mut pg_sys::TupleTableSlot,
+        estate: *mut EState,
+    ) -> *mut pg_sys::ResultRelInfo;
+    /// Closes the partitions that were found (executor/execPartition.h).
+    fn ExecCleanupTupleRouting(state: *mut ModifyTableState, routing: *mut PartitionTupleRouting);
+}
+
+/// The table or index that is partitioned, and whose partition, or a partition's partition, a relation is.
+pub fn topmost(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    // SAFETY: within a transaction; a partition has a parent, also while it is being detached. What is no relation is no partition.
+    unsafe {
+        let mut top = None;
+        while pg_sys::get_rel_relispartition(top.unwrap_or(relation)) {
+            top = Some(get_partition_parent(top.unwrap_or(relation), true));
+        }
+        top
+    }
+}
+
+/// The parent of a partition, its parent, and so on.
+pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
+    // SAFETY: a catalog lookup that accepts any OID.
+    let above =
+        |relation: &pg_sys::Oid| unsafe { pg_sys::get_rel_relispartition(*relation) }.then(|| parent(*relation));
+    std::iter::successors(above(&relation), above)
+}
+
+/// Whether a relation is hash-partitioned. It need not be locked.
+pub fn is_by_hash(table: pg_sys::Oid) -> bool {
+    /// Anum_pg_partitioned_table_partstrat
+    const STRATEGY: i16 = 2;
+    let cache = pg_sys::SysCacheIdentifier::PARTRELID as i32;
+    // SAFETY: the column is a "char" that is never null, and is read before the row is released.
+    unsafe {
+        let row = pg_sys::SearchSysCache1(cache, table.into());
+        if row.is_null() {
+            return false;
+        }
+        let strategy = pg_sys::SysCacheGetAttr(cache, row, STRATEGY, &mut false).value() as u8;
+        pg_sys::ReleaseSysCache(row);
+        strategy == b'h'
+    }
+}
+
+/// A table with those that inherit from it, its partitions among them, theirs and so on; all are locked that way.
+pub fn family(table: pg_sys::Oid, lock: u32) -> Vec<pg_sys::Oid> {
+    // SAFETY: within a transaction; the list is one of OIDs.
+    unsafe { compat::oid_list(find_all_inheritors(table, lock as pg_sys::LOCKMODE, std::ptr::null_mut())) }
+}
+
+/// The tables that have the rows of a partitioned one, whatever lies between. None is locked.
+pub fn leaves(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
+    let has_rows = |table: &pg_sys::Oid| {
+        // SAFETY: a look into the catalog.
+        let kind = unsafe { pg_sys::get_rel_relkind(*table) };
+        kind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
+    };
+    family(table, pg_sys::NoLock).into_iter().filter(has_rows).collect()
+}
+
+/// The partitions of a table, and theirs.
+pub fn below(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
+    family(table, pg_sys::NoLock).into_iter().filter(|found| *found != table).collect()
+}
+
+/// The partitions of a partitioned table, without theirs. None is locked.
+pub fn own(table: Rel) -> Vec<pg_sys::Oid> {
+    // SAFETY: the table is open and partitioned; its description has an OID for each partition.
+    unsafe {
+        let partitions = &*described(table);
+        (0..usize::try_from(partitions.nparts).unwrap_or(0)).map(|number| *partitions.oids.add(number)).collect()
+    }
+}
+
+/// The table whose partition a partition is.
+pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
+    // SAFETY: within a transaction; what is no partition is an error.
+    unsafe { get_partition_parent(partition, true) }
+}
+
+/// Has PostgreSQL not see a partition among those of its table, which this transaction has made. [`put_back`] has to follow in the same transaction.
+pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
+    // SAFETY: nobody else knows the tables.
+    unsafe {
+        DeleteInheritsTuple(partition, table, false, std::ptr::null());
+        see_partitions_anew(table);
+    }
+}
+
+/// Puts back what [`put_apart`] has taken away.
+pub fn put_back(table: pg_sys::Oid, partitions: &[pg_sys::Oid]) {
+    // SAFETY: as above.
+    unsafe {
+        partitions.iter().for_each(|partition| StoreSingleInheritance(*partition, table, 1));
+        see_partitions_anew(table);
+    }
+}
+
+/// # Safety
+/// Within a transaction that writes.
+unsafe fn see_partitions_anew(table: pg_sys::Oid) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        pg_sys::CacheInvalidateRelcacheByRelid(table);
+        pg_sys::CommandCounterIncrement();
+    }
+}
+
+/// The column by whose ranges a table is partitioned, if it is by one alone.
+pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
+    /// PARTITION_STRATEGY_RANGE
+    const RANGE: u8 = b'r';
+    if !table.is_partitioned() {
+        return None;
+    }
+    // SAFETY: the table is open; its key stays as long.
+    unsafe {
+        let key = RelationGetPartitionKey(table.raw()).as_ref()?;
+        let alone = key.strategy as u8 == RANGE && key.columns == 1;
+        alone.then(|| *key.numbers).filter(|number| *number > 0)
+    }
+}
+
+/// The operator family by which a table would be partitioned by hash of a column of this type; `None` if that is not possible.
+pub fn hash_family(column_type: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    // SAFETY: within a transaction; an entry of the type cache lives as long as the process.
+    unsafe {
+        let class = pg_sys::GetDefaultOpClass(column_type, super::partition::repartition::Strategy::Hash.method());
+        // Of arrays and composite types it depends on what they consist of.
+        let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC as std::ffi::c_int;
+        let can_hash = || {
+            let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(column_type), flags);
+            (*entry).hash_extended_proc != pg_sys::InvalidOid
+        };
+        (class != pg_sys::InvalidOid && can_hash()).then(|| pg_sys::get_opclass_family(class))
+    }
+}
+
+/// The number by which partitions by hash tell a value of a type from others; `None` if there is no such partition.
+pub fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<u64> {
+    hash_family(value_type)?;
+    let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
+    // SAFETY: within a transaction; an entry of the type cache lives as long as the process, and has the function that was asked for.
+    unsafe {
+        let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as std::ffi::c_int;
+        let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(value_type), flags);
+        let (function, mut collation) =
+            (&raw mut (*entry).hash_extended_proc_finfo, pg_sys::get_typcollation(value_type));
+        Some(pg_sys::compute_partition_hash_value(1, function, &raw mut collation, &raw mut value, &raw mut is_null))
+    }
+}
+
+/// The partition key of a single-shard table. PostgreSQL rejects constant keys, but does not fold row comparisons.
+pub const CONSTANT_KEY: &str = "(ROW(0, 0) <= ROW(0, 0))";
+
+/// The column by whose hash a table is partitioned, or by which the partitions of a distributed table are.
+#[derive(Clone, Copy)]
+pub struct HashKey<'a> {
+    column: pg_sys::AttrNumber,
+    family: pg_sys::Oid,
+    value_type: pg_sys::Oid,
+    function: *mut pg_sys::FmgrInfo,
+    collation: pg_sys::Oid,
+    table: std::marker::PhantomData<&'a Key>,
+}
+
+impl HashKey<'_> {
+    /// That of a table, which has to stay open as long as the value is used.
+    pub fn of(table: Rel) -> Option<Self> {
+        /// PARTITION_STRATEGY_HASH
+        const HASH: u8 = b'h';
+        if !table.is_partitioned() {
+            return None;
+        }
+        // SAFETY: the key stays valid while the table is open, and each of its arrays has at least one member.
+        unsafe {
+            let key = RelationGetPartitionKey(table.raw()).as_ref()?;
+            if key.strategy as u8 != HASH {
+                return Self::from_labels(table);
+            }
+            let is_constant = || !pg_sys::contain_var_clause(key.expressions.cast());
+            (key.columns <= 1 && (*key.numbers > 0 || is_constant())).then(|| Self {
+                column: *key.numbers,
+                family: *key.families,
+                value_type: *key.types,
+                function: key.functions,
+                collation: *key.collations,
+                table: std::marker::PhantomData,
+            })
+        }
+    }
+
+    /// A range- or list-partitioned table may have no partition to take the key from, so its distribution column has a label.
+    fn from_labels(table: Rel) -> Option<Self> {
+        let is_labeled = |column: i16| label::get(table.oid(), column.into(), label::DISTRIBUTED).is_some();
+        // SAFETY: the table is open. A type cache entry lives as long as the process, and its function is checked before use.
+        unsafe {
+            let last = is_labeled(0).then(|| (*table.desc()).natts as i16)?;
+            let (column, kind, collation) = match (1..=last).find(|column| is_labeled(*column)) {
+                Some(column) => (column, table.column_type(column), table.column_collation(column)),
+                None => (0, pg_sys::BOOLOID, pg_sys::InvalidOid),
+            };
+            let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as std::ffi::c_int;
+            let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(kind), flags);
+            ((*entry).hash_extended_proc != pg_sys::InvalidOid).then(|| Self {
+                column,
+                family: (*entry).hash_opf,
+                value_type: (*entry).hash_opintype,
+                function: &raw mut (*entry).hash_extended_proc_finfo,
+                collation,
+                table: std::marker::PhantomData,
+            })
+        }
+    }
+
+    /// The column; 0 for [`CONSTANT_KEY`].
+    pub fn column(&self) -> pg_sys::AttrNumber {
+        self.column
+    }
+
+    /// The operator family by which its values are equal.
+    pub fn family(&self) -> pg_sys::Oid {
+        self.family
+    }
+
+    /// The type that is hashed, which may be the base of the column's.
+    pub fn value_type(&self) -> pg_sys::Oid {
+        self.value_type
+    }
+
+    pub fn collation(&self) -> pg_sys::Oid {
+        self.collation
+    }
+
+    /// The remainder by which the partition of a value is known; `None` is NULL.
+    pub fn remainder(&self, value: Option<pg_sys::Datum>, modulus: u32) -> u32 {
+        let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
+        let Self { function, mut collation, .. } = *self;
+        // SAFETY: the caller's value is one of the column.
+        let hash = unsafe {
+            pg_sys::compute_partition_hash_value(1, function, &raw mut collation, &raw mut value, &raw mut is_null)
+        };
+        (hash % u64::from(modulus.max(1))) as u32
+    }
+}
+
+/// What is around a value: from its first value up to the first one after it, `None` where there is no end.
+pub struct Found {
+    /// Whether rows with these values have a partition.
+    pub has_partition: bool,
+    pub first: Option<pg_sys::Datum>,
+    pub next: Option<pg_sys::Datum>,
+}
+
+/// A partition with its first value and the first one after it, `None` where there is no end.
+pub struct Range {
+    pub partition: pg_sys::Oid,
+    pub first: Option<pg_sys::Datum>,
+    pub next: Option<pg_sys::Datum>,
+}
+
+/// Describes the partitions of a table, for as long as it stays open. PostgreSQL reads them anew after each change, and leaves what it needs for that, over
+/// a kilobyte per partition, in the current memory context.
+///
+/// # Safety
+/// The table must be partitioned.
+unsafe fn described(table: Rel) -> pg_sys::PartitionDesc {
+    let _scratch = ScratchContext::enter();
+    // SAFETY: the table is open; the description has memory of its own.
+    unsafe { pg_sys::RelationGetPartitionDesc(table.raw(), true) }
+}
+
+/// The partition of a table that has the rows with this remainder, if it is partitioned by hash with this modulus.
+pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::Oid> {
+    is_by_hash(table.oid()).then(|| HashKey::of(table))??;
+    // SAFETY: the table is open and partitioned by hash: there is an index for each remainder of the greatest modulus, negative without a partition.
+    unsafe {
+        let partitions = described(table);
+        let bounds = (*partitions).boundinfo.as_ref()?;
+        let is_there = u32::try_from(bounds.nindexes) == Ok(modulus) && remainder < modulus;
+        let index = usize::try_from(is_there.then(|| *bounds.indexes.add(remainder as usize))?).ok()?;
+        Some(*(*partitions).oids.add(index))
+    }
+}
+
+/// The partitions of a table in the order of their values, but for a default one. The table has to stay open while they are used.
+pub fn ranges(table: Rel) -> Vec<Range> {
+    // SAFETY: the table is open and partitioned by ranges of one column; see `find_among` for how its partitions are described.
+    unsafe {
+        let partitions = described(table);
+        let Some(bounds) = (*partitions).boundinfo.as_ref() else { return Vec::new() };
+        let limit = |number: usize| {
+            let is_value = **bounds.kind.add(number) == PartitionRangeDatumKind::PARTITION_RANGE_DATUM_VALUE;
+            is_value.then(|| **bounds.datums.add(number))
+        };
+        let limits = usize::try_from(bounds.ndatums).unwrap_or(0);
+        let ends = (1..limits).filter_map(|end| Some((end, usize::try_from(*bounds.indexes.add(end)).ok()?)));
+        let range =
+            |(end, index)| Range { partition: *(*partitions).oids.add(index), first: limit(end - 1), next: limit(end) };
+        ends.map(range).collect()
+    }
+}
+
+/// Finds what is around a value; `is_after` says whether a limit comes after it.
+pub fn find(table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+    // SAFETY: the table is open and partitioned by ranges of one column.
+    unsafe { find_among(described(table), is_after) }
+}
+
+/// # Safety
+/// `partitions` must describe those of a table that is partitioned by ranges of one column.
+unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+    use PartitionRangeDatumKind::{PARTITION_RANGE_DATUM_MAXVALUE as MAX, PARTITION_RANGE_DATUM_MINVALUE as MIN};
+    // SAFETY: the caller's promise. There are `ndatums` limits in order; the partition that begins with limit n has the index n + 1, and there are no others.
+    unsafe {
+        let Some(bounds) = (*partitions).boundinfo.as_ref() else {
+            return Found { has_partition: false, first: None, next: None };
+        };
+        let kind = |number: usize| **bounds.kind.add(number);
+        let limits = usize::try_from(bounds.ndatums).unwrap_or(0);
+        let (mut low, mut high) = (0, limits);
+        while low < high {
+            let middle = (low + high) / 2;
+            let after = match kind(middle) {
+                MIN => false,
+                MAX => true,
+                _ => is_after(**bounds.datums.add(middle)),
+            };
+            if after { high = middle } else { low = middle + 1 }
+        }
+        let limit = |number: usize| (kind(number) != MIN && kind(number) != MAX).then(|| **bounds.datums.add(number));
+        Found {
+            has_partition: bounds.default_index >= 0 || (low < limits && *bounds.indexes.add(low) >= 0),
+            first: low.checked_sub(1).and_then(limit),
+            next: (low < limits).then_some(low).and_then(limit),
+        }
+    }
+}
+
+/// Where a running statement sends the rows that it writes to a partitioned table.
+pub struct Routing {
+    statement: *mut ModifyTableState,
+    /// What was used before: triggers that wait and subplans still refer to it.
+    before: Vec<*mut PartitionTupleRouting>,
+    directories: Vec<pg_sys::PartitionDirectory>,
+    /// Nobody else closes what is used now.
+    alone: bool,
+}
+
+impl Routing {
+    /// # Safety
+    /// `statement` must write to a partitioned table, have begun, and outlive the value.
+    pub unsafe fn new(statement: *mut ModifyTableState) -> Self {
+        Self { statement, before: Vec::new(), directories: Vec::new(), alone: false }
+    }
+
+    /// For a statement that is no plan, which begins to look for partitions with this.
+    ///
+    /// # Safety
+    /// As for [`Self::new`]; [`Self::end`] closes what the statement has used.
+    pub unsafe fn begin(statement: *mut ModifyTableState) -> Self {
+        let routing = Self { statement, before: Vec::new(), directories: Vec::new(), alone: true };
+        let estate = routing.estate();
+        // SAFETY: the caller's promise; what the statement keeps has to live as long as it does.
+        unsafe {
+            let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
+            (*statement).mt_partition_tuple_routing = ExecSetupPartitionTupleRouting(estate, routing.table().raw());
+            pg_sys::MemoryContextSwitchTo(old);
+        }
+        routing
+    }
+
+    /// The partition of a row, of a statement that [`Self::begin`] was called for.
+    ///
+    /// # Safety
+    /// `root` must describe the partitioned table, and `slot` hold a row of it.
+    pub unsafe fn partition(
+        &self,
+        root: *mut pg_sys::ResultRelInfo,
+        slot: *mut pg_sys::TupleTableSlot,
+    ) -> *mut pg_sys::ResultRelInfo {
+        // SAFETY: the caller's promise.
+        unsafe {
+            let routing = (*self.statement).mt_partition_tuple_routing;
+            ExecFindPartition(self.statement, root, routing, slot, self.estate())
+        }
+    }
+
+    /// The statement.
+    pub fn statement(&self) -> *mut ModifyTableState {
+        self.statement
+    }
+
+    /// The partitioned table.
+    pub fn table(&self) -> Rel {
+        // SAFETY: `new` was promised a statement that has begun: it keeps its table open.
+        unsafe { Rel::new((*(*self.statement).rootResultRelInfo).ri_RelationDesc) }
+    }
+
+    fn estate(&self) -> *mut EState {
+        // SAFETY: as above.
+        unsafe { (*self.statement).ps.state }
+    }
+
+    /// As [`find`], for this statement, which does not see partitions that came after its start. `table` is its own, or a partition of that.
+    pub fn find(&self, table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+        // SAFETY: as above. A statement looks up its partitions in its directory, which it makes when it first needs one.
+        unsafe {
+            let estate = self.estate();
+            if (*estate).es_partition_directory.is_null() {
+                let whole = pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32;
+                (*estate).es_partition_directory = pg_sys::CreatePartitionDirectory((*estate).es_query_cxt, !whole);
+            }
+            let partitions = pg_sys::PartitionDirectoryLookup((*estate).es_partition_directory, table.raw());
+            find_among(partitions, is_after)
+        }
+    }
+
+    /// Has the statement see all partitions that there are now.
+    pub fn renew(&mut self) {
+        let estate = self.estate();
+        // SAFETY: as above; what the statement keeps has to live as long as it does.
+        unsafe {
+            let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
+            if !(*estate).es_partition_directory.is_null() {
+                self.directories.push((*estate).es_partition_directory);
+                (*estate).es_partition_directory = std::ptr::null_mut();
+            }
+            // An UPDATE makes it when the first row leaves its partition.
+            if !(*self.statement).mt_partition_tuple_routing.is_null() {
+                self.before.push((*self.statement).mt_partition_tuple_routing);
+                (*self.statement).mt_partition_tuple_routing =
+                    ExecSetupPartitionTupleRouting(estate, self.table().raw());
+            }
+            pg_sys::MemoryContextSwitchTo(old);
+        }
+    }
+
+    /// Closes what was used before, and what [`Self::begin`] made. Not done on drop: after an ERROR the resource owner does it.
+    pub fn end(&mut self) {
+        // SAFETY: nobody refers to it when the statement ends.
+        unsafe {
+            if self.alone {
+                self.before.push((*self.statement).mt_partition_tuple_routing);
+            }
+            for routing in self.before.drain(..) {
+                ExecCleanupTupleRouting(self.statement, routing);
+            }
+            for directory in self.directories.drain(..) {
+                pg_sys::DestroyPartitionDirectory(directory);
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Building the index of a partitioned table without keeping writers out, which PostgreSQL does for plain tables only.
+//!
+//! The table gets an index that is not valid. Each partition's is built concurrently and belongs to that one from its first moment, so DROP INDEX removes whatever a
+//! failure leaves.
+
+use crate::pg::compat::{self, pointers};
+use crate::pg::error::OrochiError;
+use crate::pg::ffi::externs::guarded;
+use crate::pg::{OpenRel, partition, server};
+use pgrx::pg_sys::{self, IndexStmt, Oid};
+use std::ffi::c_char;
+
+guarded! {
+    /// Analyses the expressions of an index for a table (parser/parse_utilcmd.h).
+    fn transformIndexStmt(table: Oid, statement: *mut IndexStmt, text: *const c_char) -> *mut IndexStmt;
+    /// The index of a partition that belongs to one of its table (catalog/partition.h).
+    fn index_get_partition(partition: pg_sys::Relation, index: Oid) -> Oid;
+}
+
+/// Commits, and begins a transaction without a snapshot.
+///
+/// # Safety
+/// Only in a utility statement outside of a transaction block, while nothing is open; the current memory context must outlive the transaction.
+pub unsafe fn commit_and_go_on() {
+    // SAFETY: the caller's promise; VACUUM does the same.
+    unsafe {
+        let memory = pg_sys::CurrentMemoryContext;
+        if pg_sys::ActiveSnapshotSet() {
+            pg_sys::PopActiveSnapshot();
+        }
+        pg_sys::CommitTransactionCommand();
+        pg_sys::StartTransactionCommand();
+        pg_sys::MemoryContextSwitchTo(memory);
+    }
+}
+
+/// Builds an index on all partitions that lack it, each in transactions of its own. Partitions that come meanwhile get it from PostgreSQL.
+///
+/// # Safety
+/// As for [`commit_and_go_on`].
+pub unsafe fn build(index: Oid) {
+    let parts = partition::leaves(open(index).0.rel().oid());
+    // SAFETY: the caller's promise; nothing is open between the steps. A build takes the snapshot away when it commits.
+    unsafe {
+        let memory = pg_sys::CurrentMemoryContext;
+        for part in parts {
+            commit_and_go_on();
+            pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
+            drop(open(index));
+            if of_partition(part, index, pg_sys::ShareUpdateExclusiveLock) == Some(pg_sys::InvalidOid) {
+                compat::define_partition_index(part, statement(index, part), index);
+                pg_sys::MemoryContextSwitchTo(memory);
+            }
+        }
+        commit_and_go_on();
+    }
+}
+
+/// A partitioned table of the user's and its index.
+fn open(index: Oid) -> (OpenRel, OpenRel) {
+    // SAFETY: looks into the catalog.
+    let (kind, table) = unsafe { (pg_sys::get_rel_relkind(index) as u8, pg_sys::IndexGetRelation(index, true)) };
+    if kind != pg_sys::RELKIND_PARTITIONED_INDEX {
+        OrochiError::WrongObject {
+            what: format!("relation with OID {} is no index of a partitioned table", index.to_u32()),
+        }
+        .raise();
+    }
+    (OpenRel::owned(table, pg_sys::AccessShareLock), OpenRel::index(index, pg_sys::AccessShareLock))
+}
+
+/// The index of a partition that belongs to one of its table: invalid if it lacks that, `None` if it needs none, or is gone.
+fn of_partition(part: Oid, index: Oid, lock: u32) -> Option<Oid> {
+    // SAFETY: within a transaction; the partition is locked before it is looked at.
+    unsafe {
+        pg_sys::LockRelationOid(part, lock as pg_sys::LOCKMODE);
+        let open = OpenRel::locked(part).filter(|open| !open.rel().is_foreign())?;
+        let is_attached = partition::ancestors(part).next() == Some(pg_sys::IndexGetRelation(index, false));
+        is_attached.then(|| index_get_partition(open.rel().raw(), index))
+    }
+}
+
+/// What builds the like of an index on a partition.
+///
+/// # Safety
+/// Both must be locked.
+unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
+    // SAFETY: the caller's promise; the definition of an index is one CREATE INDEX.
+    server::with_portable_settings(|| unsafe {
+        let text = pg_sys::pg_get_indexdef_string(index);
+        let statement = (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text))[0]).stmt.cast::<IndexStmt>();
+        ((*statement).idxname, (*statement).concurrent) = (std::ptr::null_mut(), true);
+        let transform = || transformIndexStmt(part, statement, text);
+        match crate::pg::catalog::operator_schemas::search_path(index)
+            .and_then(|path| std::ffi::CString::new(path).ok())
+        {
+            Some(path) => server::with_setting(c"search_path", Some(&path), transform),
+            None => transform(),
+        }
+    })
+}
+
+/// Says whether queries may rely on an index, which they may only if each partition has a valid one.
+pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
+    let (table, open) = open(index);
+    // SAFETY: the index of a partition is there as long as its table's is.
+    let is_built = |own: Oid| own != pg_sys::InvalidOid && unsafe { pg_sys::get_index_isvalid(own) };
+    let parts = if is_valid { partition::below(table.rel().oid()) } else { Vec::new() };
+    if !parts.into_iter().all(|part| of_partition(part, index, pg_sys::AccessShareLock).is_none_or(is_built)) {
+        return Err(OrochiError::NotDone {
+            what: format!("index \"{}\" is not complete", open.rel().name()),
+            sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: "A partition lacks it.".into(),
+            hint: Some("Drop the index, and create it again."),
+        });
+    }
+    let catalog = OpenRel::table(pg_sys::IndexRelationId, pg_sys::RowExclusiveLock);
+    // SAFETY: an open index has its row of pg_index, which begins with the fixed part; a copy is changed.
+    unsafe {
+        let none = pg_sys::Datum::null();
+        let row =
+            pg_sys::SearchSysCacheCopy(pg_sys::SysCacheIdentifier::INDEXRELID as i32, index.into(), none, none, none);
+        (*pg_sys::GETSTRUCT(row).cast::<pg_sys::FormData_pg_index>()).indisvalid = is_valid;
+        pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &mut (*row).t_self, row);
+        table.rel().invalidate();
+        pg_sys::CommandCounterIncrement();
+    }
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! Turning a table into a partitioned one, in place: so its OID stays, and with it all that refers to the table.
+//!
+//! PostgreSQL has no statement for it. In the catalog a partitioned table is one without storage that has a partition key, and its indexes are
+//! without storage, too. All that happens in the transaction, and is undone with it.
+
+pub mod cached_key;
+
+use super::CONSTANT_KEY;
+use super::stand_in::{address, change_class, change_row, entry};
+use crate::pg::{OpenRel, Rel, compat};
+use pgrx::pg_sys::{self, Oid};
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+
+/// By what rows are told apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Strategy {
+    Range,
+    Hash,
+}
+
+impl Strategy {
+    /// Its letter in pg_partitioned_table.
+    fn letter(self) -> u8 {
+        if self == Self::Range { b'r' } else { b'h' }
+    }
+
+    /// OID of the access method whose operator classes it uses: btree or hash.
+    pub fn method(self) -> Oid {
+        Oid::from(if self == Self::Range { 403 } else { 405 })
+    }
+}
+
+/// OID of pg_constraint.
+const CONSTRAINTS: u32 = 2606;
+
+/// Makes a table one that is partitioned by a column, or by [`CONSTANT_KEY`] for column 0. Its rows are gone afterwards. It must be locked with ACCESS EXCLUSIVE, in use by nobody, and
+/// have nothing that partitioned tables cannot have. `function` is what it is done for.
+pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    let indexes = open.rel().index_oids();
+    // SAFETY: relations are open while their storage is dropped, which happens at commit. The entries of the relation cache learn of their new
+    // kinds first: until then nothing that is rebuilt may look for files.
+    unsafe {
+        pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+        forget_statistics(open.rel(), &indexes);
+        pg_sys::RelationClearMissing(open.rel().raw());
+        for index in indexes {
+            let open = OpenRel::index(index, pg_sys::AccessExclusiveLock);
+            let cache = pg_sys::SysCacheIdentifier::INDEXRELID;
+            change_row(pg_sys::IndexRelationId, cache, index, |form: &mut pg_sys::FormData_pg_index| {
+                form.indisclustered = false;
+            });
+            strip(open.rel(), pg_sys::RELKIND_PARTITIONED_INDEX);
+        }
+        let toast = open.rel().storage_relation();
+        strip(open.rel(), pg_sys::RELKIND_PARTITIONED_TABLE);
+        pg_sys::CommandCounterIncrement();
+        drop(open);
+        if toast != pg_sys::InvalidOid {
+            drop_storage(toast);
+        }
+        // A parent's partition descriptor caches which partitions are leaves.
+        super::ancestors(table).for_each(|parent| pg_sys::CacheInvalidateRelcacheByRelid(parent));
+        store_key(table, strategy, column);
+        pg_sys::CommandCounterIncrement();
+    }
+    cached_key::reload(OpenRel::table(table, pg_sys::NoLock).rel());
+}
+
+/// Gives a partitioned table another key. It must have no partitions, and be locked as for [`partition_by`].
+pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    let (class, internal) = (pg_sys::RelationRelationId, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
+    // SAFETY: nobody uses the table, and its catalog rows become visible together. Only key columns depend internally on a user's table.
+    unsafe {
+        pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+        pg_sys::RemovePartitionKeyByRelId(table);
+        pg_sys::deleteDependencyRecordsForClass(class, table, class, internal as _);
+        store_key(table, strategy, column);
+        pg_sys::CommandCounterIncrement();
+    }
+    cached_key::reload(open.rel());
+}
+
+/// Marks the identity columns of a table that was just attached in its own partitions too, which must be locked. Since version 17
+/// PostgreSQL marks only the table, and then fails to detach it.
+pub fn inherit_identity_columns(table: Oid) {
+    if pg_sys::PG_VERSION_NUM < 170_000 {
+        return;
+    }
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    // SAFETY: the table is open, and its partitions have columns of the same names. The fixed part of a copy of each row is changed.
+    unsafe {
+        let catalog = OpenRel::table(pg_sys::AttributeRelationId, pg_sys::RowExclusiveLock);
+        let columns = compat::attributes(open.rel().desc()).to_vec();
+        for column in columns.iter().filter(|column| column.attidentity != 0 && !column.attisdropped) {
+            for member in super::below(table) {
+                let row = pg_sys::SearchSysCacheCopyAttName(member, column.attname.data.as_ptr());
+                (*pg_sys::GETSTRUCT(row).cast::<pg_sys::FormData_pg_attribute>()).attidentity = column.attidentity;
+                pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, row);
+            }
+        }
+        pg_sys::CommandCounterIncrement();
+    }
+}
+
+/// Foreign keys of a partitioned table are its partitions', too: says so of one.
+pub fn inherit_foreign_key(constraint: Oid) {
+    let cache = pg_sys::SysCacheIdentifier::CONSTROID as i32;
+    // SAFETY: the table is locked. The arrays have a member for each column of the catalog, whose columns differ between majors.
+    unsafe {
+        let catalog = pg_sys::table_open(Oid::from(CONSTRAINTS), pg_sys::RowExclusiveLock as pg_sys::LOCKMODE);
+        let columns = compat::attributes((*catalog).rd_att);
+        let is_wanted =
+            |column: &pg_sys::FormData_pg_attribute| CStr::from_ptr(column.attname.data.as_ptr()) == c"connoinherit";
+        let mut which: Vec<bool> = columns.iter().map(is_wanted).collect();
+        let (mut values, mut nulls) = (vec![pg_sys::Datum::from(false); which.len()], vec![false; which.len()]);
+        let old = entry(cache, constraint, 0);
+        let (values, nulls, which) = (values.as_mut_ptr(), nulls.as_mut_ptr(), which.as_mut_ptr());
+        let new = pg_sys::heap_modify_tuple(old, (*catalog).rd_att, values, nulls, which);
+        pg_sys::CatalogTupleUpdate(catalog, &mut (*old).t_self, new);
+        pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as pg_sys::LOCKMODE);
+    }
+}
+
+/// Statistics are of the rows in the table alone, and it has none.
+///
+/// # Safety
+/// The table must be locked against everybody else.
+unsafe fn forget_statistics(table: Rel, indexes: &[Oid]) {
+    // SAFETY: the caller's promise; the list is one of OIDs.
+    unsafe {
+        pg_sys::RemoveStatistics(table.oid(), 0);
+        indexes.iter().for_each(|index| pg_sys::RemoveStatistics(*index, 0));
+        for statistics in compat::oid_list(pg_sys::RelationGetStatExtList(table.raw())) {
+            pg_sys::RemoveStatisticsDataById(statistics, false);
+        }
+    }
+}
+
+/// Drops the storage of a relation, and says in the catalog that it has none, and another kind.
+///
+/// # Safety
+/// The relation must be locked against everybody else.
+unsafe fn strip(relation: Rel, kind: u8) {
+    // SAFETY: the caller's promise; the relation is open.
+    unsafe {
+        let form = &mut *(*relation.raw()).rd_rel;
+        let is_table = kind == pg_sys::RELKIND_PARTITIONED_TABLE;
+        pg_sys::RelationDropStorage(relation.raw());
+        // Partitioned indexes are not counted, and PostgreSQL would not look whether somebody still counts for this one.
+        pg_sys::pgstat_unlink_relation(relation.raw());
+        compat::forget_file(relation.raw());
+        change_class(relation.oid(), |form| {
+            form.relkind = kind as _;
+            form.reltoastrelid = pg_sys::InvalidOid;
+            form.relfilenode = pg_sys::InvalidOid;
+            form.reltuples = -1.0;
+            compat::forget_pages(form);
+            if is_table {
+                form.relam = pg_sys::InvalidOid;
+                form.relfrozenxid = pg_sys::InvalidTransactionId;
+                form.relminmxid = pg_sys::MultiXactId::from(0u32);
+            }
+        });
+        // Of relations with files PostgreSQL asks the files for it.
+        if form.reltablespace != pg_sys::InvalidOid {
+            pg_sys::recordDependencyOnTablespace(pg_sys::RelationRelationId, relation.oid(), form.reltablespace);
+        }
+        if is_table {
+            let normal = pg_sys::DependencyType::DEPENDENCY_NORMAL as _;
+            let methods = pg_sys::AccessMethodRelationId;
+            pg_sys::deleteDependencyRecordsForClass(pg_sys::RelationRelationId, relation.oid(), methods, normal);
+        }
+        form.relkind = kind as _;
+    }
+}
+
+/// Drops the TOAST table, which belongs to the table by a dependency that would not allow it.
+///
+/// # Safety
+/// Nothing may refer to it any more.
+unsafe fn drop_storage(toast: Oid) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, toast, false);
+        pg_sys::CommandCounterIncrement();
+        let internal = pg_sys::PERFORM_DELETION_INTERNAL as i32;
+        pg_sys::performDeletion(&address(toast), pg_sys::DropBehavior::DROP_RESTRICT, internal);
+    }
+}
+
+/// Writes the partition key.
+///
+/// # Safety
+/// The table must be a partitioned one without a key.
+unsafe fn store_key(table: Oid, strategy: Strategy, mut column: pg_sys::AttrNumber) {
+    let open = OpenRel::table(table, pg_sys::NoLock);
+    // SAFETY: the caller's promise.
+    unsafe {
+        let (kind, mut collation, expressions) = match column {
+            0 => (pg_sys::BOOLOID, pg_sys::InvalidOid, compat::list([constant_key()])),
+            _ => (open.rel().column_type(column), open.rel().column_collation(column), null_mut()),
+        };
+        let mut class = pg_sys::GetDefaultOpClass(kind, strategy.method());
+        let letter = strategy.letter() as _;
+        pg_sys::StorePartitionKey(open.rel().raw(), letter, 1, &mut column, expressions, &mut class, &mut collation);
+    }
+    open.rel().invalidate();
+}
+
+fn constant_key() -> *mut pg_sys::Expr {
+    let text = CString::new(format!("SELECT {CONSTANT_KEY}")).unwrap_or_default();
+    // SAFETY: the text is one SELECT with one column and no parameters.
+    crate::pg::server::with_system_names(|| unsafe {
+        let raw = compat::pointers(pg_sys::pg_parse_query(text.as_ptr()))[0];
+        let query = pg_sys::parse_analyze_fixedparams(raw, text.as_ptr(), std::ptr::null(), 0, null_mut());
+        (*compat::pointers::<pg_sys::TargetEntry>((*query).targetList)[0]).expr
+    })
+}

@@ -1,0 +1,173 @@
+//! A table that takes over the rows of another one with their files, so that nothing is copied, while the other becomes something else.
+
+use crate::pg::ffi::externs::guarded;
+use crate::pg::{OpenRel, compat};
+use pgrx::pg_sys::{self, LOCKMODE, Oid};
+use std::ffi::CStr;
+
+guarded! {
+    /// Makes an empty table of the columns of another one, for its owner and in its schema (commands/cluster.h).
+    fn make_new_heap(table: Oid, tablespace: Oid, method: Oid, persistence: std::ffi::c_char, lock: LOCKMODE) -> Oid;
+}
+
+/// What says in pg_class where the rows of a table are, and what is known of them.
+struct Files {
+    file: pg_sys::Oid,
+    storage: Oid,
+    oldest: (pg_sys::TransactionId, pg_sys::TransactionId),
+    size: (i32, f32, i32),
+}
+
+impl Files {
+    fn of(form: &pg_sys::FormData_pg_class) -> Self {
+        Self {
+            file: form.relfilenode,
+            storage: form.reltoastrelid,
+            oldest: (form.relfrozenxid, form.relminmxid),
+            size: (form.relpages, form.reltuples, form.relallvisible),
+        }
+    }
+
+    fn give(&self, form: &mut pg_sys::FormData_pg_class) {
+        form.relfilenode = self.file;
+        form.reltoastrelid = self.storage;
+        (form.relfrozenxid, form.relminmxid) = self.oldest;
+        (form.relpages, form.reltuples, form.relallvisible) = self.size;
+    }
+}
+
+/// The table that has taken over the rows.
+pub struct StandIn(Oid);
+
+impl StandIn {
+    /// Takes the rows of a table, which is empty afterwards. It must be locked with ACCESS EXCLUSIVE; `function`, for which it is done, is named if
+    /// somebody uses it.
+    pub fn take_rows(table: Oid, function: &CStr) -> Self {
+        // SAFETY: the caller's promise. What happens to files and to their entries in the relation cache is what CLUSTER does when it exchanges them.
+        unsafe {
+            let open = OpenRel::table(table, pg_sys::NoLock);
+            pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+            let form = &*(*open.rel().raw()).rd_rel;
+            let (space, method, persistence) = (form.reltablespace, form.relam, form.relpersistence);
+            let own = make_new_heap(table, space, method, persistence, pg_sys::AccessExclusiveLock as LOCKMODE);
+            copy_missing_values(open.rel().desc(), table, own);
+            let successor = OpenRel::table(own, pg_sys::NoLock);
+            let [theirs, ours] = [&open, &successor].map(|open| Files::of(&*(*open.rel().raw()).rd_rel));
+            change_class(table, |form| ours.give(form));
+            change_class(own, |form| theirs.give(form));
+            compat::hand_over_file(open.rel().raw(), successor.rel().raw());
+            drop((open, successor));
+            for storage in [theirs.storage, ours.storage] {
+                if storage != pg_sys::InvalidOid {
+                    pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, storage, false);
+                }
+            }
+            for (storage, owner) in [(theirs.storage, own), (ours.storage, table)] {
+                if storage != pg_sys::InvalidOid {
+                    let [storage, owner] = [storage, owner].map(address);
+                    pg_sys::recordDependencyOn(&storage, &owner, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
+                }
+            }
+            pg_sys::CommandCounterIncrement();
+            Self(own)
+        }
+    }
+
+    /// The table, which nobody else knows.
+    pub fn open(&self) -> OpenRel {
+        OpenRel::table(self.0, pg_sys::AccessExclusiveLock)
+    }
+
+    /// Drops it with the rows.
+    pub fn discard(self) {
+        drop_table(self.0);
+    }
+}
+
+/// Drops a table of which nobody else knows.
+pub fn drop_table(table: Oid) {
+    // SAFETY: within a transaction; nobody has it open.
+    unsafe {
+        let internal = pg_sys::PERFORM_DELETION_INTERNAL as i32;
+        pg_sys::performDeletion(&address(table), pg_sys::DropBehavior::DROP_RESTRICT, internal);
+    }
+}
+
+/// A relation as dependencies name it.
+pub fn address(relation: Oid) -> pg_sys::ObjectAddress {
+    pg_sys::ObjectAddress { classId: pg_sys::RelationRelationId, objectId: relation, objectSubId: 0 }
+}
+
+/// A row of a catalog that is found by one of its unique keys, as a copy.
+///
+/// # Safety
+/// `cache` must be one with such a key.
+pub unsafe fn entry(cache: i32, key: Oid, number: pg_sys::AttrNumber) -> pg_sys::HeapTuple {
+    let zero = pg_sys::Datum::from(0usize);
+    // SAFETY: within a transaction.
+    unsafe { pg_sys::SearchSysCacheCopy(cache, key.into(), number.into(), zero, zero) }
+}
+
+/// Changes the fixed part of a catalog's row.
+///
+/// # Safety
+/// `Form` must describe it, `cache` find it by its OID, and what the row is about be locked against everybody else.
+pub unsafe fn change_row<Form>(
+    catalog: Oid,
+    cache: pg_sys::SysCacheIdentifier::Type,
+    oid: Oid,
+    change: impl FnOnce(&mut Form),
+) {
+    // SAFETY: the caller's promise; the copy of the row begins with the fixed part.
+    unsafe {
+        let catalog = pg_sys::table_open(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+        let tuple = entry(cache as i32, oid, 0);
+        change(&mut *pg_sys::GETSTRUCT(tuple).cast::<Form>());
+        pg_sys::CatalogTupleUpdate(catalog, &mut (*tuple).t_self, tuple);
+        pg_sys::heap_freetuple(tuple);
+        pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+    }
+}
+
+/// Changes a relation's row in pg_class.
+///
+/// # Safety
+/// The relation must be locked against everybody else.
+pub unsafe fn change_class(relation: Oid, change: impl FnOnce(&mut pg_sys::FormData_pg_class)) {
+    // SAFETY: the caller's promise.
+    unsafe { change_row(pg_sys::RelationRelationId, pg_sys::SysCacheIdentifier::RELOID, relation, change) }
+}
+
+/// Rows from before ADD COLUMN have no value for the column: its catalog entry has it, which goes with the rows.
+///
+/// # Safety
+/// `desc` must be the row descriptor of `table`, and `own` have the same columns.
+unsafe fn copy_missing_values(desc: pg_sys::TupleDesc, table: Oid, own: Oid) {
+    const COLUMNS: usize = pg_sys::Natts_pg_attribute as usize;
+    const HAS: usize = pg_sys::Anum_pg_attribute_atthasmissing as usize - 1;
+    const VALUE: usize = pg_sys::Anum_pg_attribute_attmissingval as usize - 1;
+    // SAFETY: the caller's promise; the arrays have a member for each column of the catalog.
+    unsafe {
+        let cache = pg_sys::SysCacheIdentifier::ATTNUM as i32;
+        let missing =
+            compat::attributes(desc).iter().filter(|attribute| attribute.atthasmissing && !attribute.attisdropped);
+        for number in missing.map(|attribute| attribute.attnum) {
+            let (from, to) = (entry(cache, table, number), entry(cache, own, number));
+            let (mut values, mut nulls, mut which) =
+                ([pg_sys::Datum::from(0usize); COLUMNS], [false; COLUMNS], [false; COLUMNS]);
+            values[HAS] = true.into();
+            values[VALUE] = pg_sys::SysCacheGetAttr(cache, from, VALUE as i16 + 1, &mut nulls[VALUE]);
+            (which[HAS], which[VALUE]) = (true, true);
+            let catalog = pg_sys::table_open(pg_sys::AttributeRelationId, pg_sys::RowExclusiveLock as LOCKMODE);
+            let changed = pg_sys::heap_modify_tuple(
+                to,
+                (*catalog).rd_att,
+                values.as_mut_ptr(),
+                nulls.as_mut_ptr(),
+                which.as_mut_ptr(),
+            );
+            pg_sys::CatalogTupleUpdate(catalog, &mut (*to).t_self, changed);
+            pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Sorting rows that fit into memory. Their values are copied once and stay where they are; columns to sort by become ranks, integers that have the
+//! order of the values, which PostgreSQL's own comparison gives to the different ones.
+
+use super::SortKey;
+use super::ranks::{Different, Kind, Result, collect, reserve, with_capacity};
+use crate::pg::Rel;
+use crate::pg::executor::values::{attributes, fetch_columns, fetched, plain, pointed_bytes};
+use crate::pg::server::process::breathe;
+use pgrx::pg_sys::{self, Datum};
+
+/// Rows that are looked at, or compared, in one go.
+const STEP: usize = 4096;
+/// Words of a piece of memory for values that datums point to.
+const PIECE: usize = 8192;
+
+/// Rows of a table, each with a number that it keeps.
+pub struct MemorySorter {
+    keys: Vec<SortKey>,
+    columns: Vec<Kind>,
+    numbers: Vec<u64>,
+    /// The columns of one row behind those of the other.
+    values: Vec<Datum>,
+    nulls: Vec<bool>,
+    pointed: Pointed,
+}
+
+impl MemorySorter {
+    /// For rows of a table.
+    pub fn new(table: Rel, keys: Vec<SortKey>) -> Self {
+        // SAFETY: the descriptor is valid while the table is open.
+        let columns = unsafe { attributes(table.desc()) }.iter().map(|attribute| match attribute {
+            dropped if dropped.attisdropped => Kind::Dropped,
+            value if value.attbyval => Kind::InPlace,
+            pointed => Kind::Pointed(pointed.attlen),
+        });
+        let pointed = Pointed { pieces: Vec::new(), words: 0 };
+        Self { keys, columns: columns.collect(), numbers: Vec::new(), values: Vec::new(), nulls: Vec::new(), pointed }
+    }
+
+    /// Adds the row in a slot.
+    ///
+    /// # Safety
+    /// `slot` must be a non-empty slot of the table's row type.
+    pub unsafe fn put(&mut self, number: u64, slot: *mut pg_sys::TupleTableSlot) -> Result<()> {
+        reserve(&mut self.numbers, 1)?;
+        reserve(&mut self.values, self.columns.len())?;
+        reserve(&mut self.nulls, self.columns.len())?;
+        // SAFETY: the caller's promise; the slot has as many values as there are columns.
+        unsafe {
+            fetch_columns(slot, self.columns.len());
+            for (column, kind) in self.columns.iter().enumerate() {
+                let value = match kind {
+                    _ if *(*slot).tts_isnull.add(column) => None,
+                    Kind::InPlace => Some(*(*slot).tts_values.add(column)),
+                    Kind::Pointed(length) => {
+                        // A compressed value would be decompressed each time it is compared.
+                        let is_key = self.keys.iter().any(|key| key.attribute as usize == column + 1);
+                        let whole = if is_key { plain } else { fetched };
+                        Some(self.pointed.copy(*(*slot).tts_values.add(column), *length, whole)?)
+                    }
+                    Kind::Dropped => None,
+                };
+                self.values.push(value.unwrap_or(Datum::null()));
+                self.nulls.push(value.is_none());
+            }
+        }
+        self.numbers.push(number);
+        Ok(())
+    }
+
+    /// Rows so far.
+    pub fn rows(&self) -> u32 {
+        self.numbers.len() as u32
+    }
+
+    /// Bytes of memory held.
+    pub fn memory(&self) -> usize {
+        let row = self.columns.len() * (size_of::<Datum>() + size_of::<bool>()) + size_of::<u64>();
+        self.numbers.len() * row + self.pointed.words * size_of::<u64>()
+    }
+
+    /// The places of the rows, as they came, in their order. Equal ones stay as they came.
+    pub fn order(&self) -> Result<Vec<u32>> {
+        // Pairs of a rank and a place.
+        let mut order: Vec<(u64, u32)> = collect((0..self.rows()).map(|place| (0, place)))?;
+        let mut count = 1u64;
+        for key in &self.keys {
+            let (ranks, different) = self.ranks(key)?;
+            if count.checked_mul(different).is_none() {
+                count = close_ranks(&mut order);
+            }
+            for (rank, place) in &mut order {
+                *rank = *rank * different + u64::from(ranks[*place as usize]);
+            }
+            count *= different;
+        }
+        sort(&mut order);
+        collect(order.into_iter().map(|(_, place)| place))
+    }
+
+    /// Number, values and NULL flags of the row that came at a place.
+    pub fn row(&self, place: u32) -> (u64, (&[Datum], &[bool])) {
+        let place = place as usize;
+        let columns = place * self.columns.len()..(place + 1) * self.columns.len();
+        (self.numbers[place], (&self.values[columns.clone()], &self.nulls[columns]))
+    }
+
+    /// The rank of each row by one column, and a number that is greater than all ranks.
+    fn ranks(&self, key: &SortKey) -> Result<(Vec<u32>, u64)> {
+        let column = key.attribute as usize - 1;
+        // SAFETY: the operator is one that sorts the column's type; the values are of the column, and `pointed` keeps what they point to.
+        let mut different = unsafe { Different::new(self.columns[column], key.operator, key.collation) };
+        let mut codes: Vec<u32> = with_capacity(self.numbers.len())?;
+        for (row, cell) in (column..self.values.len()).step_by(self.columns.len()).enumerate() {
+            if row.is_multiple_of(STEP) {
+                breathe();
+            }
+            // NULL is none of the values.
+            codes.push(if self.nulls[cell] { u32::MAX } else { different.code(self.values[cell])? });
+        }
+        let (ranks, greatest) = different.ranks()?;
+        let (shift, of_null) = if key.nulls_first { (1, 0) } else { (0, greatest + 1) };
+        codes.iter_mut().for_each(|code| *code = ranks.get(*code as usize).map_or(of_null, |rank| rank + shift));
+        Ok((codes, u64::from(greatest) + 2))
+    }
+}
+
+/// Sorts pairs of a rank and a place.
+fn sort(order: &mut [(u64, u32)]) {
+    let mut compared = 0usize;
+    order.sort_unstable_by(|one, other| {
+        compared += 1;
+        if compared.is_multiple_of(STEP) {
+            breathe();
+        }
+        one.cmp(other)
+    });
+}
+
+/// Gives equal ranks of sorted rows the number of different ones before them; returns how many there are.
+fn close_ranks(order: &mut [(u64, u32)]) -> u64 {
+    sort(order);
+    let (mut count, mut last) = (0, None);
+    for (rank, _) in order {
+        if last.replace(*rank) != Some(*rank) {
+            count += 1;
+        }
+        *rank = count - 1;
+    }
+    count.max(1)
+}
+
+/// Copies of values that datums point to.
+struct Pointed {
+    pieces: Vec<Vec<u64>>,
+    words: usize,
+}
+
+impl Pointed {
+    /// Copies what `whole` makes of a value.
+    ///
+    /// # Safety
+    /// `value` must be one of a type of this length.
+    unsafe fn copy(&mut self, value: Datum, length: i16, whole: unsafe fn(Datum, i16) -> Datum) -> Result<Datum> {
+        // SAFETY: the caller's promise. What was fetched is a copy in memory of PostgreSQL's.
+        unsafe {
+            let whole = whole(value, length);
+            let copied = self.copy_bytes(pointed_bytes(whole, length));
+            if whole.value() != value.value() {
+                pg_sys::pfree(whole.cast_mut_ptr());
+            }
+            copied
+        }
+    }
+
+    fn copy_bytes(&mut self, bytes: &[u8]) -> Result<Datum> {
+        let words = bytes.len().div_ceil(size_of::<u64>());
+        // A piece never grows, for it would move.
+        if self.pieces.last().is_none_or(|piece| piece.capacity() - piece.len() < words) {
+            reserve(&mut self.pieces, 1)?;
+            self.pieces.push(with_capacity(words.max(PIECE))?);
+            self.words += words.max(PIECE);
+        }
+        let Some(piece) = self.pieces.last_mut() else { return Ok(Datum::null()) };
+        let start = piece.len();
+        let (whole, rest) = bytes.as_chunks::<8>();
+        piece.extend(whole.iter().map(|word| u64::from_ne_bytes(*word)));
+        if !rest.is_empty() {
+            let mut last = [0; 8];
+            last[..rest.len()].copy_from_slice(rest);
+            piece.push(u64::from_ne_bytes(last));
+        }
+        Ok(Datum::from(piece[start..].as_ptr()))
+    }
+}

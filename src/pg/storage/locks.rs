@@ -1,0 +1,99 @@
+//! Heavyweight locks, beyond those that opening a relation takes.
+
+use crate::pg::server::database;
+use crate::pg::{OpenRel, compat};
+use pgrx::pg_sys::{self, LOCKMODE, LOCKTAG, Oid};
+
+/// A lockable object of the current database.
+#[derive(Clone, Copy)]
+pub struct Lock(LOCKTAG);
+
+impl Lock {
+    pub fn relation(relation: Oid) -> Self {
+        Self(compat::locks::relation_tag(relation))
+    }
+
+    /// SQL can take only those of class 1 and 2.
+    pub fn advisory(class: u16) -> Self {
+        Self(LOCKTAG {
+            locktag_field1: database::current().to_u32(),
+            locktag_field4: class,
+            locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
+            locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
+            ..Default::default()
+        })
+    }
+
+    /// Until the transaction ends.
+    pub fn acquire(self, mode: u32) {
+        // SAFETY: the tag is complete, and PostgreSQL checks the mode.
+        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, false) };
+    }
+
+    pub fn release(self, mode: u32) {
+        // SAFETY: releasing a lock that is not held is only a warning.
+        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, false) };
+    }
+
+    /// Whether another transaction holds it in any mode, prepared ones included.
+    pub fn is_held_by_others(self) -> bool {
+        let mut count = 0;
+        // SAFETY: outside the startup process, the caller owns the returned array.
+        unsafe {
+            pg_sys::pfree(pg_sys::GetLockConflicts(&self.0, pg_sys::AccessExclusiveLock as LOCKMODE, &mut count).cast())
+        };
+        count > 0
+    }
+
+    /// Waits for the transactions that hold it now, without blocking new ones.
+    pub fn wait_for_holders(self) {
+        self.wait_for_conflicts(pg_sys::AccessExclusiveLock);
+    }
+
+    /// The same for those whose lock conflicts with `mode`.
+    pub fn wait_for_conflicts(self, mode: u32) {
+        // SAFETY: takes a complete tag by value.
+        unsafe { pg_sys::WaitForLockers(self.0, mode as LOCKMODE, false) };
+    }
+}
+
+/// Runs `wait` without this transaction's locks on some tables, and then takes them again for the same resource owners.
+///
+/// Does nothing and returns false if a table is open, or has a lock that queries do not take.
+pub fn without_table_locks(tables: &[Oid], wait: impl FnOnce()) -> bool {
+    let mut held = Vec::new();
+    for table in tables {
+        let open = OpenRel::table(*table, pg_sys::NoLock);
+        let (relation, lock) = (open.rel().raw(), Lock::relation(*table));
+        // SAFETY: the relation is open. A local lock entry has `numLockOwners` owners, and lives while the lock is held.
+        unsafe {
+            if (*relation).rd_refcnt > 1 || open.rel().is_locked_by_me(pg_sys::ShareUpdateExclusiveLock) {
+                return false;
+            }
+            let modes = pg_sys::AccessShareLock..=pg_sys::RowExclusiveLock;
+            for mode in modes.filter(|mode| pg_sys::CheckRelationLockedByMe(relation, *mode as LOCKMODE, false)) {
+                let entry = compat::acquire_local_lock(&lock.0, mode as LOCKMODE);
+                lock.release(mode);
+                for owner in std::slice::from_raw_parts((*entry).lockOwners, (*entry).numLockOwners as usize) {
+                    if owner.owner.is_null() {
+                        return false;
+                    }
+                    held.extend((0..owner.nLocks).map(|_| (*table, mode as LOCKMODE, owner.owner)));
+                }
+            }
+        }
+    }
+    // SAFETY: the owners belong to this transaction or its running portals. An abort resets the current owner.
+    let for_each_lock = |change: unsafe fn(Oid, LOCKMODE)| unsafe {
+        let current = pg_sys::CurrentResourceOwner;
+        for (table, mode, owner) in &held {
+            pg_sys::CurrentResourceOwner = *owner;
+            change(*table, *mode);
+        }
+        pg_sys::CurrentResourceOwner = current;
+    };
+    for_each_lock(pg_sys::UnlockRelationOid);
+    wait();
+    for_each_lock(pg_sys::LockRelationOid);
+    true
+}

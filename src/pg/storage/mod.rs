@@ -1,0 +1,8 @@
+//! The buffer manager, the lock manager and temporary files.
+
+pub mod locks;
+pub mod prewarm;
+pub mod read_ahead;
+pub mod recent_pages;
+pub mod shared_files;
+pub mod temp_file;

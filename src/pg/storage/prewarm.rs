@@ -1,0 +1,82 @@
+//! pg_prewarm on tables whose pages are not where it looks for them.
+//!
+//! It asks a table how many blocks it has, and reads so many from its file. A columnar table has virtual blocks, so that would end in an error that speaks of broken pages. Who asks, the table
+//! cannot see; but PostgreSQL tells of calls of functions that somebody wants to hear of.
+
+use crate::pg::Rel;
+use crate::pg::error::OrochiError;
+use pgrx::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
+use std::cell::Cell;
+use std::ffi::CStr;
+use std::sync::OnceLock;
+
+/// The hooks that were there before.
+struct Previous {
+    needs: pg_sys::needs_fmgr_hook_type,
+    hook: pg_sys::fmgr_hook_type,
+}
+
+static PREVIOUS: OnceLock<Previous> = OnceLock::new();
+
+thread_local! {
+    /// Whether pg_prewarm is running.
+    static RUNS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Installs the hooks. Once, in `_PG_init`.
+pub fn init() {
+    // SAFETY: called while the library is loaded, before any query of this process runs.
+    unsafe {
+        let _ = PREVIOUS.set(Previous { needs: pg_sys::needs_fmgr_hook, hook: pg_sys::fmgr_hook });
+        pg_sys::needs_fmgr_hook = Some(is_wanted);
+        pg_sys::fmgr_hook = Some(on_call);
+    }
+}
+
+/// Whether calls of a function are to be told. Asked whenever a function is looked up.
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn is_wanted(function: Oid) -> bool {
+    // SAFETY: core asks within a transaction; a name is terminated.
+    unsafe { is_prewarm(function) || PREVIOUS.get().and_then(|p| p.needs).is_some_and(|previous| previous(function)) }
+}
+
+/// # Safety
+/// Within a transaction.
+unsafe fn is_prewarm(function: Oid) -> bool {
+    // SAFETY: the caller's promise; a name is terminated.
+    unsafe {
+        let name = pg_sys::get_func_name(function);
+        let is_prewarm = !name.is_null() && CStr::from_ptr(name) == c"pg_prewarm";
+        if !name.is_null() {
+            pg_sys::pfree(name.cast());
+        }
+        is_prewarm
+    }
+}
+
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn on_call(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
+    // SAFETY: core's arguments.
+    unsafe {
+        if is_prewarm((*function).fn_oid) {
+            RUNS.set(event == FmgrHookEventType::FHET_START);
+        }
+        if let Some(previous) = PREVIOUS.get()
+            && let Some(hook) = previous.hook
+            && previous.needs.is_some_and(|needs| needs((*function).fn_oid))
+        {
+            hook(event, function, argument);
+        }
+    }
+}
+
+/// Raises an error if pg_prewarm asks for the blocks of a table that has none in its own file.
+pub fn refuse(table: Rel) {
+    if RUNS.get() {
+        OrochiError::Unsupported {
+            what: format!("cannot prewarm columnar table \"{}\" by its own name", table.name()),
+            hint: Some("Its pages are those of its storage relation: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),
+        }
+        .raise();
+    }
+}

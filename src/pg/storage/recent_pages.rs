@@ -1,0 +1,47 @@
+//! Pages that a session comes back to in every statement. It remembers their buffers, which saves looking for them, and asking the kernel how long their
+//! files are.
+
+use crate::pg::access::page::Page;
+use crate::pg::{Rel, compat};
+use pgrx::pg_sys::{BlockNumber, Buffer};
+use std::cell::Cell;
+
+const PLACES: usize = 256;
+
+thread_local! {
+    /// A file's number, a block, and the buffer that it was in; 0 is none.
+    static BUFFERS: [Cell<(u32, BlockNumber, Buffer)>; PLACES] = const { [const { Cell::new((0, 0, 0)) }; PLACES] };
+}
+
+fn place(relation: Rel, block: BlockNumber) -> usize {
+    (relation.file().scattered() + block as usize) % PLACES
+}
+
+/// Pins a page if it is still where it was. Then the relation has it: the buffers of blocks go before these are cut off.
+#[inline]
+pub fn again(relation: Rel, block: BlockNumber) -> Option<Page> {
+    let file = relation.file().number;
+    let (of, was, buffer) = BUFFERS.with(|all| all[place(relation, block)].get());
+    // A temporary file may have the number of another one.
+    let is_known = (of, was) == (file, block) && buffer > 0 && !relation.is_temporary();
+    // SAFETY: the relation is open, and the buffer one of the server's; if the answer is true it is pinned.
+    unsafe { (is_known && compat::pin_recent(relation.raw(), block, buffer)).then(|| Page::pinned(buffer)) }
+}
+
+/// Pins a page that the relation has.
+#[inline]
+pub fn read(relation: Rel, block: BlockNumber) -> Page {
+    again(relation, block).unwrap_or_else(|| read_anew(relation, block))
+}
+
+/// Pins a page that it may not have.
+#[inline]
+pub fn read_if_there(relation: Rel, block: BlockNumber) -> Option<Page> {
+    again(relation, block).or_else(|| (block < relation.physical_blocks()).then(|| read_anew(relation, block)))
+}
+
+fn read_anew(relation: Rel, block: BlockNumber) -> Page {
+    let (file, page) = (relation.file().number, Page::read(relation, block));
+    BUFFERS.with(|all| all[place(relation, block)].set((file, block, page.buffer())));
+    page
+}
