@@ -16,7 +16,6 @@ mod pg;
 mod pipelines;
 mod planner;
 mod search;
-mod settings;
 mod simd;
 mod tiers;
 mod workers;
@@ -30,8 +29,7 @@ static ALLOCATOR: pg::memory::reserve::Allocator = pg::memory::reserve::Allocato
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn _PG_init() {
     pg::server::silence_backtraces();
-    objects::settings::init();
-    settings::init();
+    define_settings();
     pg::server::shmem::init();
     monitor::init();
     // The first to see a transaction end is the last to be asked whether it can: other nodes commit after all else here has been written.
@@ -47,6 +45,19 @@ pub extern "C-unwind" fn _PG_init() {
     hooks::init();
     // Last, because it discards the configured values of settings that are not defined yet.
     pg::server::reserve_setting_prefix(c"orochi");
+}
+
+/// Runs first, because shared memory sizes and worker registration depend on settings.
+fn define_settings() {
+    cluster::settings::init();
+    columnar::settings::init();
+    execution::settings::init();
+    hypertable::settings::init();
+    jobs::settings::init();
+    objects::settings::init();
+    planner::settings::init();
+    tiers::settings::init();
+    workers::settings::init();
 }
 
 #[cfg(test)]

@@ -53,6 +53,8 @@ def imports(module, known):
     text = _NOT_CODE.sub('""', known[module].read_text(encoding="utf-8"))
     # In a module for tests at the end of a file, `super` is the file itself.
     text, _, tests = text.partition("#[cfg(test)]\nmod ")
+    if not tests:
+        text, _, tests = text.partition("\nmod tests {")
     named = [path for use in _USE.findall(text) for path in branches(use)]
     named += [tuple(path.split("::")) for path in _PATH.findall(_USE.sub("", text))]
     named += [path for use in _USE.findall(tests) for path in branches(use) if path[0] == "crate"]

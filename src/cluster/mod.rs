@@ -30,6 +30,7 @@ pub mod part;
 pub mod placement;
 pub mod raft;
 pub mod read;
+pub mod settings;
 mod shard_pruning;
 mod shippable;
 pub mod snapshot;

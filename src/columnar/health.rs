@@ -2,10 +2,10 @@
 
 use super::write::pressure;
 use super::{holders, storage, surroundings};
+use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, server};
-use crate::settings;
 use pgrx::pg_sys;
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.

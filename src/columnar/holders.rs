@@ -2,7 +2,7 @@
 
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::pg::server;
-use crate::settings;
+use crate::workers::settings;
 use crate::workers::xid_history;
 
 /// A slot or a standby is behind by some transactions at any time.

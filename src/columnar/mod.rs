@@ -15,6 +15,7 @@ pub mod reindex;
 pub mod rewrites;
 mod row_lock;
 mod row_state;
+pub mod settings;
 mod sql;
 pub mod statements;
 mod storage;

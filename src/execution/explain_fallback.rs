@@ -4,8 +4,8 @@
 
 use super::batch_node;
 use super::batch_path::can_project;
+use crate::execution::settings;
 use crate::pg::compat::{list, pointers};
-use crate::settings;
 use pgrx::pg_sys::*;
 use std::ffi::CString;
 

@@ -22,6 +22,7 @@ mod order;
 pub mod ranks;
 mod record_block;
 mod records;
+pub mod settings;
 mod shared_state;
 mod spread;
 pub mod vector_aggregate;

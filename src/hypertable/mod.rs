@@ -29,6 +29,7 @@ mod length;
 mod moment;
 mod next_chunk;
 pub mod now;
+pub mod settings;
 pub mod span;
 mod sql;
 

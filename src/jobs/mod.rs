@@ -15,6 +15,7 @@ mod process;
 mod refresh_policy;
 pub mod renames;
 mod scheduler;
+pub mod settings;
 mod sql;
 
 use crate::pg::server;

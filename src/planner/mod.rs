@@ -4,4 +4,5 @@
 pub mod join_sizes;
 pub mod joined_subqueries;
 pub mod one_partition;
+pub mod settings;
 pub mod statistics;

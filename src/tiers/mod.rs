@@ -11,6 +11,7 @@ mod holders;
 mod moving;
 mod publisher;
 mod retention;
+pub mod settings;
 mod status;
 mod verify;
 

@@ -7,7 +7,7 @@ use super::{EXTENSION, clock, jobs, plan, services, sql};
 use crate::monitor::health::{HealthRow, Status};
 use crate::monitor::metrics::MetricRow;
 use crate::pg::server::{self, database};
-use crate::settings;
+use crate::workers::settings;
 use std::time::Duration;
 
 const CHECK: &str = "workers";

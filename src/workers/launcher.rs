@@ -11,7 +11,7 @@ use super::watcher::Watcher;
 use super::{Argument, clock, maintenance, services, xid_history};
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database};
-use crate::settings;
+use crate::workers::settings;
 use std::time::{Duration, Instant};
 
 /// Entry function, as the postmaster looks it up.

@@ -20,6 +20,7 @@ mod plan;
 mod process;
 pub mod registry;
 pub mod services;
+pub mod settings;
 pub mod slot;
 mod sql;
 pub mod watch;

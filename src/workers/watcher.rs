@@ -8,7 +8,7 @@ use super::slot::{State, View};
 use super::watch::{self, Verdict};
 use super::{clock, describe, jobs, services};
 use crate::pg::server::process;
-use crate::settings;
+use crate::workers::settings;
 
 /// Watches workers from a loop that comes round at least every second.
 #[derive(Default)]

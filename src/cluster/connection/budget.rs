@@ -7,11 +7,12 @@
 //! What remains is a session that waits while others, who have shares, wait for its locks. It gives up after [`LIMIT`].
 
 use crate::cluster::map;
+use crate::cluster::settings;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::{self, Area};
 use crate::pg::server::{self, process};
-use crate::{settings, workers};
+use crate::workers;
 use pgrx::{PgSqlErrorCode, Spi, pg_sys};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};

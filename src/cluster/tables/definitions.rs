@@ -5,11 +5,11 @@ use super::ddl_propagation::run_on;
 use super::views;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
+use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
-use crate::settings;
 use pgrx::prelude::*;
 use pgrx::{pg_sys, spi};
 

@@ -3,12 +3,12 @@
 use super::ddl_propagation::AllNodes;
 use super::{SYSTEM, views};
 use crate::cluster::map;
+use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
 use crate::pg::server;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
-use crate::settings;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 

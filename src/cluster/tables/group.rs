@@ -2,11 +2,11 @@
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map;
+use crate::cluster::settings;
 use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, partition};
-use crate::settings;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 

@@ -1,9 +1,9 @@
 //! Views: all nodes have those that read nothing that one node has for itself.
 
 use crate::cluster::map;
+use crate::cluster::settings;
 use crate::partitioning::convert::done;
 use crate::pg::server;
-use crate::settings;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 

@@ -6,6 +6,7 @@
 use super::batch::{Batch, TooLarge};
 use super::output::{Event, Output};
 use super::{message, worker};
+use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
@@ -16,7 +17,6 @@ use crate::pg::access::heap;
 use crate::pg::copy::{self, CopyInput, Deferred, Link, Task};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
-use crate::settings;
 use pgrx::pg_sys;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

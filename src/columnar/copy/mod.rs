@@ -12,11 +12,11 @@ mod worker;
 
 use super::am;
 use super::write::{insert, ordering, route, write_buffer};
+use crate::columnar::settings;
 use crate::pg::copy::{self, CopyInput, RowTarget, Statement};
 use crate::pg::error::OrRaise;
 use crate::pg::server::shmem;
 use crate::pg::{Rel, parallel};
-use crate::settings;
 use pgrx::pg_sys;
 
 /// Executes a COPY that fills a columnar table if workers may help with it, and returns the number of rows. `None` if it is left to

@@ -1,6 +1,7 @@
 //! Rows of the row store on their way into a stripe.
 
 use super::builder;
+use crate::columnar::settings;
 use crate::columnar::store::key::{Item, Key, KeyRange, RowNumber, SPARSE_SPAN};
 use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::store::{Store, Stored, activity, metapage, row};
@@ -16,7 +17,6 @@ use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
-use crate::settings;
 use pgrx::pg_sys;
 use std::time::Instant;
 

@@ -8,7 +8,7 @@ use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
 use crate::pg::{OpenRel, Rel};
-use crate::settings;
+use crate::workers::settings;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, pg_guard};
 

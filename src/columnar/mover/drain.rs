@@ -3,12 +3,12 @@
 use super::batch::{self, Batch, TakenOut};
 use super::rewrite::{all_missing, command, describe, fresh_snapshot};
 use super::{Effort, transfer};
+use crate::columnar::settings;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::blob;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
-use crate::settings;
 use std::time::{Duration, Instant};
 
 /// What a step has done.

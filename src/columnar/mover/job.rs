@@ -2,10 +2,10 @@
 
 use super::{Effort, next_look, step};
 use crate::columnar::am;
+use crate::columnar::settings;
 use crate::columnar::write::pressure;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::{OpenRel, server};
-use crate::settings;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::pg_sys;

@@ -6,6 +6,7 @@
 
 use super::batch::{self, Batch, Taken, TakenOut};
 use super::rewrite::{all_missing, command, describe, describe_anew, fresh_snapshot};
+use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described};
 use crate::encoding::DeleteBitmap;
@@ -13,7 +14,6 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
-use crate::settings;
 use std::cell::RefCell;
 use std::collections::HashMap;
 

@@ -8,6 +8,7 @@ pub mod usage;
 
 use super::OpenStripe;
 use super::blob::ReadError;
+use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::encoding::{AlignedBuf, FarRef, VectorEntry};
 use crate::objects::ask;
@@ -15,7 +16,6 @@ use crate::objects::blob::{BlobId, Block, Downloads};
 use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
-use crate::settings;
 use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

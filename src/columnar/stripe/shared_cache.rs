@@ -5,9 +5,9 @@
 
 use super::OpenStripe;
 use super::ring::{self, Key};
+use crate::columnar::settings;
 use crate::encoding::{Position, RowBlock, Vector, flat};
 use crate::pg::server::shared_words::{PARTS, SharedWords};
-use crate::settings;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);

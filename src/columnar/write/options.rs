@@ -1,10 +1,10 @@
 //! What a table asks of its stripes.
 
+use crate::columnar::settings;
 use crate::encoding::Compression;
 use crate::pg::Rel;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::settings;
 use std::fmt;
 
 /// Name of the label provider.

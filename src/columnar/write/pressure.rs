@@ -5,13 +5,13 @@
 //! what it has moved, and at the end of a pass also what turned out not to be there any more, because it was rolled
 //! back or deleted. So a count is an estimate that mends itself; nothing but delays depends on it.
 
+use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::monitor::counters::{self, Counter};
 use crate::monitor::metrics::MetricRow;
 use crate::pg::Rel;
 use crate::pg::server::process;
 use crate::pg::server::shmem::Area;
-use crate::settings;
 use crate::workers::registry;
 use pgrx::pg_sys;
 use std::cell::Cell;

@@ -1,11 +1,11 @@
 //! Where the rows of a statement go: the first to the row store, the others through a write buffer into stripes.
 
 use super::write_buffer::FIRST_STRIPES;
+use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::pg::access::relation::FileId;
 use crate::pg::ffi::infallible;
 use crate::pg::{OpenRel, Rel};
-use crate::settings;
 use hashbrown::HashMap;
 use pgrx::pg_sys;
 use std::cell::RefCell;

@@ -6,12 +6,12 @@ use super::{cold_cost, node};
 use crate::columnar::am;
 use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_target, gives_batches};
 use crate::execution::custom_node::Methods;
+use crate::execution::settings;
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::server::shmem;
-use crate::settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 use std::cell::Cell;
@@ -185,7 +185,7 @@ unsafe fn replace_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo, estimate: 
 fn most_workers() -> i32 {
     // SAFETY: settings of the server.
     let (most, leader) = unsafe { (max_parallel_workers_per_gather, parallel_leader_participation) };
-    most.min(settings::parallel_workers()).min(settings::processors() - i32::from(leader))
+    most.min(settings::parallel_workers()).min(crate::workers::settings::processors() - i32::from(leader))
 }
 
 /// Keeps Appends of batches to the workers that one scan may have: core gives them the more, the more partitions there are.

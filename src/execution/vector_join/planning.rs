@@ -9,12 +9,12 @@ use crate::execution::batch_path::{
 };
 use crate::execution::custom_node::Methods;
 use crate::execution::expression::kind_of;
+use crate::execution::settings;
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
-use crate::settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 

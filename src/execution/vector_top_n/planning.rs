@@ -8,10 +8,10 @@ use crate::execution::batch::Kind;
 use crate::execution::batch_path::{batch_cost, batch_source};
 use crate::execution::custom_node::Methods;
 use crate::execution::expression::kind_of;
+use crate::execution::settings;
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
-use crate::settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 

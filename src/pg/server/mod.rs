@@ -4,6 +4,7 @@ pub mod authentication;
 pub mod background_task;
 pub mod database;
 pub mod function_language;
+pub mod guc;
 pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;

@@ -19,7 +19,7 @@ use crate::columnar::am;
 use crate::pg::catalog::label;
 use crate::pg::transaction::subtransaction::attempt;
 use crate::pg::{OpenRel, compat};
-use crate::settings;
+use crate::planner::settings;
 use pgrx::pg_guard;
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};

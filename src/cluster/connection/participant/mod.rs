@@ -38,7 +38,7 @@ thread_local! {
 
 /// The client's `orochi.consistent_reads`. The setting itself is off in a participant.
 pub fn wants_consistent_reads() -> bool {
-    CONSISTENT_READS.get().unwrap_or_else(crate::settings::consistent_reads)
+    CONSISTENT_READS.get().unwrap_or_else(crate::cluster::settings::consistent_reads)
 }
 
 /// Whether this backend serves another node. User code runs here too, so this authorizes nothing.

@@ -1,11 +1,11 @@
 //! Gives a joining node exactly this node's privileges, also on the objects of PostgreSQL and of extensions.
 
 use crate::cluster::connection::Link;
+use crate::cluster::settings;
 use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
 use crate::partitioning::convert::{done, one};
 use crate::pg::error::OrochiError;
-use crate::settings;
 use std::ffi::CString;
 
 const PRIVILEGES: &str = include_str!("privileges.sql");

@@ -1,0 +1,77 @@
+//! Settings of background workers, with the reasons for their defaults.
+
+use crate::pg::server::guc::{int, milliseconds, text};
+use pgrx::guc::{GucContext, GucFlags, GucSetting};
+use std::sync::OnceLock;
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+/// Detection, signal and restart then fit in 10 seconds.
+static WORKER_HEARTBEAT_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(5_000);
+/// 0: as many as the operating system says.
+static PROCESSORS: GucSetting<i32> = GucSetting::<i32>::new(0);
+/// Longer than most reports and dumps take.
+static OLD_SNAPSHOT_WARN_MS: GucSetting<i32> = GucSetting::<i32>::new(3_600_000);
+
+/// Defines the settings. Called once, from `_PG_init`.
+pub fn init() {
+    int(
+        text(
+            c"orochi.processors",
+            c"Processors that a parallel scan of a columnar table may count on.",
+            c"No more processes are planned for it. 0 means those that the operating system gives to the server.",
+        ),
+        &PROCESSORS,
+        0..=1024,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
+    int(
+        text(
+            c"orochi.old_snapshot_warn_ms",
+            c"Age above which health() warns of what keeps deleted rows.",
+            c"These are transactions, prepared ones included, replication slots, and queries on standbys.",
+        ),
+        &OLD_SNAPSHOT_WARN_MS,
+        1_000..=i32::MAX,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
+    );
+    int(
+        text(
+            c"orochi.worker_heartbeat_timeout_ms",
+            c"Time without a sign of life after which a background worker is restarted.",
+            c"A worker gives a sign of life every second, whatever it does.",
+        ),
+        &WORKER_HEARTBEAT_TIMEOUT_MS,
+        2_000..=600_000,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
+    );
+    // Cached here, so that sessions need not ask the operating system.
+    found_processors();
+}
+
+/// `orochi.processors`; those of the machine, if it is 0.
+pub fn processors() -> i32 {
+    match PROCESSORS.get() {
+        0 => found_processors(),
+        count => count,
+    }
+}
+
+/// Processors that this process may run on.
+fn found_processors() -> i32 {
+    static FOUND: OnceLock<i32> = OnceLock::new();
+    *FOUND.get_or_init(|| available_parallelism().map_or(1, |count| count.get().try_into().unwrap_or(i32::MAX)))
+}
+
+/// `orochi.old_snapshot_warn_ms`.
+pub fn old_snapshot_warn() -> Duration {
+    milliseconds(&OLD_SNAPSHOT_WARN_MS)
+}
+
+/// `orochi.worker_heartbeat_timeout_ms`.
+pub fn worker_heartbeat_timeout() -> Duration {
+    milliseconds(&WORKER_HEARTBEAT_TIMEOUT_MS)
+}
