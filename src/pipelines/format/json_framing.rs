@@ -5,6 +5,11 @@
 use super::{Frame, is_newline, line_end};
 use serde::de::IgnoredAny;
 
+/// A value is first parsed within this many bytes.
+const FIRST_WINDOW: usize = 4 << 10;
+/// In a value with more open levels, a line that starts an unindented object begins the next message.
+const MAX_UNINDENTED_NESTING: usize = 256;
+
 pub fn is_json_lines(head: &[u8]) -> bool {
     let head = head.trim_ascii_start();
     head.starts_with(b"{") && line_end(head, 0).is_some_and(|end| head[..end].trim_ascii_end().ends_with(b"}"))
@@ -36,18 +41,45 @@ fn message_end(text: &[u8], start: usize, lines: bool, at_end: bool) -> Option<u
     if line.is_some_and(|end| matches!(text[start..end].trim_ascii_end(), [b'{', .., b'}'] | [b'[', .., b']'])) {
         return line;
     }
-    let mut values = serde_json::Deserializer::from_slice(&text[start..]).into_iter::<IgnoredAny>();
-    let end = match values.next()? {
-        Ok(_) => start + values.byte_offset(),
-        Err(error) if error.is_eof() && !at_end => return None,
-        Err(_) => damaged_end(text, start)?,
-    };
+    let end = value_end(text, start, at_end)?;
     match line {
         // Text after the value may show that the line is damaged, so a line is never split.
         Some(line) => Some(end.max(line)),
         None if lines && !at_end => None,
         None => Some(end),
     }
+}
+
+/// The end of an object or array. Lines such as `{"a":` nest into each other without a syntax error, and parsing from each to the
+/// end of the file would take quadratic time. So the window grows in steps, with a check of the nesting at each.
+fn value_end(text: &[u8], start: usize, at_end: bool) -> Option<usize> {
+    let (rest, mut length) = (&text[start..], FIRST_WINDOW);
+    loop {
+        let window = rest.get(..length).unwrap_or(rest);
+        let mut values = serde_json::Deserializer::from_slice(window).into_iter::<IgnoredAny>();
+        let Err(error) = values.next()? else { return Some(start + values.byte_offset()) };
+        if !error.is_eof() && !ends_within_number(window, &error) {
+            return damaged_end(text, start);
+        } else if rest.len() < length {
+            return if at_end { damaged_end(text, start) } else { None };
+        }
+        let mut skipper = ValueSkipper::default();
+        skipper.feed(window);
+        if skipper.depth > MAX_UNINDENTED_NESTING
+            && let Some(end) = damaged_end(&text[..start + length], start)
+        {
+            return Some(end);
+        }
+        length *= 4;
+    }
+}
+
+/// The parser reports input that ends after a sign, decimal point or exponent marker as an invalid number, not as incomplete.
+fn ends_within_number(text: &[u8], error: &serde_json::Error) -> bool {
+    let last_line = text.len() - memchr::memrchr(b'\n', text).map_or(0, |at| at + 1);
+    matches!(text.last(), Some(b'-' | b'+' | b'.' | b'e' | b'E'))
+        && error.column() == last_line
+        && error.line() == memchr::memchr_iter(b'\n', text).count() + 1
 }
 
 /// The end of an invalid value: where its brackets balance, or before the next line that starts an object without being
@@ -97,5 +129,25 @@ impl ValueSkipper {
             self.depth == 0
         });
         last.map(|last| last + 1)
+    }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn a_value_is_incomplete_wherever_it_is_cut() {
+        let tail = "\",\n\"b\": [\n{\"c\": [-1.5e+3, true, null, \"\\ud834\\udd1e\"]}]}";
+        for padding in FIRST_WINDOW - tail.len() - 10..FIRST_WINDOW {
+            let text = format!("{{\"a\": \"{}{tail}", "x".repeat(padding)).into_bytes();
+            assert_eq!(value_end(&text, 0, false), Some(text.len()));
+            assert!((padding..text.len()).all(|cut| value_end(&text[..cut], 0, false).is_none()));
+        }
+    }
+
+    #[test]
+    fn unclosed_lines_are_framed_without_the_rest_of_the_file() {
+        assert_eq!(value_end("{\"a\":\n".repeat(FIRST_WINDOW).as_bytes(), 0, false), Some(5));
     }
 }
