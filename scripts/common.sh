@@ -134,3 +134,6 @@ server_dir() {
   mkdir -p -m 700 "$1"
   if is_root; then chown postgres: "$1"; fi
 }
+
+# Prints the SQL of the README.
+readme_example() { sed -n '/^```sql/,/^```/p' README.md | sed '/^```/d'; }
