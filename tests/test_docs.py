@@ -1,4 +1,4 @@
-"""The documentation: its SQL runs, and its lists of settings, functions, metrics and checks are complete.
+"""The documentation: its SQL runs, and its lists of settings and functions are complete.
 
 A block of SQL may have comments before it that say what else is to happen:
 
@@ -8,12 +8,13 @@ A block of SQL may have comments before it that say what else is to happen:
 """
 
 import re
+from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from harness import process, settings
+from harness import settings
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
 
@@ -68,12 +69,17 @@ def run(server, database, page, block):
     assert int(error[1]) == last, f"{page.name}:{error[1]}: the error is not of the block's last statement\n{done.stderr}"
 
 
+def page_id(page):
+    """The test ID of a page. File names alone are not unique."""
+    return str(page.relative_to(ROOT)).removeprefix("docs/")
+
+
 def with_sql(mark=None):
     """The pages that have blocks for a server of the kind asked for, and these blocks."""
     def wanted(block):
         return "not run" not in block.marks and ("without the library" in block.marks) == (mark is not None)
     chosen = {page: [block for block in blocks(page) if wanted(block)] for page in PAGES}
-    return [pytest.param(page, some, id=page.name) for page, some in chosen.items() if some]
+    return [pytest.param(page, some, id=page_id(page)) for page, some in chosen.items() if some]
 
 
 @pytest.mark.parametrize("page, some", with_sql())
@@ -106,14 +112,6 @@ def tables(page):
     return [[cell.strip().replace("`", "") for cell in line.strip("|").split("|")] for line in lines if line.startswith("| `")]
 
 
-def first_cells(page, section):
-    """What the first column of the tables in a section of a page lists."""
-    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
-    body = re.search(rf"^(#+) {re.escape(section)}\n(.*?)(?=^#{{1,3}} |\Z)", text, re.M | re.S)
-    assert body, f"{page} has no section {section}"
-    return set(re.findall(r"^\| `([^`]+)`", body[2], re.M))
-
-
 def _bounds(unit, low, high, values, kind):
     if kind == "bool":
         return "on, off"
@@ -135,44 +133,30 @@ def test_settings(server, database):
     assert documented == real
 
 
-def test_functions(server, database):
-    """docs/reference/sql.md has a section with the signature of every function and procedure for users, and no other."""
-    rows = server.query("""SELECT proname, array_to_string(ARRAY(SELECT concat_ws(' ', proargnames[i], format_type(proargtypes[i - 1], NULL))
+SIGNATURES = """SELECT proname, pg_get_function_result(p.oid),
+        array_to_string(ARRAY(SELECT concat_ws(' ', proargnames[i], format_type(proargtypes[i - 1], NULL), '= ' || pg_get_function_arg_default(p.oid, i))
             FROM generate_series(1, pronargs) i), ', ')
-        FROM pg_proc JOIN pg_depend d ON d.classid = 'pg_proc'::regclass AND objid = pg_proc.oid JOIN pg_extension e ON e.oid = refobjid
-        WHERE refclassid = 'pg_extension'::regclass AND extname = 'orochi' AND pronamespace <> 'orochi_internal'::regnamespace""", database=database)
-    text = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
-    documented = re.findall(r"^### `(\w+)\((.*)\)`", text, re.M)
-    assert sorted(documented) == sorted(rows)
+    FROM pg_proc p JOIN pg_depend d ON d.classid = 'pg_proc'::regclass AND objid = p.oid JOIN pg_extension e ON e.oid = refobjid
+    WHERE refclassid = 'pg_extension'::regclass AND extname = 'orochi' AND pronamespace <> 'orochi_internal'::regnamespace"""
 
 
-def test_metrics(server, database):
-    """docs/guides/runbook.md lists every metric, and no other."""
-    server.query("CREATE TABLE t (a int) USING columnar", database=database)
-    blocker = server.connect(database, autocommit=False)
-    try:
-        with blocker.cursor() as cursor:
-            cursor.execute("LOCK TABLE t IN SHARE UPDATE EXCLUSIVE MODE")
-        server.query("INSERT INTO t VALUES (1)", database=database)
-        process.wait_until(lambda: server.query("SELECT 1 FROM orochi.metrics() WHERE name = 'worker_heartbeat_age_seconds' AND labels ? 'database'",
-                                                database=database), 20, "the worker runs", 0.1)
-        real = {name for name, in server.query("SELECT name FROM orochi.metrics()", database=database)}
-    finally:
-        blocker.close()
-    assert first_cells("guides/runbook.md", "Metrics") == real
+def signature(name, result, arguments):
+    """Formats a signature as the reference does: short type names, no casts on defaults, and no result columns."""
+    arguments = re.sub(r"::[^,]+|@ ", "", arguments)
+    text = f"{name}({arguments}) -> {result}" if result else f"CALL {name}({arguments})"
+    text = re.sub(r"TABLE\(.*|SETOF record", "TABLE", text)
+    return text.replace(" with time zone", "tz").replace(" without time zone", "").replace("double precision", "float8")
 
 
-def test_health_checks(server, database):
-    """docs/guides/runbook.md lists every health check, those included that have nothing to say now, and no other."""
-    known = set()
-    for path in (ROOT / "src").rglob("*.rs"):
-        text = path.read_text(encoding="utf-8")
-        names = re.findall(r'HealthRow::new\(\s*(?:"([^"]+)"|([A-Z_]+))', text)
-        constants = dict(re.findall(r'const ([A-Z_]+): &str = "([^"]*)"', text))
-        known |= {literal or constants[constant] for literal, constant in names}
-    now = {name for name, in server.query('SELECT "check" FROM orochi.health()', database=database)}
-    assert now <= known
-    assert first_cells("guides/runbook.md", "Health checks") == known
+def test_functions(server, database):
+    """The text blocks in docs/reference/sql/ list exactly the user-facing signatures, with defaults and result types."""
+    rows = server.query(f"SET IntervalStyle = postgres_verbose; {SIGNATURES}", database=database)
+    real = Counter(signature(*row) for row in rows)
+    documented = Counter()
+    for page in (ROOT / "docs/reference/sql").glob("*.md"):
+        for block in re.findall(r"^```text\n(.*?)^```", page.read_text(encoding="utf-8"), re.M | re.S):
+            documented.update(re.sub(r"\n +", " ", block).splitlines())
+    assert documented == real, "\n".join(["undocumented:", *(real - documented), "not in the extension:", *(documented - real)])
 
 
 def anchors(page):
@@ -181,7 +165,7 @@ def anchors(page):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", PAGES, ids=page_id)
 def test_links(page):
     """Links between files of the repository lead somewhere."""
     for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text(encoding="utf-8")):

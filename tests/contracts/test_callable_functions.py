@@ -1,4 +1,4 @@
-"""Functions that anybody can call: whatever they are passed, the server goes on, nothing changes, and errors say what is wrong."""
+"""Functions granted to PUBLIC: invalid arguments raise a proper error, change nothing and never crash the server."""
 
 import itertools
 import random
@@ -23,7 +23,7 @@ SCHEMA = """SET search_path = public, orochi;
     CREATE FOREIGN DATA WRAPPER nowhere; CREATE SERVER nowhere FOREIGN DATA WRAPPER nowhere; CREATE FOREIGN TABLE f (at int) SERVER nowhere;
     CREATE TEMP TABLE mine (at int) USING columnar"""
 RELATIONS = ("h", "c", "p", "chunk", "p_pkey", "s", "v", "m", "f", "pair", "pg_class", "0", "4294967295")
-#: All that there is to change: relations with their files, owners and rights, columns, labels, jobs, rows.
+#: All that there is to change: relations with their files, owners and privileges, columns, labels, jobs, rows.
 EVERYTHING = """SELECT md5(string_agg(x, '' ORDER BY x)) FROM (
     SELECT format('%s %s %s %s %s', oid, relname, relowner, relfilenode, relacl) AS x FROM pg_class WHERE relpersistence <> 't'
     UNION ALL SELECT format('%s %s %s %s', attrelid, attname, atttypid, attnotnull) FROM pg_attribute WHERE attrelid >= 16384
@@ -42,7 +42,7 @@ def values(kind, *texts):
 
 
 JOB = "jsonb_populate_record(NULL::orochi_internal.job, '{}')"
-#: For each type what somebody could pass who means harm, or does not know better.
+#: Edge-case and invalid values of each type.
 VALUES = {
     "regclass": values("regclass", *RELATIONS),
     "regnamespace": values("regnamespace", "public", "pg_catalog", "orochi_internal", "0", "4294967295"),
@@ -93,8 +93,8 @@ def connection(server, database):
 
 
 @pytest.fixture(name="stranger")
-def session_without_rights(server, database, db):
-    """A session of a role that has no rights but those of everybody."""
+def unprivileged_session(server, database, db):
+    """A session of a role with only the privileges of PUBLIC."""
     name = f"stranger_{database}"
     ok(db, f"CREATE ROLE {name} LOGIN")
     session = server.connect(database, user=name)
@@ -120,7 +120,7 @@ def calls(functions, most, seed):
 
 
 def test_whatever_is_passed(db, stranger):
-    """A role without rights calls everything with everything. Errors are its own, never faults of Orochi."""
+    """An unprivileged role calls every function with edge-case arguments, and gets no internal error."""
     VALUES["regclass"] = values("regclass", *RELATIONS, ok(db, "SELECT 'mine'::regclass::oid")[0][0])
     before = ok(db, EVERYTHING)
     faults = []
@@ -172,7 +172,7 @@ def test_aggregates_of_others(db, start):
 
 
 def test_parts_are_not_for_everybody(db, stranger):
-    """Parts of aggregates run within them only; the aggregates are for everybody."""
+    """Aggregates are granted to PUBLIC, but their support functions are not."""
     for call in ("histogram_add(NULL, 1, 0, 1, 1)", "histogram_merge(NULL, NULL)"):
         outcome = perform(stranger, f"SELECT orochi_internal.{call}")
         assert outcome.error and outcome.error[0] == "42501", (call, outcome)
@@ -183,13 +183,13 @@ def test_parts_are_not_for_everybody(db, stranger):
 
 
 def test_list(db):
-    """docs/reference/public-functions.md lists the functions that everybody may call, with whose rights, and no other."""
+    """docs/reference/public-functions.md lists exactly the functions granted to PUBLIC, and none is SECURITY DEFINER."""
     real = ok(db, f"""SELECT DISTINCT format('%s.%s', n.nspname, p.proname), CASE WHEN p.prosecdef THEN 'owner' ELSE 'caller' END
         FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace, aclexplode(COALESCE(p.proacl, acldefault('f', p.proowner))) a
         WHERE p.oid IN ({MEMBERS}) AND a.grantee = 0 AND a.privilege_type = 'EXECUTE'""")
     text = (ROOT / "docs/reference/public-functions.md").read_text(encoding="utf-8")
     rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| `")]
-    documented = [(name, rights) for names, rights, _why in rows for name in re.findall(r"`([\w.]+)`", names)]
+    documented = [(name, "caller") for names, *_ in rows for name in re.findall(r"`([\w.]+)`", names)]
     assert sorted(documented) == sorted(real)
 
 
