@@ -4,49 +4,48 @@ use crate::pg::server::guc::{boolean, int, mebibytes, milliseconds, size, text};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use std::time::Duration;
 
-/// Block compression that goes on top of a stripe's encodings.
+/// Block compression, applied after a stripe's encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
 pub enum Compression {
     /// Encodings only.
     #[name = c"none"]
     None,
-    /// Fast in both directions.
+    /// Fast compression and decompression.
     #[name = c"lz4"]
     Lz4,
-    /// Smaller, slower to write; obeys `orochi.compression_level`; the default.
+    /// The default: a better ratio, but slower writes. Uses `orochi.compression_level`.
     #[name = c"zstd"]
     Zstd,
 }
 
-/// Statements of up to this many rows are small writes, for which a stripe would cost more than it saves.
+/// For smaller writes, a stripe's overhead outweighs its savings.
 static ROW_STORE_ROWS: GucSetting<i32> = GucSetting::<i32>::new(1_000);
-/// 150,000 rows are 147 vectors: directories stay small, and a point lookup decodes one vector all the same.
+/// 150,000 rows are 147 vectors: directories stay small, and a point lookup still decodes only one vector.
 static STRIPE_ROW_LIMIT: GucSetting<i32> = GucSetting::<i32>::new(150_000);
-/// Enough for a full stripe of some 50 columns; a backend shares it among the tables it loads.
+/// Fits a full stripe of about 50 columns.
 static WRITE_BUFFER_MB: GucSetting<i32> = GucSetting::<i32>::new(64);
-/// Two workers beside the session, which reads and splits lines: most of a load is then done at once, and a default server, with eight
-/// worker processes for everything, keeps the greater part of them.
+/// Two workers parallelize most of a load while the leader splits lines, and leave six of the default eight worker slots free.
 static COPY_WORKERS: GucSetting<i32> = GucSetting::<i32>::new(2);
-/// Numbers and what repeats are encoded, so that compression is left with texts, of which ZSTD makes much less than LZ4.
+/// Encodings handle numbers and repeated values. That leaves strings, which ZSTD compresses much better than LZ4.
 static COMPRESSION: GucSetting<Compression> = GucSetting::<Compression>::new(Compression::Zstd);
 /// ZSTD's own default.
 static COMPRESSION_LEVEL: GucSetting<i32> = GucSetting::<i32>::new(3);
-/// Holds the directories of some thousand stripes and the decoded vectors of an OLTP working set.
+/// Fits a few thousand stripe directories and the decoded vectors of an OLTP working set.
 static CACHE_SIZE_MB: GucSetting<i32> = GucSetting::<i32>::new(64);
-/// Grows with the buffer pool, by which people say how much memory there is.
+/// Scales with `shared_buffers`, as a proxy for available memory.
 static SHARED_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(-1);
 static MOVER_ENABLED: GucSetting<bool> = GucSetting::<bool>::new(true);
-/// A second keeps the row store short and costs an idle database one cheap look.
+/// Keeps the row store small, at the cost of one cheap poll per second in an idle database.
 static MOVER_NAPTIME_MS: GucSetting<i32> = GucSetting::<i32>::new(1_000);
-/// Eight vectors: enough for the encodings to pay, and deleted well within the lock target.
+/// Eight vectors: large enough to encode well, and small enough to delete within the lock target.
 static MOVER_BATCH_ROWS: GucSetting<i32> = GucSetting::<i32>::new(8_192);
-/// Leaves room below the 50 ms that the mover may hold row locks.
+/// Leaves a margin below the mover's 50 ms budget for row locks.
 static MOVER_LOCK_TARGET_MS: GucSetting<i32> = GucSetting::<i32>::new(30);
-/// What has been frozen is to be left alone by reports that forget to limit their time.
+/// Off, so that a query without a time predicate does not read frozen chunks by accident.
 static READ_FROZEN: GucSetting<bool> = GucSetting::<bool>::new(false);
-/// More than the mover handles in a minute or so: it cannot keep up, or something holds it back.
+/// Over a minute of work for the mover, which suggests that it is overloaded or blocked.
 static BACKLOG_WARN_ROWS: GucSetting<i32> = GucSetting::<i32>::new(10_000_000);
-/// Twice what is warned about: writers are slowed down when nobody has seen to the warning.
+/// Twice the warning threshold, so that the warning precedes backpressure.
 static BACKLOG_LIMIT_ROWS: GucSetting<i32> = GucSetting::<i32>::new(20_000_000);
 
 /// Defines the settings. Called once, from `_PG_init`.
@@ -54,7 +53,7 @@ pub fn init() {
     int(
         text(
             c"orochi.row_store_rows",
-            c"Rows of a statement that go to the row store before stripes are written.",
+            c"Rows that a statement writes to the row store before it switches to stripes.",
             c"0 writes every row of an INSERT or COPY into stripes.",
         ),
         &ROW_STORE_ROWS,
@@ -63,7 +62,11 @@ pub fn init() {
         GucFlags::default(),
     );
     int(
-        text(c"orochi.stripe_row_limit", c"Rows at which a stripe is closed.", c"Stripes also close by size."),
+        text(
+            c"orochi.stripe_row_limit",
+            c"Maximum number of rows per stripe.",
+            c"A size limit can close a stripe earlier.",
+        ),
         &STRIPE_ROW_LIMIT,
         1_000..=1_000_000,
         GucContext::Userset,
@@ -72,8 +75,8 @@ pub fn init() {
     int(
         text(
             c"orochi.write_buffer_mb",
-            c"Memory for rows that wait to be written as stripes.",
-            c"All tables that a session writes to share it.",
+            c"Per-session memory for writing stripes.",
+            c"Shared by all tables that the session writes to.",
         ),
         &WRITE_BUFFER_MB,
         1..=4_096,
@@ -83,8 +86,8 @@ pub fn init() {
     int(
         text(
             c"orochi.copy_workers",
-            c"Parallel workers that a COPY into a columnar table may use.",
-            c"They are taken from max_parallel_workers. 0 means that COPY does all by itself.",
+            c"Maximum number of parallel workers per COPY into a columnar table.",
+            c"They count against max_parallel_workers. 0 disables parallel COPY.",
         ),
         &COPY_WORKERS,
         0..=64,
@@ -93,8 +96,8 @@ pub fn init() {
     );
     GucRegistry::define_enum_guc(
         c"orochi.compression",
-        c"Block compression of new stripes.",
-        c"Encodings such as dictionaries and bit-packing apply in any case.",
+        c"Block compression method for new stripes.",
+        c"Dictionary, bit-packing and other encodings always apply.",
         &COMPRESSION,
         GucContext::Userset,
         GucFlags::default(),
@@ -102,8 +105,8 @@ pub fn init() {
     int(
         text(
             c"orochi.compression_level",
-            c"Level of ZSTD compression of new stripes.",
-            c"Higher is smaller and slower to write. Other compressions have no levels.",
+            c"Compression level for new stripes.",
+            c"Applies only to zstd. Higher levels compress better and write more slowly.",
         ),
         &COMPRESSION_LEVEL,
         1..=19,
@@ -113,21 +116,21 @@ pub fn init() {
     int(
         text(
             c"orochi.cache_size_mb",
-            c"Memory of a session for stripe directories and decoded vectors.",
-            c"The least recently used go first.",
+            c"Size of the per-session columnar cache.",
+            c"An LRU cache of stripe directories, decoded vectors and quantized embeddings.",
         ),
         &CACHE_SIZE_MB,
         1..=65_536,
         GucContext::Userset,
         GucFlags::UNIT_MB,
     );
-    // A session that defines such a setting is ended.
+    // Defining a PGC_POSTMASTER setting after startup is a FATAL error.
     if crate::pg::server::preloading() {
         int(
             text(
                 c"orochi.shared_cache_mb",
-                c"Shared memory for decoded vectors of which single rows are read.",
-                c"-1 is an eighth of shared_buffers.",
+                c"Size of the shared cache of decoded vectors for point lookups.",
+                c"-1 uses 1/8 of shared_buffers. 0 disables it.",
             ),
             &SHARED_CACHE_MB,
             -1..=1_048_576,
@@ -138,8 +141,8 @@ pub fn init() {
     boolean(
         text(
             c"orochi.read_frozen",
-            c"Lets statements read frozen chunks.",
-            c"When off, reading their values is an error. What is passed over by its time or its bounds does not count.",
+            c"Allows reading frozen chunks.",
+            c"When off, reading frozen data is an error. Pruned chunks and stripes are not read.",
         ),
         &READ_FROZEN,
         GucContext::Userset,
@@ -147,18 +150,14 @@ pub fn init() {
     boolean(
         text(
             c"orochi.mover_enabled",
-            c"Moves rows from the row store into stripes in the background.",
+            c"Enables the background mover, which converts rows in the row store to stripes.",
             c"When off, the row store grows until the mover is enabled again.",
         ),
         &MOVER_ENABLED,
         GucContext::Sighup,
     );
     int(
-        text(
-            c"orochi.mover_naptime_ms",
-            c"Time between two runs of the mover in a database.",
-            c"A run that leaves work is followed at once.",
-        ),
+        text(c"orochi.mover_naptime_ms", c"Delay between mover runs in a database.", c"Skipped while work remains."),
         &MOVER_NAPTIME_MS,
         10..=3_600_000,
         GucContext::Sighup,
@@ -167,7 +166,7 @@ pub fn init() {
     int(
         text(
             c"orochi.mover_batch_rows",
-            c"Largest number of rows that the mover moves in one transaction.",
+            c"Maximum number of rows per mover transaction.",
             c"The batch shrinks when deleting its rows takes longer than orochi.mover_lock_target_ms.",
         ),
         &MOVER_BATCH_ROWS,
@@ -178,7 +177,7 @@ pub fn init() {
     int(
         text(
             c"orochi.mover_lock_target_ms",
-            c"Time for which the mover may hold row locks.",
+            c"Target duration of the mover's row locks.",
             c"The batch size adapts to it.",
         ),
         &MOVER_LOCK_TARGET_MS,
@@ -189,8 +188,8 @@ pub fn init() {
     int(
         text(
             c"orochi.backlog_warn_rows",
-            c"Rows waiting in the row store of a table above which health() warns.",
-            c"A backlog that keeps growing means that the mover is off, held back or too slow.",
+            c"Row store backlog of a table above which health() warns.",
+            c"A growing backlog means that the mover is disabled, blocked or too slow.",
         ),
         &BACKLOG_WARN_ROWS,
         1..=i32::MAX,
@@ -200,8 +199,8 @@ pub fn init() {
     int(
         text(
             c"orochi.backlog_limit_rows",
-            c"Rows waiting in the row store of a table above which statements that write to it are delayed.",
-            c"The delay of a statement grows to 100 ms at twice the limit. 0 means no limit.",
+            c"Row store backlog of a table above which writes are throttled.",
+            c"The delay per statement reaches 100 ms at twice the limit. 0 disables backpressure.",
         ),
         &BACKLOG_LIMIT_ROWS,
         0..=i32::MAX,
@@ -210,12 +209,12 @@ pub fn init() {
     );
 }
 
-/// `orochi.row_store_rows`: rows of a statement that go to the row store first.
+/// `orochi.row_store_rows`.
 pub fn row_store_rows() -> usize {
     size(&ROW_STORE_ROWS)
 }
 
-/// `orochi.stripe_row_limit`: rows at which a stripe is closed.
+/// `orochi.stripe_row_limit`.
 pub fn stripe_row_limit() -> usize {
     size(&STRIPE_ROW_LIMIT)
 }
@@ -225,7 +224,7 @@ pub fn write_buffer_bytes() -> usize {
     mebibytes(&WRITE_BUFFER_MB)
 }
 
-/// `orochi.copy_workers`: parallel workers that a COPY may use; 0 means none.
+/// `orochi.copy_workers`; 0 disables parallel COPY.
 pub fn copy_workers() -> usize {
     size(&COPY_WORKERS)
 }

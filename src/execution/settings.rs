@@ -5,10 +5,10 @@ use crate::simd::{self, Level};
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucSetting, PostgresGucEnum};
 use std::ffi::c_void;
 
-/// Instructions that loops over columns may use.
+/// Highest SIMD instruction set that the kernels may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
 pub enum SimdLevel {
-    /// The best that the processor has; the default.
+    /// The default: the best that the CPU supports.
     #[name = c"auto"]
     Auto,
     /// Up to AVX-512.
@@ -17,17 +17,17 @@ pub enum SimdLevel {
     /// Up to AVX2.
     #[name = c"avx2"]
     Avx2,
-    /// What every processor of the architecture has.
+    /// Supported by every CPU of the architecture.
     #[name = c"baseline"]
     Baseline,
 }
 
-/// Lowered to compare, and on processors that are slowed down by their widest registers.
+/// Lower it for benchmarks, or on CPUs that throttle under wide SIMD instructions.
 static SIMD_LEVEL: GucSetting<SimdLevel> = GucSetting::<SimdLevel>::new(SimdLevel::Auto);
 static ENABLE_COLUMNAR_SCAN: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_VECTORIZED_EXECUTION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_PARALLEL_QUERY: GucSetting<bool> = GucSetting::<bool>::new(true);
-/// A scan of batches keeps few processors busy for long; `max_parallel_workers_per_gather`, 2 by default, is the lower limit unless it is raised.
+/// Vectorized scans rarely saturate more CPUs. `max_parallel_workers_per_gather` (default 2) is usually the tighter limit.
 static PARALLEL_WORKERS: GucSetting<i32> = GucSetting::<i32>::new(4);
 
 /// Defines the settings. Called once, from `_PG_init`.
@@ -44,8 +44,8 @@ pub fn init() {
     boolean(
         text(
             c"orochi.enable_vectorized_execution",
-            c"Enables the planner's use of operators that work on batches of rows.",
-            c"When off, rows of columnar tables are aggregated one by one, by PostgreSQL's own operators.",
+            c"Enables the planner's use of vectorized operators.",
+            c"When off, PostgreSQL's row-at-a-time operators process columnar tables.",
         ),
         &ENABLE_VECTORIZED_EXECUTION,
         GucContext::Userset,
@@ -53,8 +53,8 @@ pub fn init() {
     crate::pg::server::define_enum(
         (
             c"orochi.simd_level",
-            c"Instructions that loops over columns may use.",
-            c"They use the best that the processor has, but none above this level.",
+            c"Highest SIMD instruction set to use.",
+            c"The best one that the CPU supports is used, up to this level.",
         ),
         &SIMD_LEVEL,
         GucContext::Userset,
@@ -63,8 +63,8 @@ pub fn init() {
     boolean(
         text(
             c"orochi.enable_parallel_query",
-            c"Enables the planner's use of columnar scans that parallel workers share.",
-            c"When off, only other tables' scans and index scans are divided among workers.",
+            c"Enables the planner's use of parallel columnar scans.",
+            c"Does not affect index scans or scans of other tables.",
         ),
         &ENABLE_PARALLEL_QUERY,
         GucContext::Userset,
@@ -72,8 +72,8 @@ pub fn init() {
     int(
         text(
             c"orochi.parallel_workers",
-            c"Most parallel workers that are planned for a scan of a columnar table.",
-            c"max_parallel_workers_per_gather limits them, too.",
+            c"Maximum number of parallel workers per columnar scan.",
+            c"Also limited by max_parallel_workers_per_gather.",
         ),
         &PARALLEL_WORKERS,
         1..=64,

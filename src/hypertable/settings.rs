@@ -3,7 +3,7 @@
 use crate::pg::server::guc::{int, text};
 use pgrx::guc::{GucContext, GucFlags, GucSetting};
 
-/// A day: some hundred chunks hold most of what is asked for, and a chunk's indexes fit in memory.
+/// With daily chunks, a few hundred cover most queries, and a chunk's indexes fit in memory.
 static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
 
 /// Defines the settings. Called once, from `_PG_init`.
@@ -11,8 +11,8 @@ pub fn init() {
     int(
         text(
             c"orochi.chunk_time_interval_hours",
-            c"Hours that a chunk of a new hypertable spans.",
-            c"It counts when create_hypertable() is called without an interval.",
+            c"Default chunk interval of new hypertables, in hours.",
+            c"Used when create_hypertable() is called without an interval.",
         ),
         &CHUNK_TIME_INTERVAL_HOURS,
         1..=87_600,
@@ -21,7 +21,7 @@ pub fn init() {
     );
 }
 
-/// `orochi.chunk_time_interval_hours`: hours that a chunk of a new hypertable spans.
+/// `orochi.chunk_time_interval_hours`.
 pub fn chunk_time_interval_hours() -> i32 {
     CHUNK_TIME_INTERVAL_HOURS.get()
 }

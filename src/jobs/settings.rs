@@ -3,9 +3,9 @@
 use crate::pg::server::guc::{int, text};
 use pgrx::guc::{GucContext, GucFlags, GucSetting};
 
-/// A month of runs tells what is usual for a job.
+/// A month of history shows a job's normal behaviour.
 static JOB_HISTORY_DAYS: GucSetting<i32> = GucSetting::<i32>::new(30);
-/// Half of the worker processes that a server has by default.
+/// Half of the default `max_worker_processes`.
 static MAX_RUNNING_JOBS: GucSetting<i32> = GucSetting::<i32>::new(4);
 
 /// Defines the settings. Called once, from `_PG_init`.
@@ -13,8 +13,8 @@ pub fn init() {
     int(
         text(
             c"orochi.job_history_days",
-            c"Days after which a job's runs are forgotten.",
-            c"Older ones are deleted from orochi.job_runs when the job has run again.",
+            c"Retention of the job run history, in days.",
+            c"Older rows are deleted from orochi.job_runs after the job's next run.",
         ),
         &JOB_HISTORY_DAYS,
         1..=36_500,
@@ -24,8 +24,8 @@ pub fn init() {
     int(
         text(
             c"orochi.max_running_jobs",
-            c"Jobs that run at the same time in a database.",
-            c"Each needs one of max_worker_processes. The last free place is kept for an owner who has no job running.",
+            c"Maximum number of concurrent jobs per database.",
+            c"Each uses one of max_worker_processes. The last slot is reserved for an owner with no running job.",
         ),
         &MAX_RUNNING_JOBS,
         1..=1_000,

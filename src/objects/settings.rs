@@ -45,13 +45,13 @@ static PAGE_COST: GucSetting<f64> = GucSetting::<f64>::new(4.0);
 /// Base backups and pg_rewind skip the contents of `pg_stat_tmp`.
 const DEFAULT_DISK_CACHE_DIRECTORY: &str = "pg_stat_tmp/orochi_cache";
 
-/// A day: backups, snapshots and standbys of yesterday still find what they need.
+/// Keeps objects readable for backups, snapshots and standbys that are up to a day old.
 static KEEP_MINUTES: GucSetting<i32> = GucSetting::<i32>::new(1_440);
 static CLEANUP_INTERVAL_MS: GucSetting<i32> = GucSetting::<i32>::new(60_000);
 
 const SECRET_KEY: usize = 0;
 const SESSION_TOKEN: usize = 1;
-/// What PostgreSQL sees of the secrets: always empty.
+/// The GUC values of the secrets, which are always empty.
 static BLANKED: [Text; 2] = [const { Text::new(None) }; 2];
 /// The secrets, in memory that PostgreSQL keeps as long as the setting has the value.
 static SECRETS: [AtomicPtr<c_char>; 2] = [const { AtomicPtr::new(null_mut()) }; 2];
@@ -88,7 +88,7 @@ fn define_secret<const SECRET: usize>(name: &'static CStr, short: &'static CStr)
     }
 }
 
-/// Defines the settings. Once, in `_PG_init`.
+/// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
     define_strings();
     define_enums();
@@ -112,7 +112,7 @@ fn define_strings() {
         Some(check_region),
     );
     define(
-        (c"orochi.s3_bucket", c"Bucket for cold chunks.", c"Without one, no chunk can be cold."),
+        (c"orochi.s3_bucket", c"S3 bucket for cold chunks.", c"Required for the cold and frozen tiers."),
         &BUCKET,
         open,
         Some(check_bucket),
@@ -141,8 +141,18 @@ fn define_strings() {
         private,
         None,
     );
-    define((c"orochi.s3_access_key", c"Access key ID.", c"For the provider keys."), &ACCESS_KEY, private, None);
-    define((c"orochi.s3_profile", c"Name of the AWS profile.", c"For the provider profile."), &PROFILE, private, None);
+    define(
+        (c"orochi.s3_access_key", c"Access key ID.", c"Used when orochi.s3_credentials is keys."),
+        &ACCESS_KEY,
+        private,
+        None,
+    );
+    define(
+        (c"orochi.s3_profile", c"Name of the AWS profile.", c"Used when orochi.s3_credentials is profile."),
+        &PROFILE,
+        private,
+        None,
+    );
     define(
         (c"orochi.s3_profile_files", c"AWS config and credentials files.", c"Separated by commas."),
         &PROFILE_FILES,
@@ -209,7 +219,7 @@ fn define_enums() {
     );
     GucRegistry::define_enum_guc(
         c"orochi.s3_checksum",
-        c"Checksum that is sent with uploads.",
+        c"Checksum algorithm for S3 uploads.",
         c"Buckets with Object Lock require one.",
         &CHECKSUM,
         GucContext::Sighup,
@@ -255,8 +265,8 @@ fn define_numbers() {
     );
     GucRegistry::define_int_guc(
         c"orochi.s3_timeout",
-        c"Longest time without progress in an S3 request.",
-        c"An upload gets this time for each megabyte.",
+        c"Timeout for an S3 request that makes no progress.",
+        c"Applies per megabyte to uploads.",
         &TIMEOUT_MS,
         100,
         3_600_000,
@@ -275,8 +285,8 @@ fn define_numbers() {
     );
     GucRegistry::define_int_guc(
         c"orochi.object_keep_minutes",
-        c"Minutes for which objects are kept that no chunk needs any more.",
-        c"A backup that is restored within this time finds its cold chunks.",
+        c"Grace period before unreferenced S3 objects are deleted.",
+        c"A backup restored within this period can still read its cold chunks.",
         &KEEP_MINUTES,
         0,
         525_600,
@@ -285,7 +295,7 @@ fn define_numbers() {
     );
     GucRegistry::define_int_guc(
         c"orochi.object_cleanup_interval",
-        c"Time between two searches for unused objects.",
+        c"Garbage collection interval for unreferenced S3 objects.",
         c"At most one second if orochi.object_keep_minutes is 0.",
         &CLEANUP_INTERVAL_MS,
         100,
@@ -344,7 +354,7 @@ pub fn place() -> Option<BucketConfig> {
     })
 }
 
-/// `orochi.s3_prefix`: empty, or with a trailing slash.
+/// `orochi.s3_prefix`.
 pub fn prefix() -> String {
     text(&PREFIX).map(|prefix| format!("{}/", prefix.trim_end_matches('/'))).unwrap_or_default()
 }
@@ -389,16 +399,16 @@ pub fn keep() -> Duration {
     Duration::from_secs(60 * u64::try_from(KEEP_MINUTES.get()).unwrap_or(0))
 }
 
-/// Time between two searches for unused objects.
+/// Garbage collection interval for unreferenced objects.
 pub fn cleanup_interval() -> Duration {
     let interval = Duration::from_millis(CLEANUP_INTERVAL_MS.get().unsigned_abs().into());
     if keep().is_zero() { interval.min(Duration::from_secs(1)) } else { interval }
 }
 
-/// Calls `fits` with the value of a setting; says why it does not.
+/// Validates a string setting with `fits`, and reports `detail` on failure. An empty value is valid.
 ///
 /// # Safety
-/// For check hooks, with their first argument.
+/// `value` must be the first argument of a GUC check hook.
 unsafe fn check(value: *mut *mut c_char, fits: fn(&str) -> bool, detail: &'static CStr) -> bool {
     // SAFETY: null, or a terminated string.
     let text = unsafe { if (*value).is_null() { return true } else { CStr::from_ptr(*value) } };
@@ -447,12 +457,12 @@ macro_rules! check_hooks {
 }
 
 check_hooks! {
-    check_endpoint: is_url, c"It has to be a URL such as https://s3.example.com or http://127.0.0.1:9000, without user or password.";
-    check_http_endpoint: |text| is_url(text) && text.starts_with("http://"), c"It has to be an http:// URL without user or password.";
-    check_region: is_region, c"A region has letters, digits and hyphens, such as eu-central-1.";
-    check_bucket: is_bucket, c"A bucket's name has 3 to 63 lower-case letters, digits, hyphens and dots, and begins and ends with a letter or digit.";
-    check_prefix: is_prefix, c"A prefix is a relative path of at most 512 letters, digits and the characters - _ . = /.";
-    check_storage_class: is_storage_class, c"It has to be a class that can be read without a restore, such as STANDARD_IA or GLACIER_IR.";
+    check_endpoint: is_url, c"The value must be a URL such as https://s3.example.com or http://127.0.0.1:9000, without user or password.";
+    check_http_endpoint: |text| is_url(text) && text.starts_with("http://"), c"The value must be an http:// URL without user or password.";
+    check_region: is_region, c"The value must be a region name of letters, digits and hyphens, such as eu-central-1.";
+    check_bucket: is_bucket, c"The value must be 3 to 63 lower-case letters, digits, hyphens and dots, and must begin and end with a letter or digit.";
+    check_prefix: is_prefix, c"The value must be a relative path of at most 512 letters, digits and the characters - _ . = /.";
+    check_storage_class: is_storage_class, c"The value must be a storage class that can be read without a restore, such as STANDARD_IA or GLACIER_IR.";
 }
 
 unsafe extern "C-unwind" fn hide_secret(

@@ -10,8 +10,8 @@ pub fn init() {
     boolean(
         text(
             c"orochi.enable_joined_subqueries",
-            c"Enables the planner's use of joins in place of correlated aggregates.",
-            c"When off, an aggregate that depends on a row of the query around it is computed for each such row.",
+            c"Enables decorrelation of aggregate subqueries into joins.",
+            c"When off, a correlated subquery runs once per outer row.",
         ),
         &ENABLE_JOINED_SUBQUERIES,
         GucContext::Userset,

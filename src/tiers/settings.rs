@@ -3,12 +3,12 @@
 use crate::pg::server::guc::{int, text};
 use pgrx::guc::{GucContext, GucFlags, GucSetting};
 
-/// What is written to again is mostly of the last day.
+/// Most updates affect the last day's rows.
 static HOT_THRESHOLD_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
 static WARM_THRESHOLD_DAYS: GucSetting<i32> = GucSetting::<i32>::new(7);
-/// A quarter: what is older is read now and then.
+/// Data older than a quarter is rarely read.
 static COLD_THRESHOLD_DAYS: GucSetting<i32> = GucSetting::<i32>::new(90);
-/// Statements fail on what is frozen, so somebody has to ask for it.
+/// Opt-in, because queries fail on frozen chunks.
 static FROZEN_THRESHOLD_DAYS: GucSetting<i32> = GucSetting::<i32>::new(-1);
 
 /// Defines the settings. Called once, from `_PG_init`.
@@ -17,8 +17,8 @@ pub fn init() {
         (
             text(
                 c"orochi.hot_threshold_hours",
-                c"Hours for which tiering policies leave a chunk alone.",
-                c"They count from the end of the chunk's time, whatever the other thresholds say.",
+                c"Minimum age in hours before a tiering policy moves a chunk.",
+                c"Counts from the end of the chunk's time range, and overrides the other thresholds.",
             ),
             &HOT_THRESHOLD_HOURS,
             0,
@@ -26,8 +26,8 @@ pub fn init() {
         (
             text(
                 c"orochi.warm_threshold_days",
-                c"Days after which tiering policies make a chunk columnar.",
-                c"They count from the end of the chunk's time.",
+                c"Age in days at which a tiering policy converts a chunk to columnar.",
+                c"Counts from the end of the chunk's time range.",
             ),
             &WARM_THRESHOLD_DAYS,
             0,
@@ -35,7 +35,7 @@ pub fn init() {
         (
             text(
                 c"orochi.cold_threshold_days",
-                c"Days after which tiering policies move a chunk to the object store.",
+                c"Age in days at which a tiering policy moves a chunk to S3.",
                 c"-1 means never.",
             ),
             &COLD_THRESHOLD_DAYS,
@@ -44,7 +44,7 @@ pub fn init() {
         (
             text(
                 c"orochi.frozen_threshold_days",
-                c"Days after which tiering policies freeze a chunk.",
+                c"Age in days at which a tiering policy freezes a chunk.",
                 c"-1 means never.",
             ),
             &FROZEN_THRESHOLD_DAYS,

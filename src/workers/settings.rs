@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Detection, signal and restart then fit in 10 seconds.
 static WORKER_HEARTBEAT_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(5_000);
-/// 0: as many as the operating system says.
+/// 0 detects the CPU count.
 static PROCESSORS: GucSetting<i32> = GucSetting::<i32>::new(0);
 /// Longer than most reports and dumps take.
 static OLD_SNAPSHOT_WARN_MS: GucSetting<i32> = GucSetting::<i32>::new(3_600_000);
@@ -18,8 +18,8 @@ pub fn init() {
     int(
         text(
             c"orochi.processors",
-            c"Processors that a parallel scan of a columnar table may count on.",
-            c"No more processes are planned for it. 0 means those that the operating system gives to the server.",
+            c"Number of CPUs available to parallel columnar scans and compaction.",
+            c"Limits the number of processes. 0 detects the CPU count.",
         ),
         &PROCESSORS,
         0..=1024,
@@ -29,8 +29,8 @@ pub fn init() {
     int(
         text(
             c"orochi.old_snapshot_warn_ms",
-            c"Age above which health() warns of what keeps deleted rows.",
-            c"These are transactions, prepared ones included, replication slots, and queries on standbys.",
+            c"Age above which health() warns about snapshots that prevent the removal of dead rows.",
+            c"Covers open and prepared transactions, replication slots, and queries on standbys.",
         ),
         &OLD_SNAPSHOT_WARN_MS,
         1_000..=i32::MAX,
@@ -40,8 +40,8 @@ pub fn init() {
     int(
         text(
             c"orochi.worker_heartbeat_timeout_ms",
-            c"Time without a sign of life after which a background worker is restarted.",
-            c"A worker gives a sign of life every second, whatever it does.",
+            c"Time without a heartbeat after which a background worker is restarted.",
+            c"Workers send a heartbeat every second, even while busy.",
         ),
         &WORKER_HEARTBEAT_TIMEOUT_MS,
         2_000..=600_000,
@@ -52,7 +52,7 @@ pub fn init() {
     found_processors();
 }
 
-/// `orochi.processors`; those of the machine, if it is 0.
+/// `orochi.processors`, or the detected CPU count if it is 0.
 pub fn processors() -> i32 {
     match PROCESSORS.get() {
         0 => found_processors(),
@@ -60,7 +60,7 @@ pub fn processors() -> i32 {
     }
 }
 
-/// Processors that this process may run on.
+/// Number of CPUs available to this process.
 fn found_processors() -> i32 {
     static FOUND: OnceLock<i32> = OnceLock::new();
     *FOUND.get_or_init(|| available_parallelism().map_or(1, |count| count.get().try_into().unwrap_or(i32::MAX)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 static MACHINE: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
 /// Longer than a Raft election, which the same failure may cause.
 static FAILOVER_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(3_000);
-/// A machine that keeps failing should not get its node back.
+/// Avoids failing back to a flapping machine.
 static FAILBACK_DELAY_S: GucSetting<i32> = GucSetting::<i32>::new(60);
 pub static REQUIRE_STANDBY: GucSetting<bool> = GucSetting::<bool>::new(false);
 pub static FENCING: GucSetting<bool> = GucSetting::<bool>::new(true);
@@ -34,7 +34,7 @@ pub(super) fn define() {
     );
     GucRegistry::define_int_guc(
         c"orochi.failback_delay",
-        c"Time for which a standby must be in sync before a node returns to its machine after a failover.",
+        c"How long the old primary must be an in-sync standby before failback.",
         c"-1 disables failback.",
         &FAILBACK_DELAY_S,
         -1,

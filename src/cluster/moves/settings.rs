@@ -10,7 +10,7 @@ static REBALANCE_INTERVAL: GucSetting<i32> = GucSetting::<i32>::new(0);
 pub fn define() {
     GucRegistry::define_int_guc(
         c"orochi.shard_move_timeout",
-        c"Time after which a running shard move is undone.",
+        c"Timeout after which a running shard move is rolled back.",
         c"The value in the session that queues the move applies.",
         &TIMEOUT,
         1,
@@ -31,7 +31,7 @@ pub fn define() {
     GucRegistry::define_int_guc(
         c"orochi.rebalance_interval",
         c"Time between runs of the background rebalancer.",
-        c"0 turns it off.",
+        c"0 disables it.",
         &REBALANCE_INTERVAL,
         0,
         i32::MAX,
