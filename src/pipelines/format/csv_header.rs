@@ -97,6 +97,14 @@ impl Csv {
         }
         // If only the whole row is wanted, no name identifies the header: it is the first record.
         candidates.retain(|candidate| candidate.known > 0 || !fields.whole.is_empty() || candidate.error.is_some());
+        // The first record that consists mostly of known names settles the delimiter. With another one, quotes are misread,
+        // and a line within a later value could pass for the header.
+        let convincing = candidates.iter().filter(|found| found.known > 1 && 2 * found.known > found.filled);
+        if let Some((end, dialect)) =
+            convincing.min_by_key(|found| found.end).map(|found| (found.end, found.csv.dialect))
+        {
+            candidates.retain(|found| found.end <= end || found.csv.dialect == dialect);
+        }
         match candidates.into_iter().min_by_key(|found| (Reverse(found.known), found.end, Reverse(found.filled))) {
             Some(Candidate { error: Some(error), .. }) => Err(error),
             best => Ok(best.map(|best| (best.csv, best.end))),

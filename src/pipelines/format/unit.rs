@@ -84,6 +84,12 @@ fn csv_dialects_give_the_same_rows() {
 }
 
 #[test]
+fn a_line_within_a_value_is_no_header() {
+    let value = "a\nid;id;customer_name\nb";
+    assert_eq!(csv(&format!("id,customer_name\n1,\"{value}\"\n")), [format!("1|{value}")]);
+}
+
+#[test]
 fn csv_options_apply() {
     for (options, file) in [
         (json!({"header": false, "null": "\\N"}), "1,\n2,\\N\n"),
