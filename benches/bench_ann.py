@@ -19,11 +19,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-sys.path[1:1] = [str(ROOT / "tests"), str(ROOT / ".build" / "python")]
+sys.path.insert(1, str(ROOT / "tests"))
+from harness import scratch, settings  # noqa: E402
+
+sys.path.insert(2, settings.PACKAGES)
 # Idle BLAS threads spin, and would take a CPU from the servers.
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 from ann import curves, data, engine  # noqa: E402
-from harness import scratch, settings  # noqa: E402
 
 PARTS = ("search", "filter", "insert", "exact")
 #: The setting that trades speed for recall, and the values tried until the recall is reached.
@@ -34,6 +36,7 @@ DATASETS = {"real": (60_000, None, "2GB"), "wide": (20_000, 1536, "2GB"), "large
 #: A rate is the best of up to this many passes over the queries; there is no further pass after one that was slow.
 PASSES, SLOW_PASS_SECONDS = 3, 1.0
 INSERT_BATCHES = 5
+BTREE_TURNS = 15
 
 
 @dataclass
@@ -120,22 +123,27 @@ class Benchmark:
             self.report(f"{kind} queries/s at recall {recall}", rates, limits.get((kind, recall)))
 
     def filter(self, kind: str) -> None:
-        def rates(side: engine.Engine) -> dict[int, float]:
-            return {percent: curves.rate_at(self.sweep(side, kind, 0.95, percent), 0.95) for percent in (1, 10)}
+        def rate(side: engine.Engine, percent: int) -> float:
+            return curves.rate_at(self.sweep(side, kind, 0.95, percent), 0.95)
 
-        def compare(variant: str, theirs: dict[int, float], limits: tuple[float, float] | None) -> None:
-            for percent, rate in rates(self.ours).items():
-                self.report(f"{kind} queries/s at recall 0.95, {percent}% filter, {variant}", [rate, theirs[percent]], limits)
+        def rates(side: engine.Engine) -> dict[int, float]:
+            return {percent: rate(side, percent) for percent in (1, 10)}
+
+        def compare(variant: str, ours: dict[int, float], theirs: dict[int, float], limits: tuple[float, float] | None) -> None:
+            for percent in ours:
+                self.report(f"{kind} queries/s at recall 0.95, {percent}% filter, {variant}", [ours[percent], theirs[percent]], limits)
 
         self.theirs.run(f"SET {kind}.iterative_scan = relaxed_order")
         without_btree = rates(self.theirs)
-        compare("same index definition", without_btree, None)
-        # Both may choose the same plan, so the floor allows for noise.
+        compare("same index definition", rates(self.ours), without_btree, None)
         self.run("CREATE INDEX items_tag ON items (tag)")
-        compare("with a btree", rates(self.theirs), (1, 0.9))
+        # At 1% both choose the B-tree, and the machine's drift exceeds their difference. So they take turns, and the floor allows for noise.
+        turns = zip(*([rate(side, 1) for side in self.both] for _ in range(BTREE_TURNS)), strict=True)
+        ours, theirs = ({1: statistics.median(own), 10: rate(side, 10)} for side, own in zip(self.both, turns, strict=True))
+        compare("with a btree", ours, theirs, (1, 0.9))
         self.run("DROP INDEX items_tag")
         self.ours.run(f"BEGIN; DROP INDEX items_{kind}; {self.index_sql(kind, 'INCLUDE (tag)')}")
-        compare("INCLUDE column", without_btree, (5, 2))
+        compare("INCLUDE column", rates(self.ours), without_btree, (5, 2))
         self.ours.run("ROLLBACK")
         self.run("RESET ALL")
 
