@@ -98,7 +98,7 @@ def test_options(cursor):
     assert cursor.fetchone()[0] == "stripe_row_limit=1000, order_by=(at), bloom_filter=(marking, at)"
     cursor.execute("ALTER TABLE c_t ADD wide float8")
     outcome = perform(cursor.connection, "SELECT orochi.columnar_set_options('c_t', bloom_filter => 'wide')")
-    assert outcome.error[0] == "22023" and "without a Bloom filter" in outcome.error[2]
+    assert outcome.error[0] == "22023" and "does not support Bloom filters" in outcome.error[2]
     outcome = perform(cursor.connection, "SECURITY LABEL FOR orochi ON COLUMN c_t.at IS 'bloom_filter=1, bloom_filter=2'")
     assert outcome.error[0] == "22023"
     cursor.execute("SELECT orochi.columnar_set_options('c_t', reset => true); SELECT orochi.columnar_options('c_t')")

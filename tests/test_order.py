@@ -194,7 +194,7 @@ def test_options_are_checked(cursor):
     assert "segment_by" in refused("segment_by => 'host DESC'")
     assert "order_by" in refused("order_by => 'time, time'")
     cursor.execute("ALTER TABLE c_t ADD COLUMN shape json")
-    assert "without an order" in refused("order_by => 'shape'")
+    assert "does not support sorting" in refused("order_by => 'shape'")
     cursor.execute("SELECT orochi.columnar_options('c_t')")
     assert cursor.fetchone()[0] == "stripe_row_limit=6000, segment_by=(host), order_by=(time DESC)"
     options(cursor, "segment_by => '', order_by => 'time, \"id\" DESC NULLS LAST'")

@@ -14,17 +14,17 @@ ONE_BY_ONE = "a subquery, a volatile function, a whole row or a system column"
 #: Queries, and the only reason that their plans give; none where nothing joins or aggregates, or all is vectorised.
 REASONS = {
     "SELECT string_agg(t, ',' ORDER BY t) FROM v": "an ordered aggregate",
-    "SELECT string_agg(t, ',') FROM v": "an aggregate of several arguments",
+    "SELECT string_agg(t, ',') FROM v": "an aggregate with multiple arguments",
     "SELECT array_agg(k) FROM v": "an aggregate function that is not vectorized",
     "SELECT sum(random()) FROM v": "a volatile function or a subquery in an aggregate",
     "SELECT d, count(DISTINCT k) FROM v GROUP BY ROLLUP (d)": "DISTINCT with grouping sets",
     "SELECT to_jsonb(d), count(*) FROM v GROUP BY 1": "a grouping expression of a type or collation that is not vectorized",
     "SELECT count(*) FROM v WHERE k > random()": ONE_BY_ONE,
     "SELECT array_agg(c) FROM (SELECT d, count(*) AS c FROM v GROUP BY d) s": "an aggregate function that is not vectorized",
-    "SELECT v.k FROM v JOIN h ON v.k < h.k": "a join without an equality that is vectorized",
-    "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a join by a volatile function or a subquery",
-    "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "rows are locked or changed",
-    "SELECT count(*) FROM (SELECT d FROM v UNION SELECT d FROM v) s": "the duplicates of a UNION",
+    "SELECT v.k FROM v JOIN h ON v.k < h.k": "a join without a vectorizable equality condition",
+    "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a volatile function or a subquery in a join condition",
+    "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "the statement locks or modifies rows",
+    "SELECT count(*) FROM (SELECT d FROM v UNION SELECT d FROM v) s": "duplicate elimination for UNION",
     "SELECT k FROM v ORDER BY k": None,
     "SELECT d, count(*) FROM v JOIN h USING (d) GROUP BY ROLLUP (d)": None,
 }

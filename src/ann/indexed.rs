@@ -60,7 +60,7 @@ pub fn key_of(indexed: Rel) -> (u16, u32) {
     let Ok(dimensions @ 1..) = u32::try_from(index::column_modifier(indexed, 0)) else {
         OrochiError::InvalidOption {
             what: format!("the key of index \"{}\" does not have dimensions", indexed.name()),
-            hint: "Declare them, as in vector(3), or index the expression (embedding::vector(3)).".into(),
+            hint: "Declare the dimensions, as in vector(3), or index the expression (embedding::vector(3)).".into(),
         }
         .raise();
     };
@@ -92,7 +92,7 @@ pub fn refuse_pages(index: Rel) -> ! {
     OrochiError::NotDone {
         what: format!("cannot read index \"{}\"", index.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION,
-        detail: "It is corrupted, or was written by a later version of Orochi.".into(),
+        detail: "The index is corrupted, or was written by a later version of Orochi.".into(),
         hint: Some("Rebuild it with REINDEX."),
     }
     .raise()

@@ -65,9 +65,9 @@ DECLARE
     before oid[];
 BEGIN
     IF table_name IS NULL OR column_name IS NULL OR dimensions IS NULL OR dimensions < 1 THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'table_name, column_name and dimensions must be given, and dimensions be at least 1';
+        RAISE invalid_parameter_value USING MESSAGE = 'table_name, column_name and dimensions must not be null, and dimensions must be at least 1';
     ELSIF index_type IS NULL OR index_type NOT IN ('hnsw', 'ivfflat') THEN
-        RAISE invalid_parameter_value USING MESSAGE = format('unknown type of vector index: %L', index_type), HINT = 'Use hnsw or ivfflat.';
+        RAISE invalid_parameter_value USING MESSAGE = format('unknown vector index type: %L', index_type), HINT = 'Use hnsw or ivfflat.';
     ELSIF distance_type IS NULL OR NOT classes ? distance_type THEN
         RAISE invalid_parameter_value USING MESSAGE = format('unknown distance: %L', distance_type), HINT = 'Use l2, cosine, inner_product or l1; for type bit, hamming or jaccard.';
     END IF;

@@ -3,7 +3,7 @@
 CREATE FUNCTION orochi.vector_index_recall(index regclass, k int DEFAULT 10, samples int DEFAULT 100)
     RETURNS TABLE (index_name regclass, queries int, recall float8, min_recall float8, index_ms float8, exact_ms float8)
     LANGUAGE c STRICT ROWS 1 AS 'MODULE_PATHNAME', 'vector_index_recall_wrapper';
-COMMENT ON FUNCTION orochi.vector_index_recall IS 'compares searches in a vector index with exact searches, using sampled rows as queries';
+COMMENT ON FUNCTION orochi.vector_index_recall IS 'measures the recall of a vector index against exact search, using sampled rows as queries';
 
 -- Returns {queries, recall, min_recall, index_ms, exact_ms} for a leaf index, or NULL if no sampled row has a neighbour.
 CREATE FUNCTION orochi_internal.sample_recall(index regclass, k int, samples int) RETURNS float8[] LANGUAGE plpgsql STRICT

@@ -13,7 +13,7 @@ impl Malformed {
         let what = format!("invalid value of type {type_name}: {self}");
         OrochiError::InvalidText {
             what,
-            detail: "Its values come from aggregates, or from the text that they were written as.",
+            detail: "The value must be the result of an aggregate, or its unmodified text or binary output.",
         }
     }
 }
@@ -23,7 +23,7 @@ pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
     pub fn take<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Malformed("it ends too early"))?;
+        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Malformed("unexpected end of data"))?;
         self.0 = rest;
         Ok(*head)
     }
@@ -47,17 +47,13 @@ pub fn to_text(bytes: &[u8]) -> String {
 
 /// The bytes that [`to_text`] has written.
 pub fn from_text(text: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let digits = text.strip_prefix(b"\\x").ok_or(Malformed("it does not begin with \\x"))?;
+    let digits = text.strip_prefix(b"\\x").ok_or(Malformed("missing \\x prefix"))?;
     if digits.len() % 2 != 0 {
-        return Err(Malformed("it has an odd number of digits"));
+        return Err(Malformed("odd number of hexadecimal digits"));
     }
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
-    digits
-        .chunks_exact(2)
-        .map(byte)
-        .collect::<Option<_>>()
-        .ok_or(Malformed("it has a character that is no hexadecimal digit"))
+    digits.chunks_exact(2).map(byte).collect::<Option<_>>().ok_or(Malformed("invalid hexadecimal digit"))
 }
 
 #[cfg(test)]

@@ -197,7 +197,9 @@ impl Digest {
     /// Reads and validates any version of the stored format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
-        let [version @ 1..=VERSION] = input.take()? else { return Err(Malformed("it was written by a later version")) };
+        let [version @ 1..=VERSION] = input.take()? else {
+            return Err(Malformed("written by a later version of Orochi"));
+        };
         let size = u32::from_le_bytes(input.take()?);
         let nonfinite = [input.u64()?, input.u64()?, input.u64()?];
         let (sum, min, max) = (input.f64()?, input.f64()?, input.f64()?);
@@ -208,14 +210,14 @@ impl Digest {
             || !max.is_finite()
             || nonfinite.iter().any(|count| *count > 1 << 60)
         {
-            return Err(Malformed("its header is invalid"));
+            return Err(Malformed("invalid header"));
         }
         let mut digest = Self { nonfinite, sum, min, max, ..Self::new(size) };
         while !input.0.is_empty() {
             let (mean, weight) = (input.f64()?, input.f64()?);
             let least = digest.centroids.last().map_or(min, |previous| previous.mean);
             if !(least..=max).contains(&mean) || !(1.0..=1e18).contains(&weight.abs()) {
-                return Err(Malformed("its centroids are invalid"));
+                return Err(Malformed("invalid centroids"));
             }
             digest.centroids.push(Centroid { mean, weight: weight.abs(), is_exact: weight <= 1.0 });
             digest.weight += weight.abs();

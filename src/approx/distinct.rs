@@ -183,16 +183,16 @@ impl Distinct {
         let [flags] = match version {
             1 => [HAS_VERSION_1],
             VERSION => input.take()?,
-            _ => return Err(Malformed("it was written by a later version")),
+            _ => return Err(Malformed("written by a later version of Orochi")),
         };
         if !PRECISIONS.contains(&precision) {
-            return Err(Malformed("its precision is not between 4 and 18"));
+            return Err(Malformed("precision is not between 4 and 18"));
         }
         let mut sketch = Self { flags, ..Self::new(precision) };
         match (representation, flags & !(HAS_VERSION_1 | HAS_REVISED)) {
-            (SPARSE, 0) => sketch.read_codes(input.0).ok_or(Malformed("its sparse codes are invalid"))?,
-            (DENSE, 0) => sketch.read_registers(input.0).ok_or(Malformed("its registers are invalid"))?,
-            _ => return Err(Malformed("its header is invalid")),
+            (SPARSE, 0) => sketch.read_codes(input.0).ok_or(Malformed("invalid sparse codes"))?,
+            (DENSE, 0) => sketch.read_registers(input.0).ok_or(Malformed("invalid registers"))?,
+            _ => return Err(Malformed("invalid header")),
         }
         Ok(sketch)
     }

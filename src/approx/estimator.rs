@@ -22,7 +22,7 @@ pub fn dense(precision: u8, words: &[u32], zeros: usize) -> Result<f64, Malforme
     // The crate's fields in order: precision, sizes, pending codes, sparse codes, registers.
     let fields = (precision, (registers, 0u8, 0u8), none, (0u8, 0u8, none), Some((words, registers, zeros)));
     let sketch = postcard::to_allocvec(&fields).and_then(|bytes| postcard::from_bytes(&bytes));
-    let mut sketch: HyperLogLogPlus<u64, Unused> = sketch.map_err(|_| Malformed("the estimator rejected it"))?;
+    let mut sketch: HyperLogLogPlus<u64, Unused> = sketch.map_err(|_| Malformed("invalid estimator state"))?;
     Ok(sketch.count())
 }
 

@@ -137,7 +137,7 @@ pub unsafe fn add(info: FunctionCallInfo, size: usize) -> Datum {
         let state = get::<Reservoir>(info, 0).unwrap_or_else(|| {
             let r#type = pg_sys::get_fn_expr_argtype((*info).flinfo, 1);
             if r#type == pg_sys::InvalidOid {
-                OrochiError::Internal("the type of an argument is not known".into()).raise();
+                OrochiError::Internal("could not determine the argument type".into()).raise();
             }
             keep(info, Reservoir::new(size, r#type, frame::aggregate_memory(info)))
         });

@@ -20,8 +20,8 @@ fn sample_add(info: FunctionCallInfo) -> Internal {
         let given = size.value.value() as i32;
         if size.isnull || !(1..=MAX_SIZE).contains(&given) {
             OrochiError::InvalidOption {
-                what: "invalid size of a sample".into(),
-                hint: format!("It has to be between 1 and {MAX_SIZE}."),
+                what: "sample size is out of range".into(),
+                hint: format!("Use a size between 1 and {MAX_SIZE}."),
             }
             .raise();
         }
@@ -71,7 +71,7 @@ CREATE AGGREGATE orochi.reservoir_sample(value anyelement, size int) (
     SFUNC = orochi_internal.sample_add, STYPE = internal, FINALFUNC = orochi_internal.sample_result, FINALFUNC_EXTRA,
     COMBINEFUNC = orochi_internal.sample_merge, SERIALFUNC = orochi_internal.sample_serialize,
     DESERIALFUNC = orochi_internal.sample_deserialize, PARALLEL = SAFE);
-COMMENT ON AGGREGATE orochi.reservoir_sample(anyelement, int) IS 'values of some rows, each row with the same probability';
+COMMENT ON AGGREGATE orochi.reservoir_sample(anyelement, int) IS 'uniform random sample of the values (reservoir sampling)';
 "#,
     name = "reservoir_sample",
     requires = [sample_add, sample_merge, sample_serialize, sample_deserialize, sample_result]

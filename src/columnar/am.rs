@@ -123,7 +123,7 @@ unsafe extern "C-unwind" fn scan_begin(
     flags: u32,
 ) -> TableScanDesc {
     if keys > 0 {
-        OrochiError::Internal("scan keys are not used on columnar tables".into()).raise();
+        OrochiError::Internal("scan keys are not supported on columnar tables".into()).raise();
     }
     // SAFETY: core's arguments.
     unsafe { scan::begin(rel(relation), snapshot, parallel, flags) }

@@ -96,7 +96,7 @@ fn gone_by_us(failure: TM_FailureData, cid: pg_sys::CommandId) -> (TM_Result::Ty
         ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "attempted to change or lock a row that is not visible"
+            "attempted to update, delete or lock an invisible row"
         );
     }
     (TM_Result::TM_SelfModified, failure)

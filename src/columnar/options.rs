@@ -39,7 +39,7 @@ pub fn register() {
 fn check_label(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let Some(text) = text else { return };
     if object.classId != pg_sys::RelationRelationId {
-        OrochiError::WrongObject { what: "columnar options belong to a table or a column".into() }.raise();
+        OrochiError::WrongObject { what: "columnar options can only be set on a table or a column".into() }.raise();
     }
     // pg_dump may write the options of a hypertable before what makes it one.
     let open = OpenRel::table(object.objectId, pg_sys::AccessShareLock);

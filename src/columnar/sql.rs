@@ -7,9 +7,9 @@ use pgrx::prelude::*;
 #[pg_extern(sql = "
 CREATE FUNCTION orochi.columnar_handler(internal) RETURNS table_am_handler
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'columnar_handler_wrapper';
-COMMENT ON FUNCTION orochi.columnar_handler(internal) IS 'handler of the table access method columnar';
+COMMENT ON FUNCTION orochi.columnar_handler(internal) IS 'columnar table access method handler';
 CREATE ACCESS METHOD columnar TYPE TABLE HANDLER orochi.columnar_handler;
-COMMENT ON ACCESS METHOD columnar IS 'columnar tables with the semantics of a heap';
+COMMENT ON ACCESS METHOD columnar IS 'columnar table access method with heap semantics';
 ")]
 fn columnar_handler(_fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
     pgrx::datum::Internal::from(Some(pg_sys::Datum::from(am::routine())))

@@ -37,7 +37,7 @@ pub unsafe fn check_publication(node: *mut Node) {
                 let table = OpenRel::table(oid, AccessShareLock);
                 OrochiError::Unsupported {
                     what: format!("cannot add columnar table \"{}\" to a publication", table.rel().name()),
-                    hint: Some("Changes of columnar tables are not decoded; publish a heap table."),
+                    hint: Some("Columnar tables do not support logical decoding. Publish a heap table instead."),
                 }
                 .raise();
             }

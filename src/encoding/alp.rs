@@ -228,7 +228,7 @@ pub(super) fn decode<F: Float, const LEN: usize>(
 ) -> Result<()> {
     let exponents = Exponents { e: cursor.u8()?, f: cursor.u8()? };
     if exponents.e.max(exponents.f) > MAX_EXPONENT || exponents.e.min(exponents.f) > 0 {
-        return Err(EncodingError::inconsistent(WHAT, "it has impossible exponents"));
+        return Err(EncodingError::inconsistent(WHAT, "invalid exponents"));
     }
     let exceptions = Exceptions::skip(cursor, integers.len(), F::LEN, WHAT)?;
     integers::decode(cursor, integers, scratch)?;

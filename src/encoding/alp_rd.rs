@@ -75,7 +75,7 @@ pub(super) fn encode(values: &[u64], scratch: &mut Vec<u64>, out: &mut Vec<u8>) 
 pub(super) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], codes: &mut Vec<u16>) -> Result<()> {
     let (left, count) = (cursor.u8()?, usize::from(cursor.u8()?));
     if !LEFT_BITS.contains(&left) || !(1..=ENTRIES).contains(&count) {
-        return Err(EncodingError::inconsistent(WHAT, "its cut is impossible"));
+        return Err(EncodingError::inconsistent(WHAT, "invalid split width or dictionary size"));
     }
     let right = 64 - left;
     let mut entries = [0u64; ENTRIES];

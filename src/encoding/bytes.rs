@@ -149,7 +149,7 @@ impl<'a> Cursor<'a> {
             len if len < VARINT_MAX_LEN && self.rest.iter().all(|byte| byte & 0x80 != 0) => {
                 Err(EncodingError::truncated(self.what, len + 1, len))
             }
-            _ => Err(EncodingError::inconsistent(self.what, "a number does not fit 64 bits")),
+            _ => Err(EncodingError::inconsistent(self.what, "varint exceeds 64 bits")),
         }
     }
 

@@ -133,8 +133,8 @@ impl ColumnWriter {
             (Physical::Fixed { len: 1 }, Value::Word(word)) => self.push_array([word as u8], meter),
             (Physical::Varlena { .. }, Value::Short(content)) => self.push_short(column, content, meter),
             (_, Value::Bytes(bytes)) => self.push_bytes(column, bytes, meter),
-            (_, Value::Short(_)) => Err(invalid(column, "a varlena is no value of this type")),
-            (_, Value::Word(_)) => Err(invalid(column, "a word is no value of this type")),
+            (_, Value::Short(_)) => Err(invalid(column, "unexpected varlena for this type")),
+            (_, Value::Word(_)) => Err(invalid(column, "unexpected pass-by-value datum for this type")),
         }
     }
 
@@ -179,7 +179,7 @@ impl ColumnWriter {
     #[inline(always)]
     fn push_short(&mut self, column: usize, content: &[u8], meter: &mut Meter) -> Result<()> {
         if content.len() > MAX_SHORT_CONTENT {
-            return Err(invalid(column, "it is too long for a header of one byte"));
+            return Err(invalid(column, "value is too long for a short varlena header"));
         }
         meter.reserve(&mut self.data, 1 + content.len())?;
         self.data.push(((content.len() as u8 + 1) << 1) | 1);
@@ -193,20 +193,20 @@ impl ColumnWriter {
     fn padding(&self, bytes: &[u8]) -> Result<usize, Defect> {
         match self.column_type.physical {
             Physical::Fixed { len } if bytes.len() == usize::from(len) => Ok(0),
-            Physical::Fixed { .. } => Err("its length is not that of the type"),
+            Physical::Fixed { .. } => Err("value length does not match the type length"),
             Physical::CString if bytes.last() == Some(&0) => Ok(0),
-            Physical::CString => Err("it does not end with a NUL byte"),
+            Physical::CString => Err("missing NUL terminator"),
             Physical::Varlena { align } => match varlena_len(bytes) {
-                Some(len) if len != bytes.len() => Err("its length is not that of its header"),
+                Some(len) if len != bytes.len() => Err("value length does not match the varlena header"),
                 Some(len) if bytes.first().is_some_and(|byte| byte & 1 == 0) => {
                     if len < 4 {
-                        Err("its header is cut off")
+                        Err("truncated varlena header")
                     } else {
                         Ok(align_up(self.data.len(), usize::from(align)) - self.data.len())
                     }
                 }
                 Some(_) => Ok(0),
-                None => Err("it is stored elsewhere or has no header"),
+                None => Err("external TOAST pointer or missing varlena header"),
             },
         }
     }

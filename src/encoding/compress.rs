@@ -133,7 +133,10 @@ pub(super) fn decompress(method: Method, input: &[u8], output: &mut [u8]) -> Res
             return Ok(());
         }
         Method::None => {
-            return Err(EncodingError::inconsistent("vector", "its stored length is not its length"));
+            return Err(EncodingError::inconsistent(
+                "vector",
+                "stored and raw lengths of an uncompressed vector differ",
+            ));
         }
         Method::Lz4 => ("lz4", decompress_into(input, output).ok()),
         Method::Zstd => ("zstd", decompress_zstd(input, output)?),

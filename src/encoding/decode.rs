@@ -78,7 +78,11 @@ impl Decoder {
     ) -> Result<()> {
         let raw_len = entry.raw_len as usize;
         if vector.null_count == vector.rows {
-            return if raw_len == 0 { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "its NULLs have bytes")) };
+            return if raw_len == 0 {
+                Ok(())
+            } else {
+                Err(EncodingError::inconsistent(WHAT, "all-null vector has a payload"))
+            };
         }
         let bitmap = bitmap_len(vector.rows, vector.null_count);
         if entry.encoding.is_plain() {
@@ -183,7 +187,7 @@ impl Decoder {
             end = range.end;
         }
         if end != entries.len() {
-            return Err(EncodingError::inconsistent(WHAT, "it has bytes that belong to no value"));
+            return Err(EncodingError::inconsistent(WHAT, "trailing bytes after the last value"));
         }
         Ok(())
     }
@@ -195,7 +199,7 @@ impl Decoder {
         let mut cursor = Cursor::new(job.payload, WHAT);
         let (scale, unit) = (cursor.u8()?, cursor.u8()?);
         if scale > MAX_SCALE || unit > MAX_SCALE {
-            return Err(EncodingError::inconsistent(WHAT, "its decimals have impossible places"));
+            return Err(EncodingError::inconsistent(WHAT, "decimal scale is out of range"));
         }
         let decimals = vector.decimals.get_or_insert_default();
         (decimals.scale, decimals.unit) = (scale, POWERS[usize::from(unit)] as i64);
@@ -252,11 +256,11 @@ pub(super) fn decode_in_place(
 }
 
 fn misplaced() -> EncodingError {
-    EncodingError::inconsistent(WHAT, "its encoding does not fit its type")
+    EncodingError::inconsistent(WHAT, "encoding is not valid for the column type")
 }
 
 fn ill_formed() -> EncodingError {
-    EncodingError::inconsistent(WHAT, "a value does not fit its length")
+    EncodingError::inconsistent(WHAT, "invalid value length")
 }
 
 /// Copies the NULL bitmap, which has to have as many bits as there are NULLs.
@@ -264,7 +268,7 @@ fn take_nulls(nulls: &mut Vec<u8>, payload: &[u8], len: usize, rows: usize, null
     let bitmap = payload.get(..len).ok_or_else(|| EncodingError::truncated(WHAT, len, payload.len()))?;
     let count: usize = bitmap.iter().map(|byte| byte.count_ones() as usize).sum();
     if len > 0 && (count != null_count || (rows..len * 8).any(|row| is_set(bitmap, row))) {
-        return Err(EncodingError::inconsistent(WHAT, "its NULLs are not as many as it states"));
+        return Err(EncodingError::inconsistent(WHAT, "null bitmap does not match the null count"));
     }
     reserve(nulls, len)?;
     nulls.extend_from_slice(bitmap);
@@ -278,7 +282,11 @@ fn plain(vector: &mut Vector) -> Result<()> {
     if let Physical::Fixed { len } = vector.physical {
         vector.base = bitmap;
         let fits = data.len() == bitmap + vector.rows * stride(len);
-        return if fits { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "its length does not fit its rows")) };
+        return if fits {
+            Ok(())
+        } else {
+            Err(EncodingError::inconsistent(WHAT, "payload length does not match the row count"))
+        };
     }
     reserve(&mut vector.starts, vector.rows)?;
     let (mut end, mut compressed) = (bitmap, false);
@@ -296,7 +304,7 @@ fn plain(vector: &mut Vector) -> Result<()> {
     if end == data.len() {
         Ok(())
     } else {
-        Err(EncodingError::inconsistent(WHAT, "it has bytes that belong to no value"))
+        Err(EncodingError::inconsistent(WHAT, "trailing bytes after the last value"))
     }
 }
 
@@ -320,7 +328,7 @@ kernel! {
 fn fixed_entries(codes: &[u16], entries: &[u8], len: u16, count: usize, vector: &mut Vector) -> Result<()> {
     let (len, stride) = (usize::from(len), stride(len));
     if entries.len() != count * len {
-        return Err(EncodingError::inconsistent(WHAT, "its length does not fit its values"));
+        return Err(EncodingError::inconsistent(WHAT, "dictionary length does not match the entry count"));
     }
     let out = vector.data.prepare(codes.len() * stride)?;
     for (place, code) in out.chunks_exact_mut(stride).zip(codes) {

@@ -159,7 +159,7 @@ impl DeleteBitmap {
         let mut cursor = Cursor::open(bytes, WHAT, MAGIC, VERSION)?;
         let kind = cursor.u8()?;
         if cursor.u32()? != rows {
-            return Err(EncodingError::inconsistent(WHAT, "it is that of a stripe with another number of rows"));
+            return Err(EncodingError::inconsistent(WHAT, "row count does not match the stripe"));
         }
         let count = cursor.u32()?;
         let mut bitmap = DeleteBitmap::new(rows)?;
@@ -168,7 +168,11 @@ impl DeleteBitmap {
             KIND_RUNS => bitmap.read_runs(cursor)?,
             code => return Err(EncodingError::UnknownCode { what: WHAT, code }),
         }
-        if bitmap.count == count { Ok(bitmap) } else { Err(EncodingError::inconsistent(WHAT, "its count is wrong")) }
+        if bitmap.count == count {
+            Ok(bitmap)
+        } else {
+            Err(EncodingError::inconsistent(WHAT, "deleted row count does not match the bitmap"))
+        }
     }
 
     fn read_bits(&mut self, bytes: &[u8]) -> Result<()> {
@@ -181,7 +185,7 @@ impl DeleteBitmap {
         }
         match self.words.last() {
             Some(last) if !self.rows.is_multiple_of(64) && last >> (self.rows % 64) != 0 => {
-                Err(EncodingError::inconsistent(WHAT, "it has rows beyond the end of the stripe"))
+                Err(EncodingError::inconsistent(WHAT, "deleted row is beyond the end of the stripe"))
             }
             _ => Ok(()),
         }
@@ -193,7 +197,7 @@ impl DeleteBitmap {
             let start = at.saturating_add(cursor.varint()?);
             at = start.saturating_add(cursor.varint()?);
             if at > u64::from(self.rows) || at == start {
-                return Err(EncodingError::inconsistent(WHAT, "it has rows beyond the end of the stripe"));
+                return Err(EncodingError::inconsistent(WHAT, "deleted row is beyond the end of the stripe"));
             }
             for ordinal in start..at {
                 self.insert(ordinal as u32)?;

@@ -110,7 +110,7 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, codes: &mut [u16]) -> Result<usize
     let count = cursor.varint()?;
     frame::decode(cursor, codes)?;
     let valid = count <= MAX_VECTOR_ROWS as u64 && are_below(codes, count as u16);
-    if valid { Ok(count as usize) } else { Err(EncodingError::inconsistent(WHAT, "a code has no value")) }
+    if valid { Ok(count as usize) } else { Err(EncodingError::inconsistent(WHAT, "dictionary code is out of range")) }
 }
 
 kernel! {

@@ -124,17 +124,21 @@ impl VectorEntry {
     fn defect(&self) -> Option<&'static str> {
         let (rows, nulls) = (usize::from(self.rows), usize::from(self.null_count));
         if nulls > rows {
-            return Some("a vector has more NULLs than rows");
+            return Some("vector null count exceeds its row count");
         }
         if nulls == rows && self.raw_len != 0 {
-            return Some("a vector of NULLs has bytes");
+            return Some("all-null vector has a payload");
         }
         if nulls < rows && self.raw_len as usize <= bitmap_len(rows, nulls) {
-            return Some("a vector with values has no bytes");
+            return Some("vector with non-null values has no payload");
         }
         match self.compression {
-            Method::None if self.stored_len != self.raw_len => Some("a vector that is not compressed has two lengths"),
-            Method::Lz4 | Method::Zstd if self.stored_len >= self.raw_len => Some("a compressed vector has not shrunk"),
+            Method::None if self.stored_len != self.raw_len => {
+                Some("stored and raw lengths of an uncompressed vector differ")
+            }
+            Method::Lz4 | Method::Zstd if self.stored_len >= self.raw_len => {
+                Some("compressed vector is not smaller than its raw length")
+            }
             _ => None,
         }
     }
@@ -156,7 +160,7 @@ pub(super) fn get_zone(cursor: &mut Cursor<'_>, order: Order, has_values: bool) 
     }
     let zone = Zone { min: cursor.u64()?, max: cursor.u64()? };
     match has_values {
-        true if zone.min > zone.max => Err(EncodingError::inconsistent("zone map", "its minimum exceeds its maximum")),
+        true if zone.min > zone.max => Err(EncodingError::inconsistent("zone map", "minimum exceeds maximum")),
         true => Ok(Some(zone)),
         false => Ok(None),
     }
@@ -194,7 +198,10 @@ impl ColumnDirectory {
         cursor.finish()?;
         let same_len = offset == owner.data_offset + owner.data_len && raw_len == owner.raw_len;
         if !same_len || null_count != owner.null_count {
-            return Err(EncodingError::inconsistent(WHAT, "its vectors do not add up to the column"));
+            return Err(EncodingError::inconsistent(
+                WHAT,
+                "vector sizes or null counts do not match the column totals",
+            ));
         }
         Ok(ColumnDirectory { entries })
     }

@@ -24,16 +24,16 @@ pub enum EncodingError {
     #[error("{what} is inconsistent: {detail}")]
     Inconsistent { what: &'static str, detail: &'static str },
     /// A code (of an encoding, a compression, a type) has no meaning.
-    #[error("{what} has the unknown code {code}")]
+    #[error("{what} has unrecognized code {code}")]
     UnknownCode { what: &'static str, code: u8 },
     /// A length is beyond what the caller allows or the format can hold.
     #[error("{what} has {len} bytes, more than the limit of {limit}")]
     TooLarge { what: &'static str, len: u64, limit: u64 },
     /// Compressed bytes do not decompress to what they should.
-    #[error("{method} cannot decompress a vector")]
+    #[error("could not decompress a vector with {method}")]
     Decompress { method: &'static str },
     /// Compression failed, which only a lack of memory explains.
-    #[error("{method} cannot compress a vector")]
+    #[error("could not compress a vector with {method}")]
     Compress { method: &'static str },
     /// Memory could not be allocated.
     #[error("out of memory allocating {bytes} bytes for a stripe")]

@@ -31,7 +31,7 @@ impl<'a> Exceptions<'a> {
     pub fn skip(cursor: &mut Cursor<'a>, rows: usize, width: usize, what: &'static str) -> Result<Self> {
         let count = cursor.varint()?;
         if count > rows as u64 {
-            return Err(EncodingError::inconsistent(what, "it has more exceptions than values"));
+            return Err(EncodingError::inconsistent(what, "exception count exceeds the value count"));
         }
         let kept = cursor.fork();
         for _ in 0..count {
@@ -45,7 +45,7 @@ impl<'a> Exceptions<'a> {
     pub fn each(mut self, mut take: impl FnMut(usize, u64)) -> Result<()> {
         for _ in 0..self.count {
             let index = usize::try_from(self.cursor.varint()?).ok().filter(|index| *index < self.rows);
-            let index = index.ok_or(EncodingError::inconsistent(self.what, "an exception lies behind its values"))?;
+            let index = index.ok_or(EncodingError::inconsistent(self.what, "exception position is out of range"))?;
             let bytes = self.cursor.bytes(self.width)?;
             take(index, bytes.iter().rev().fold(0, |bits, byte| bits << 8 | u64::from(*byte)));
         }

@@ -27,7 +27,7 @@ impl Footer {
         let numbering = cursor.u8()?;
         // Every vector takes two bytes or more, which bounds what a wrong count can allocate.
         if column_count > MAX_COLUMNS || vector_count > cursor.remaining() / 2 {
-            return Err(EncodingError::inconsistent(WHAT, "it has more columns or vectors than it can have"));
+            return Err(EncodingError::inconsistent(WHAT, "column or vector count is out of range"));
         }
         let columns = parse_columns(&mut cursor, column_count, row_count)?;
         let (starts, row_numbers) = parse_vectors(&mut cursor, vector_count, row_count, numbering)?;
@@ -99,7 +99,7 @@ impl Footer {
         if self.is_increasing() {
             valid &= entries.array_windows().all(|[a, b]| *a.bounds().end() < b.first);
         }
-        if valid { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "its row numbers do not add up")) }
+        if valid { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "invalid row number ranges")) }
     }
 }
 
@@ -114,7 +114,7 @@ fn parse_columns(cursor: &mut Cursor<'_>, count: usize, row_count: u32) -> Resul
         let statistics_len = cursor.u32()?;
         let zone = get_zone(cursor, column_type.order, null_count < row_count)?;
         if null_count > row_count || data_len > raw_len {
-            return Err(EncodingError::inconsistent(WHAT, "a column has more NULLs or bytes than it can have"));
+            return Err(EncodingError::inconsistent(WHAT, "null count or size of a column is out of range"));
         }
         columns.push(ColumnEntry {
             column_type,
@@ -146,12 +146,12 @@ fn parse_vectors(
         let rows = cursor.u16()?;
         total = total.saturating_add(rows.into());
         if rows == 0 || usize::from(rows) > MAX_VECTOR_ROWS || total > row_count {
-            return Err(EncodingError::inconsistent(WHAT, "a vector has more or fewer rows than it can have"));
+            return Err(EncodingError::inconsistent(WHAT, "vector row count is out of range"));
         }
         starts.push(total);
     }
     if total != row_count {
-        return Err(EncodingError::inconsistent(WHAT, "its vectors do not have all its rows"));
+        return Err(EncodingError::inconsistent(WHAT, "vector row counts do not match the stripe total"));
     }
     if numbering == ROWS_DENSE {
         return Ok((starts, RowNumbers::Dense));

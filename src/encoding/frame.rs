@@ -5,7 +5,7 @@ use super::bytes::{Cursor, put_varint, reserve};
 use super::pack::{MAX_WIDTH, Unpacked, pack, packed_len, unpack, width_of};
 use super::{EncodingError, Result};
 
-const WHAT: &str = "frame of integers";
+const WHAT: &str = "frame-of-reference block";
 
 /// Set in the byte of the width if there are patches.
 const PATCHED: u8 = 0x80;
@@ -203,7 +203,7 @@ pub(super) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
     }
     let count = cursor.varint()? as usize;
     if count > out.len() {
-        return Err(EncodingError::inconsistent(WHAT, "it has more patches than values"));
+        return Err(EncodingError::inconsistent(WHAT, "patch count exceeds the value count"));
     }
     let mut patches = cursor.fork();
     cursor.skip_varints(2 * count)?;
@@ -211,7 +211,7 @@ pub(super) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
     for _ in 0..count {
         let (index, offset) = (patches.varint()?, patches.varint()?);
         let value = usize::try_from(index).ok().and_then(|index| out.get_mut(index));
-        *value.ok_or(EncodingError::inconsistent(WHAT, "a patch lies behind its values"))? =
+        *value.ok_or(EncodingError::inconsistent(WHAT, "patch position is out of range"))? =
             T::low_bits(base.wrapping_add(offset as i64));
     }
     Ok(())

@@ -64,11 +64,11 @@ impl FsstDecoder {
             return Err(EncodingError::TooLarge { what: WHAT, len: len as u64, limit: limit as u64 });
         }
         if contents_len > codes.len().saturating_mul(MAX_SYMBOL_LEN) {
-            return Err(EncodingError::inconsistent(WHAT, "its values are longer than its codes allow"));
+            return Err(EncodingError::inconsistent(WHAT, "decoded length is too large for the number of codes"));
         }
         let expanded = self.table.expand(codes, self.contents.prepare(contents_len + SLACK)?)?;
         if expanded != contents_len {
-            return Err(EncodingError::inconsistent(WHAT, "its codes do not stand for as much as its values have"));
+            return Err(EncodingError::inconsistent(WHAT, "decoded length does not match the value lengths"));
         }
         self.copy(len, vector)
     }
@@ -86,11 +86,11 @@ impl FsstDecoder {
             let (start, header) = match *kind {
                 SHORT => (end, 1),
                 LONG | COMPRESSED => (align_up(end, align), 4),
-                _ => return Err(EncodingError::inconsistent(WHAT, "a value has an unknown header")),
+                _ => return Err(EncodingError::inconsistent(WHAT, "unrecognized varlena header type")),
             };
             let limit = if *kind == SHORT { SHORT_LIMIT } else { LONG_LIMIT } - header;
             let len = len.filter(|len| *len < limit);
-            let len = len.ok_or(EncodingError::inconsistent(WHAT, "a value is longer than its header can say"))?;
+            let len = len.ok_or(EncodingError::inconsistent(WHAT, "value is too long for its varlena header"))?;
             vector.starts.push(start as u32);
             vector.compressed |= *kind == COMPRESSED;
             contents_len += len;

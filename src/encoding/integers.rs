@@ -238,7 +238,7 @@ fn sum_up(before: i64, differences: &mut [i64]) {
 fn read_list<'a>(cursor: &mut Cursor<'_>, limit: usize, list: &'a mut Vec<i64>) -> Result<&'a mut [i64]> {
     let count = cursor.varint()?;
     let count = usize::try_from(count).ok().filter(|count| (1..=limit).contains(count));
-    let count = count.ok_or(EncodingError::inconsistent(WHAT, "a list has more or fewer entries than it can have"))?;
+    let count = count.ok_or(EncodingError::inconsistent(WHAT, "list length is out of range"))?;
     list.clear();
     reserve(list, count)?;
     list.resize(count, 0);
@@ -256,11 +256,11 @@ fn decode_runs(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut IntegerSc
     for (head, length) in heads.iter().zip(&scratch.second) {
         let length = usize::try_from(*length).ok().and_then(|length| length.checked_add(1));
         let split = length.and_then(|length| std::mem::take(&mut rest).split_at_mut_checked(length));
-        let (run, behind) = split.ok_or(EncodingError::inconsistent(WHAT, "a run is longer than its vector"))?;
+        let (run, behind) = split.ok_or(EncodingError::inconsistent(WHAT, "run extends past the end of the vector"))?;
         run.fill(*head);
         rest = behind;
     }
-    if rest.is_empty() { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "runs end before their vector")) }
+    if rest.is_empty() { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "runs do not cover the vector")) }
 }
 
 fn decode_dictionary(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut IntegerScratch) -> Result<()> {
@@ -273,5 +273,5 @@ fn decode_dictionary(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut Int
             None => valid = false,
         }
     }
-    if valid { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "a code has no entry")) }
+    if valid { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "dictionary code is out of range")) }
 }

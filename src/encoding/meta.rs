@@ -156,7 +156,7 @@ impl StripeMeta {
         let flags = cursor.u16()?;
         let known = FLAG_OPEN | FLAG_DELETED | if is_far { FLAG_FROZEN } else { 0 };
         if flags & !known != 0 {
-            return Err(EncodingError::inconsistent(WHAT, "it has unknown flags"));
+            return Err(EncodingError::inconsistent(WHAT, "unrecognized flags"));
         }
         let mut meta = StripeMeta {
             open: flags & FLAG_OPEN != 0,
@@ -195,27 +195,27 @@ impl StripeMeta {
             && footer.last_row() == self.last_row
             && footer.plain_bytes() == self.plain_bytes
             && footer.offset() == self.footer_offset;
-        if same { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "the footer is that of another stripe")) }
+        if same { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "footer does not match the stripe")) }
     }
 
     fn defect(&self) -> Option<&'static str> {
         if self.first_row > self.last_row {
-            return Some("its first row follows its last");
+            return Some("first row number exceeds last row number");
         }
         if self.open {
             return None;
         }
         if self.row_count == 0 || u64::from(self.row_count) - 1 > self.last_row - self.first_row {
-            return Some("its rows do not fit their interval");
+            return Some("row count does not fit the row number range");
         }
         if self.deleted_count > self.row_count || (self.deleted.is_none() && self.deleted_count > 0) {
-            return Some("it has more deleted rows than it can have");
+            return Some("invalid deleted row count");
         }
         if self.footer_offset.checked_add(self.footer_len.into()) != self.blob.len.checked_add(self.far_len()) {
-            return Some("its footer does not end with its blob");
+            return Some("footer does not end at the end of the blob");
         }
         if self.far_len() > self.footer_offset {
-            return Some("its footer is not in the table");
+            return Some("footer overlaps the range stored in S3");
         }
         None
     }

@@ -11,7 +11,7 @@ use super::types::MAX_VECTOR_ROWS;
 use super::{EncodingError, Result};
 use crate::simd::kernel;
 
-const WHAT: &str = "packed numbers";
+const WHAT: &str = "bit-packed block";
 
 /// Most bits of a number.
 pub(super) const MAX_WIDTH: u8 = 64;
@@ -149,7 +149,7 @@ fn pack_stream(values: &[u64], width: u8, out: &mut [u8]) {
 /// Reads what [`pack`] wrote, `out.len()` numbers, and adds `base` to each.
 pub(super) fn unpack<T: Unpacked>(cursor: &mut Cursor<'_>, width: u8, base: T, out: &mut [T]) -> Result<()> {
     if width > MAX_WIDTH {
-        return Err(EncodingError::inconsistent(WHAT, "a number has more than 64 bits"));
+        return Err(EncodingError::inconsistent(WHAT, "bit width exceeds 64"));
     }
     let bytes = cursor.bytes(packed_len(out.len(), width))?;
     match <&mut [T; MAX_VECTOR_ROWS]>::try_from(&mut *out) {

@@ -138,11 +138,11 @@ impl Numbers {
 }
 
 fn misplaced() -> EncodingError {
-    EncodingError::inconsistent(WHAT, "a row number is not where it should be")
+    EncodingError::inconsistent(WHAT, "row number is out of range or out of order")
 }
 
 fn ambiguous() -> EncodingError {
-    EncodingError::inconsistent(WHAT, "two rows have one number")
+    EncodingError::inconsistent(WHAT, "duplicate row number")
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub fn read_footer<S: ByteSource>(
     if footer.offset() == offset {
         Ok(footer)
     } else {
-        Err(EncodingError::inconsistent("stripe footer", "it does not start where the columns end").into())
+        Err(EncodingError::inconsistent("stripe footer", "footer does not start at the end of the column data").into())
     }
 }
 

@@ -58,7 +58,7 @@ impl RowNumbers {
 pub(super) fn encode_block(numbers: &[u64], scratch: &mut IntegerScratch, out: &mut Vec<u8>) -> Result<RowBlockEntry> {
     let (first, last) = numbers.iter().fold((u64::MAX, 0), |(a, b), number| (a.min(*number), b.max(*number)));
     let span = u32::try_from(last.saturating_sub(first))
-        .map_err(|_| EncodingError::inconsistent(WHAT, "its row numbers lie too far apart"))?;
+        .map_err(|_| EncodingError::inconsistent(WHAT, "row number range is too wide"))?;
     let start = out.len();
     if !numbers.array_windows().all(|[a, b]| a.checked_add(1) == Some(*b)) {
         let mut offsets = with_capacity(numbers.len())?;
@@ -91,7 +91,7 @@ impl RowBlock {
         cursor.finish()?;
         let in_order = !increasing || offsets.array_windows().all(|[a, b]| a < b);
         if !in_order || offsets.iter().any(|offset| !(0..=i64::from(entry.span)).contains(offset)) {
-            return Err(EncodingError::inconsistent(WHAT, "a row number is not where it should be"));
+            return Err(EncodingError::inconsistent(WHAT, "row number is out of range or out of order"));
         }
         let mut numbers = Vec::new();
         reserve(&mut numbers, offsets.len())?;

@@ -13,7 +13,7 @@ use super::values::varlena_content;
 use super::zone::{float_key, trimmed};
 use super::{EncodingError, Result};
 
-const WHAT: &str = "sketch of distinct values";
+const WHAT: &str = "distinct-count sketch";
 
 /// Bits of a hash that choose the register.
 const INDEX_BITS: u32 = 9;
@@ -102,7 +102,7 @@ impl Sketch {
         let mut values = [0; REGISTERS];
         integers::decode(cursor, &mut values, scratch)?;
         if values.iter().any(|value| !(0..=i64::from(MAX_ZEROS) + 1).contains(value)) {
-            return Err(EncodingError::inconsistent(WHAT, "a register exceeds what a hash has"));
+            return Err(EncodingError::inconsistent(WHAT, "register value is out of range"));
         }
         Ok(Sketch { registers: values.map(|value| value as u8) })
     }

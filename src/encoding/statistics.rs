@@ -72,7 +72,7 @@ impl ColumnStatistics {
         let distinct = Sketch::decode(&mut cursor, &mut IntegerScratch::default())?;
         let entry = VectorEntry::decode(&mut cursor, Order::None, 0, rows)?;
         if rows == 0 || usize::from(rows) > MAX_VECTOR_ROWS || wide > entry.null_count {
-            return Err(EncodingError::inconsistent(WHAT, "its sample has more rows or fewer NULLs than it can have"));
+            return Err(EncodingError::inconsistent(WHAT, "invalid row count or null count in the sample"));
         }
         let mut sample = decoder.decode(column, &entry, cursor.rest(), MAX_RAW, Vector::default())?;
         sample.finish(&Selection::first(MAX_VECTOR_ROWS))?;

@@ -47,7 +47,7 @@ impl SymbolTable {
         self.lens = [0; 256];
         let counts = cursor.bytes(MAX_SYMBOL_LEN)?;
         if counts.iter().map(|count| usize::from(*count)).sum::<usize>() > MAX_SYMBOLS {
-            return Err(EncodingError::inconsistent(WHAT, "it has more symbols than codes"));
+            return Err(EncodingError::inconsistent(WHAT, "too many symbols"));
         }
         let lens = (1..).zip(counts).flat_map(|(len, count)| std::iter::repeat_n(len, usize::from(*count)));
         for ((symbol, slot), len) in self.symbols.iter_mut().zip(&mut self.lens).zip(lens) {
@@ -65,7 +65,7 @@ impl SymbolTable {
         let (mut rest, mut end) = (codes, 0);
         while !rest.is_empty() {
             let room = out.get_mut(end..).and_then(|room| room.first_chunk_mut::<SLACK>());
-            let room = room.ok_or(EncodingError::inconsistent(WHAT, "codes stand for more than they should"))?;
+            let room = room.ok_or(EncodingError::inconsistent(WHAT, "decoded data exceeds the expected length"))?;
             let (taken, written) = match rest.first_chunk::<STEP>() {
                 Some(step) => self.expand_step(step, room),
                 None => (0, 0),
@@ -96,7 +96,7 @@ impl SymbolTable {
 
     /// Expands the first code, whatever it is.
     fn expand_one(&self, codes: &[u8], room: &mut [u8; SLACK]) -> Result<(usize, usize)> {
-        let missing = EncodingError::inconsistent(WHAT, "a code has no symbol");
+        let missing = EncodingError::inconsistent(WHAT, "undefined symbol code");
         match *codes {
             [ESCAPE, byte, ..] => {
                 room[0] = byte;

@@ -75,9 +75,9 @@ impl ColumnType {
     /// Says what makes the type impossible, if anything does.
     pub(super) fn defect(&self) -> Option<&'static str> {
         match (self.physical, self.order) {
-            (Physical::Fixed { len: 0 }, _) => Some("its values have no bytes"),
+            (Physical::Fixed { len: 0 }, _) => Some("fixed length is zero"),
             (Physical::Varlena { align }, _) if !matches!(align, 1 | 2 | 4 | 8) => {
-                Some("its alignment is not 1, 2, 4 or 8")
+                Some("alignment is not 1, 2, 4 or 8")
             }
             (_, Order::None) => None,
             (Physical::Varlena { .. }, Order::Decimal | Order::Bytes | Order::Padded) => None,
@@ -85,7 +85,7 @@ impl ColumnType {
             (Physical::Fixed { len: 1 }, Order::Bool) => None,
             (Physical::Fixed { len: 1 | 2 | 4 | 8 }, Order::Signed | Order::Unsigned) => None,
             (Physical::Fixed { len: 4 }, Order::Float4) | (Physical::Fixed { len: 8 }, Order::Float8) => None,
-            _ => Some("its order does not fit its length"),
+            _ => Some("sort order is not valid for the type length"),
         }
     }
 
@@ -119,7 +119,7 @@ impl ColumnType {
             (1, 1..=8) => Physical::Varlena { align: low },
             (2, 0) => Physical::CString,
             (0..=2, _) => {
-                return Err(EncodingError::inconsistent("column type", "its size is impossible"));
+                return Err(EncodingError::inconsistent("column type", "invalid length or alignment"));
             }
             (code, _) => {
                 return Err(EncodingError::UnknownCode { what: "column type", code });
@@ -202,10 +202,10 @@ impl Default for Limits {
 impl Limits {
     pub(super) fn validate(&self) -> Result<()> {
         if !(1..=MAX_VECTOR_ROWS).contains(&self.vector_rows) {
-            return Err(EncodingError::InvalidLimits { detail: "a vector has 1 to 1024 rows" });
+            return Err(EncodingError::InvalidLimits { detail: "vector row limit must be between 1 and 1024" });
         }
         if !(1..=1 << 30).contains(&self.vector_bytes) {
-            return Err(EncodingError::InvalidLimits { detail: "a vector has 1 byte to 1 GiB" });
+            return Err(EncodingError::InvalidLimits { detail: "vector size limit must be between 1 byte and 1 GiB" });
         }
         Ok(())
     }

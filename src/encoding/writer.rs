@@ -73,7 +73,7 @@ impl StripeWriter {
         if types.len() > MAX_COLUMNS {
             return Err(EncodingError::InvalidType {
                 column: MAX_COLUMNS,
-                detail: "a stripe has at most 1600 columns",
+                detail: "a stripe can have at most 1600 columns",
             });
         }
         let mut columns = with_capacity(types.len())?;

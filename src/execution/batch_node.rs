@@ -58,7 +58,7 @@ static KINDS: [OnceLock<&'static BatchNode>; 16] = [const { OnceLock::new() }; 1
 /// Makes a kind of node known. Only in `_PG_init`.
 pub fn register(kind: &'static BatchNode) {
     if KINDS.iter().all(|place| place.set(kind).is_err()) {
-        Err(OrochiError::Internal("there are more kinds of nodes than there is room for".into())).or_raise()
+        Err(OrochiError::Internal("too many batch node types registered".into())).or_raise()
     }
 }
 

@@ -143,7 +143,9 @@ pub unsafe fn known_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T
 pub unsafe fn state<'a, T>(node: *mut CustomScanState) -> &'a mut T {
     // SAFETY: the caller's promise.
     let found = unsafe { known_state(node) };
-    found.ok_or_else(|| OrochiError::Internal("a node was used before its start or after its end".into())).or_raise()
+    found
+        .ok_or_else(|| OrochiError::Internal("custom scan state is not initialized or was already released".into()))
+        .or_raise()
 }
 
 /// Gives a node its state.

@@ -89,7 +89,7 @@ pub fn read(file: &mut TempFile, bytes: &mut Vec<u8>, lengths: &mut Vec<usize>) 
     }
     let start = bytes.len();
     bytes.try_reserve(plain).map_err(|_| OrochiError::OutOfMemory {
-        detail: format!("Failed on {plain} bytes of rows in a temporary file."),
+        detail: format!("Failed to allocate {plain} bytes for a block of a temporary file."),
     })?;
     bytes.resize(start + plain, 0);
     let is_whole = if stored == plain {

@@ -18,7 +18,7 @@ pub struct Records {
 
 /// What was read is not what was written.
 pub fn broken() -> OrochiError {
-    OrochiError::Internal("a temporary file does not hold what was written to it".into())
+    OrochiError::Internal("invalid data in temporary file".into())
 }
 
 impl Records {

@@ -38,8 +38,8 @@ impl Buckets {
         offset: Option<&SqlInterval>,
     ) -> Result<Self, OrochiError> {
         let hint = match unit {
-            Unit::Day => "Dates have no hours: use months and years alone, or whole days.",
-            _ => "Months have no fixed length: use months and years alone, or days and shorter units.",
+            Unit::Day => "For type date, use a positive number of whole days, or of months and years.",
+            _ => "Use a positive interval that does not mix months or years with days or smaller units.",
         };
         let width = match (width.months(), ticks(unit, width)) {
             (0, Some(length)) if length > 0 => Interval::Ticks(length),
@@ -51,14 +51,15 @@ impl Buckets {
             Interval::Months(_) => 0,
         };
         if origin.is_some_and(|origin| origin.unsigned_abs() >= i64::MAX as u64) {
-            return Err(invalid("invalid origin", "It has to be finite."));
+            return Err(invalid("invalid origin", "The origin must be finite."));
         }
         let mut buckets = Self { unit, width, origin: origin.unwrap_or(usual), later: 0 };
         if let Some(offset) = offset {
             let moved = Interval::month(unit, buckets.origin)
                 .and_then(|month| buckets.begin_in(month + i64::from(offset.months())))
                 .zip(ticks(unit, offset));
-            let hint = if unit == Unit::Day { "Dates have no hours: use whole days." } else { "It is too long." };
+            let hint =
+                if unit == Unit::Day { "For type date, use an offset of whole days." } else { "Use a smaller offset." };
             (buckets.origin, buckets.later) = moved.ok_or_else(|| invalid("invalid offset", hint))?;
         }
         Ok(buckets)
@@ -66,7 +67,7 @@ impl Buckets {
 
     pub fn of_integers(width: i64, offset: i64) -> Result<Self, OrochiError> {
         let buckets = Self { unit: Unit::Number, width: Interval::Ticks(width), origin: offset, later: 0 };
-        if width > 0 { Ok(buckets) } else { Err(invalid("invalid bucket_width", "It has to be positive.")) }
+        if width > 0 { Ok(buckets) } else { Err(invalid("invalid bucket_width", "The bucket width must be positive.")) }
     }
 
     /// No bucket has more ticks.

@@ -34,7 +34,7 @@ impl Type {
         unsafe {
             let oid = pg_sys::get_fn_expr_argtype((*info).flinfo, number);
             if oid == pg_sys::InvalidOid {
-                OrochiError::Internal("the type of an argument is not known".into()).raise();
+                OrochiError::Internal("could not determine the argument type".into()).raise();
             }
             let mut found = Self { oid, len: 0, by_value: false };
             pg_sys::get_typlenbyval(oid, &mut found.len, &mut found.by_value);
@@ -124,7 +124,7 @@ impl Edge {
                 oid => {
                     let entry = pg_sys::lookup_type_cache(oid, pg_sys::TYPECACHE_CMP_PROC_FINFO as c_int);
                     if (*entry).cmp_proc_finfo.fn_oid == pg_sys::InvalidOid {
-                        let what = "the second argument is of a type without an order".into();
+                        let what = "could not identify an ordering operator for the type of the second argument".into();
                         OrochiError::InvalidOption { what, hint: "Pass the time column.".into() }.raise();
                     }
                     let found =

@@ -13,8 +13,10 @@ const MAX_BUCKETS: i32 = 100_000;
 fn place(value: f64, min: f64, max: f64, buckets: i32) -> Result<usize, OrochiError> {
     if !(min.is_finite() && max.is_finite() && min < max && (1..=MAX_BUCKETS).contains(&buckets)) {
         return Err(OrochiError::InvalidOption {
-            what: "invalid ranges of a histogram".into(),
-            hint: format!("min has to be below max, both finite, and nbuckets between 1 and {MAX_BUCKETS}."),
+            what: "invalid histogram bounds or bucket count".into(),
+            hint: format!(
+                "min and max must be finite, min must be less than max, and nbuckets must be between 1 and {MAX_BUCKETS}."
+            ),
         });
     }
     // As PostgreSQL's width_bucket has it, so that both agree on values at the edge of a range. Halves are as far apart as a float can say.
@@ -33,8 +35,8 @@ fn place(value: f64, min: f64, max: f64, buckets: i32) -> Result<usize, OrochiEr
 
 fn changed() -> OrochiError {
     OrochiError::InvalidOption {
-        what: "the ranges of a histogram changed, or one has too many values".into(),
-        hint: "min, max and nbuckets have to be the same for all rows.".into(),
+        what: "histogram parameters changed between rows, or a bucket's count overflowed".into(),
+        hint: "min, max and nbuckets must be the same for all rows.".into(),
     }
 }
 
@@ -92,7 +94,7 @@ extension_sql!(
 CREATE AGGREGATE orochi.histogram(value float8, min float8, max float8, nbuckets int) (
     SFUNC = orochi_internal.histogram_add, STYPE = int[], COMBINEFUNC = orochi_internal.histogram_merge, PARALLEL = SAFE);
 COMMENT ON AGGREGATE orochi.histogram(float8, float8, float8, int) IS
-    'number of values below min, in each of nbuckets ranges of the same width, and at or above max';
+    'counts of values below min, in each of nbuckets equal-width buckets, and at or above max';
 "#,
     name = "histogram",
     requires = [histogram_add, histogram_merge]

@@ -22,8 +22,8 @@ unsafe fn counts<'a>(datum: Datum) -> Result<(Datum, &'a mut [i32]), OrochiError
             array.ndim == 1 && array.dataoffset == 0 && array.elemtype == pg_sys::INT4OID
         });
         let Some(array) = known else {
-            let hint = "They are an array of integers with one dimension and without NULLs.".into();
-            return Err(OrochiError::InvalidOption { what: "these are no counts of a histogram".into(), hint });
+            let hint = "The state must be a one-dimensional integer array without nulls.".into();
+            return Err(OrochiError::InvalidOption { what: "invalid histogram state".into(), hint });
         };
         Ok((Datum::from(array.as_ptr()), RawArray::from_ptr(array).data::<i32>().as_mut()))
     }

@@ -15,7 +15,7 @@ mod time_bucket;
 pgrx::extension_sql!(
     r#"
 CREATE SCHEMA orochi_internal;
-COMMENT ON SCHEMA orochi_internal IS 'parts of aggregates and functions of Orochi, which nobody calls';
+COMMENT ON SCHEMA orochi_internal IS 'internal tables and support functions of Orochi; not for direct use';
 "#,
     name = "internal_schema",
     bootstrap

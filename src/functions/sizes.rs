@@ -20,7 +20,7 @@ CREATE FUNCTION orochi.approximate_row_count(relation regclass) RETURNS bigint
     LANGUAGE sql STABLE PARALLEL SAFE
     RETURN (SELECT (SELECT COALESCE(sum(greatest(c.reltuples, 0)), 0)::bigint FROM orochi_internal.leaves(relation) l JOIN pg_catalog.pg_class c ON c.oid = l)
         FROM pg_catalog.pg_class t WHERE t.oid = relation);
-COMMENT ON FUNCTION orochi.approximate_row_count(regclass) IS 'rows of a table and its partitions as ANALYZE or VACUUM found them last';
+COMMENT ON FUNCTION orochi.approximate_row_count(regclass) IS 'estimated row count of a table and its partitions, as of the last ANALYZE or VACUUM';
 
 CREATE FUNCTION orochi.chunks_detailed_size(hypertable regclass)
     RETURNS TABLE (chunk regclass, table_bytes bigint, index_bytes bigint, toast_bytes bigint, total_bytes bigint)
@@ -32,7 +32,7 @@ BEGIN ATOMIC
             COALESCE(pg_catalog.pg_total_relation_size(c.oid), 0) AS total) s
     ORDER BY c.relname, c.oid;
 END;
-COMMENT ON FUNCTION orochi.chunks_detailed_size(regclass) IS 'bytes of each chunk of a hypertable';
+COMMENT ON FUNCTION orochi.chunks_detailed_size(regclass) IS 'disk usage of each chunk of a hypertable, in bytes';
 
 CREATE FUNCTION orochi.hypertable_detailed_size(hypertable regclass)
     RETURNS TABLE (table_bytes bigint, index_bytes bigint, toast_bytes bigint, total_bytes bigint)
@@ -43,12 +43,12 @@ BEGIN ATOMIC
             COALESCE(sum(s.total_bytes), 0)::bigint FROM orochi.chunks_detailed_size(hypertable) s) s
     WHERE t.oid = hypertable;
 END;
-COMMENT ON FUNCTION orochi.hypertable_detailed_size(regclass) IS 'bytes of a hypertable with all of its chunks';
+COMMENT ON FUNCTION orochi.hypertable_detailed_size(regclass) IS 'table, index, TOAST and total size of a hypertable and its chunks, in bytes';
 
 CREATE FUNCTION orochi.hypertable_size(hypertable regclass) RETURNS bigint
     LANGUAGE sql STABLE PARALLEL SAFE
     RETURN (SELECT s.total_bytes FROM orochi.hypertable_detailed_size(hypertable) s);
-COMMENT ON FUNCTION orochi.hypertable_size(regclass) IS 'bytes of a hypertable with all of its chunks and indexes';
+COMMENT ON FUNCTION orochi.hypertable_size(regclass) IS 'total disk usage of a hypertable, including chunks and indexes, in bytes';
 "#,
     name = "sizes"
 );

@@ -16,7 +16,7 @@ fn invalid(what: &str, hint: &str) -> OrochiError {
 }
 
 fn too_early() -> OrochiError {
-    invalid("the bucket begins before the first time of its type", "Use another origin.")
+    invalid("start of the time bucket is out of range for the time type", "Use another origin.")
 }
 
 fn months(bucket_width: SqlInterval, ts: Timestamp, origin: Timestamp, offset: Option<&SqlInterval>) -> Timestamp {
@@ -105,7 +105,7 @@ fn multiple(bucket_width: i64, number: i64, offset: i64) -> i64 {
 }
 
 fn too_small() -> ! {
-    invalid("the bucket begins before the least number of its type", "Use another offset.").raise()
+    invalid("start of the time bucket is out of range for the integer type", "Use another offset.").raise()
 }
 
 /// The first number of the bucket of a `bigint`: the greatest multiple of the width, counted from the offset, that is not above it.
@@ -170,7 +170,7 @@ DECLARE
     bucket regprocedure;
 BEGIN
     FOR bucket IN SELECT p.oid FROM pg_catalog.pg_proc p WHERE p.proname = 'time_bucket' AND p.pronamespace = 'orochi'::regnamespace LOOP
-        EXECUTE format('COMMENT ON FUNCTION %s IS %L', bucket, 'beginning of the bucket that a time or a number belongs to');
+        EXECUTE format('COMMENT ON FUNCTION %s IS %L', bucket, 'start of the bucket that contains a timestamp, date or integer');
     END LOOP;
 END $$;
 "#,

@@ -156,12 +156,13 @@ impl Wanted {
     /// Refuses to choose chunks for good by nothing, or by a value that turned out to be NULL: that would be all of them.
     fn require_limits(&self) -> Result<(), OrochiError> {
         if let Some((name, _)) = self.limits.iter().find(|(_, given)| given.is_null_of_a_type()) {
-            let hint = "Leave the argument out if it is not to count.";
-            return Err(OrochiError::InvalidOption { what: format!("{name} is NULL"), hint: hint.into() });
+            let hint = "Omit the argument to apply no such limit.";
+            return Err(OrochiError::InvalidOption { what: format!("{name} must not be null"), hint: hint.into() });
         }
         if self.limits.iter().all(|(_, given)| given.value.is_none()) {
-            let hint = "Pass older_than, newer_than, created_before or created_after; TRUNCATE removes all rows.";
-            let what = "drop_chunks needs to know which chunks".into();
+            let hint =
+                "Pass older_than, newer_than, created_before or created_after. To remove all rows, use TRUNCATE.";
+            let what = "drop_chunks requires a time range".into();
             return Err(OrochiError::InvalidOption { what, hint: hint.into() });
         }
         Ok(())
@@ -178,7 +179,7 @@ const VERBOSE: usize = 6;
 CREATE FUNCTION orochi.show_chunks(relation regclass DEFAULT NULL, older_than "any" DEFAULT NULL, newer_than "any" DEFAULT NULL,
     created_before "any" DEFAULT NULL, created_after "any" DEFAULT NULL, hypertable regclass DEFAULT NULL)
 RETURNS SETOF regclass STABLE PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", regclass) IS 'chunks of a hypertable in the order of time';
+COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", regclass) IS 'lists the chunks of a hypertable in time order';
 "#)]
 fn show_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, Oid> {
     // SAFETY: the frame of this call.

@@ -73,7 +73,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) {
     }
     let name = open.rel().name();
     if !if_not_compressed {
-        OrochiError::AlreadyThere { what: format!("chunk \"{name}\" is columnar already") }.raise();
+        OrochiError::AlreadyThere { what: format!("chunk \"{name}\" is already columnar") }.raise();
     }
     // Other processes see neither a table that this transaction has made nor what it has changed, and nobody else can be at it.
     if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(pg_sys::AccessExclusiveLock) {
@@ -127,8 +127,8 @@ fn decompress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
 
 extension_sql!(
     r#"
-COMMENT ON FUNCTION orochi.compress_chunk(regclass, boolean, boolean, regclass) IS 'makes a chunk columnar, or gives a columnar one full and sorted stripes';
-COMMENT ON FUNCTION orochi.decompress_chunk(regclass, boolean, regclass) IS 'puts the rows of a chunk back on the heap';
+COMMENT ON FUNCTION orochi.compress_chunk(regclass, boolean, boolean, regclass) IS 'converts a chunk to columnar storage, or recompresses a columnar chunk into full, sorted stripes';
+COMMENT ON FUNCTION orochi.decompress_chunk(regclass, boolean, regclass) IS 'converts a columnar chunk to heap storage';
 "#,
     name = "compress_chunk",
     requires = [compress_chunk, decompress_chunk]

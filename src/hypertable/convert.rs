@@ -36,8 +36,8 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     let (name, column) = names(table, wanted.column);
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
-        let what = format!("cannot make table {name} a hypertable, because it is partitioned or a partition");
-        OrochiError::Unsupported { what, hint: Some("Use a table without partitions of your own.") }.raise();
+        let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");
+        OrochiError::Unsupported { what, hint: Some("Use a table without user-defined partitioning.") }.raise();
     }
     let time = TimeColumn { number: wanted.column, kind: wanted.kind, in_shards };
     if !in_shards {
@@ -72,8 +72,8 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
 
 fn check_not_reference(table: Oid, name: &str) {
     if Distribution::of(table).is_some() {
-        let what = format!("cannot make table {name} a hypertable, because it is a reference table");
-        let hint = "Call orochi.undistribute_table() first, and orochi.create_distributed_table() if it is to lie on all nodes.";
+        let what = format!("cannot make table {name} a hypertable because it is a reference table");
+        let hint = "Call orochi.undistribute_table() first. For a distributed hypertable, then call orochi.create_distributed_table().";
         OrochiError::Unsupported { what, hint: Some(hint) }.raise();
     }
 }
@@ -82,8 +82,8 @@ fn check_not_reference(table: Oid, name: &str) {
 fn check_rows(table: Oid, name: &str, migrate: bool) {
     if !migrate && moving::has_rows(table) {
         OrochiError::Unsupported {
-            what: format!("cannot make table {name} a hypertable, because it has rows"),
-            hint: Some("With migrate_data => true they are moved into chunks, while the table is locked."),
+            what: format!("cannot make table {name} a hypertable because it is not empty"),
+            hint: Some("Pass migrate_data => true to move the existing rows into chunks. The table is locked during the migration."),
         }
         .raise();
     }
@@ -152,7 +152,7 @@ impl Parts for Chunks {
         drop(table);
         let ranges = partition::ranges(open.rel()).into_iter();
         let mut spans = ranges.map(|range| (self.column.span(range.first, range.next), range.partition));
-        let missing = || OrochiError::Internal("a chunk that was made is not there".into());
+        let missing = || OrochiError::Internal("could not find newly created chunk".into());
         let (span, table) = spans.find(|(span, _)| span.has(tick)).ok_or_else(missing).or_raise();
         drop(open);
         partition::put_apart(self.parent, table);
@@ -170,14 +170,17 @@ impl Parts for Chunks {
             OrochiError::NotDone {
                 what: format!("cannot make table {name} a hypertable yet"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
-                detail: "Transactions in progress may still see a row without a finite time, which has been deleted or changed.".into(),
-                hint: Some("Try again when they have ended."),
+                detail:
+                    "A deleted or updated row without a finite time value may still be visible to running transactions."
+                        .into(),
+                hint: Some("Retry after those transactions have ended."),
             }
             .raise();
         }
-        let time = if self.column.kind == Kind::Uuid { "a UUID that has no time" } else { "an infinite time" };
-        let what = format!("cannot make table {name} a hypertable, because it has a row with {time}");
-        OrochiError::Unsupported { what, hint: Some("Delete it, or give it another time.") }.raise()
+        let time =
+            if self.column.kind == Kind::Uuid { "a UUID that contains no timestamp" } else { "an infinite time" };
+        let what = format!("cannot make table {name} a hypertable because it has a row with {time}");
+        OrochiError::Unsupported { what, hint: Some("Delete the row or update its time column.") }.raise()
     }
 }
 

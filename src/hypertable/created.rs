@@ -25,10 +25,13 @@ pub fn of(chunk: pg_sys::Oid) -> Option<i64> {
 pub fn check(object: &pg_sys::ObjectAddress, text: &str) -> bool {
     let Some(time) = text.strip_prefix(CREATED) else { return false };
     if OpenRel::table(object.objectId, pg_sys::AccessShareLock).rel().is_partitioned() {
-        OrochiError::WrongObject { what: format!("\"{CREATED}\" belongs to a chunk, not to a hypertable") }.raise();
+        OrochiError::WrongObject {
+            what: format!("option \"{CREATED}\" can only be set on a chunk, not on a hypertable"),
+        }
+        .raise();
     }
     if time.parse::<i64>().is_err() {
-        let hint = "It is the number of microseconds since 2000, and written when a chunk is made.";
+        let hint = "The value must be the chunk's creation time in microseconds since 2000-01-01.";
         OrochiError::InvalidOption { what: format!("invalid chunk option: \"{text}\""), hint: hint.into() }.raise();
     }
     true

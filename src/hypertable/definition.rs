@@ -146,7 +146,8 @@ impl Options {
 fn invalid(text: &str) -> OrochiError {
     OrochiError::InvalidOption {
         what: format!("invalid hypertable options: \"{text}\""),
-        hint: "orochi.set_chunk_time_interval() and orochi.set_chunk_access_method() write them.".into(),
+        hint: "Use orochi.set_chunk_time_interval() or orochi.set_chunk_access_method() to change hypertable options."
+            .into(),
     }
 }
 
@@ -186,7 +187,7 @@ pub fn register() {
 fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let Some(text) = text else { return };
     let misplaced =
-        || -> ! { OrochiError::WrongObject { what: "hypertable options belong to a table".into() }.raise() };
+        || -> ! { OrochiError::WrongObject { what: "hypertable options can only be set on a table".into() }.raise() };
     if object.classId != pg_sys::RelationRelationId {
         misplaced();
     }
@@ -206,8 +207,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
         return;
     }
     if !has_shards && TimeColumn::of(table.rel()).is_none() {
-        let what =
-            format!("\"{}\" is not partitioned by ranges of one column with times or numbers", table.rel().name());
+        let what = format!("\"{}\" is not range-partitioned by a single time or integer column", table.rel().name());
         OrochiError::WrongObject { what }.raise();
     }
     drop(Options::parse(text).or_raise());

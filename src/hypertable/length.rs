@@ -54,7 +54,7 @@ impl Length {
         };
         found.map(Some).ok_or_else(|| match is_number {
             true => needs_number(),
-            false => invalid("chunk_time_interval is no interval", "Pass one, such as INTERVAL '1 day'."),
+            false => invalid("chunk_time_interval must be an interval", "Pass a value such as INTERVAL '1 day'."),
         })
     }
 
@@ -69,15 +69,16 @@ impl Length {
         if months != 0 {
             return match months > 0 && microseconds == 0 {
                 true => Ok(Interval::Months(months)),
-                false => {
-                    Err(invalid("chunk_time_interval mixes months with other units", "Months have no fixed length."))
-                }
+                false => Err(invalid(
+                    "chunk_time_interval must be positive and cannot mix months with smaller units",
+                    "Use either months and years, or days and smaller units.",
+                )),
             };
         }
         if (1..shortest).contains(&microseconds) {
             return Err(OrochiError::InvalidOption {
-                what: format!("chunks of {} seconds are too short", microseconds as f64 / 1e6),
-                hint: "A number is one of microseconds. Pass an interval, such as INTERVAL '1 day'.".into(),
+                what: format!("chunk_time_interval of {} seconds is too short", microseconds as f64 / 1e6),
+                hint: "An integer is interpreted as microseconds. Pass an interval, such as INTERVAL '1 day'.".into(),
             });
         }
         let tick = match kind.unit() {
@@ -87,7 +88,8 @@ impl Length {
         };
         let ticks = i64::try_from(microseconds / tick).ok().filter(|ticks| *ticks > 0 && microseconds % tick == 0);
         ticks.map(Interval::Ticks).ok_or_else(|| {
-            let hint = "It has to be positive, whole days for dates, and whole milliseconds for UUIDs.";
+            let hint =
+                "The interval must be positive. Use whole days for type date and whole milliseconds for type uuid.";
             invalid("invalid chunk_time_interval", hint)
         })
     }
@@ -95,8 +97,8 @@ impl Length {
 
 /// Numbers mean what their user says, so nobody else knows how many are enough.
 pub fn needs_number() -> OrochiError {
-    let hint = "Pass a number of the column's units, such as chunk_time_interval => 86400.";
-    invalid("a time column of numbers needs a number as chunk_time_interval", hint)
+    let hint = "Specify the interval in the column's units, such as chunk_time_interval => 86400.";
+    invalid("an integer time column requires an integer chunk_time_interval", hint)
 }
 
 #[cfg(test)]

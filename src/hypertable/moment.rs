@@ -30,10 +30,12 @@ pub fn tick(name: &str, given: Given, kind: Kind) -> Result<Option<i64>, OrochiE
         };
     if !fits {
         return Err(OrochiError::InvalidOption {
-            what: format!("{name} is not of a type that it can be compared with"),
+            what: format!("invalid type for argument {name}"),
             hint: match is_number {
-                true => "The time column has numbers: pass a number.".into(),
-                false => "Pass an interval before now, such as INTERVAL '30 days', or a time, such as TIMESTAMPTZ '2025-01-01'.".into(),
+                true => "Pass an integer, because the time column has an integer type.".into(),
+                false => {
+                    "Pass an age, such as INTERVAL '30 days', or a timestamp, such as TIMESTAMPTZ '2025-01-01'.".into()
+                }
             },
         });
     }
@@ -54,8 +56,8 @@ pub fn tick(name: &str, given: Given, kind: Kind) -> Result<Option<i64>, OrochiE
     let sent = select::one::<Vec<u8>>(&query, &[argument])
         .map_err(|error| OrochiError::Internal(format!("could not read {name}: {error}")))?;
     let sent = sent.ok_or_else(|| OrochiError::InvalidOption {
-        what: format!("{name} is an age that is negative or infinite"),
-        hint: "Pass a time instead if you mean one in the future.".into(),
+        what: format!("{name} must not be a negative or infinite interval"),
+        hint: "To specify a time in the future, pass a timestamp.".into(),
     })?;
     Ok(Some(kind.from(through, through.received(&sent))))
 }

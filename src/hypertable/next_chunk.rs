@@ -92,7 +92,7 @@ fn hypertables() -> Result<Vec<pg_sys::Oid>, spi::Error> {
 fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let mut report = JobReport::default();
     for oid in server::transaction(hypertables)? {
-        let made = context.attempt("making the next chunk of a hypertable", || {
+        let made = context.attempt("creating the next chunk of a hypertable", || {
             let Some(table) = OpenRel::try_table(oid, pg_sys::AccessShareLock) else { return false };
             let Some(definition) = Definition::of(table.rel()) else { return false };
             let Some(tick) = due(table.rel(), &definition, PART) else { return false };
@@ -117,8 +117,8 @@ fn check(rows: &mut Vec<HealthRow>) {
             Definition::of(table.rel()).and_then(|definition| due(table.rel(), &definition, LATE_PART))
         };
         if let Ok(Some(_)) = subtransaction::look(look) {
-            let detail = "The present chunk ends soon, and there is none behind it. Whoever writes the first row behind it will wait for one.";
-            let hint = "See whether the maintenance worker runs (orochi.workers()), and raise max_worker_processes if it finds no room.";
+            let detail = "The current chunk ends soon and the next chunk does not exist yet. The first insert into its range will wait for chunk creation.";
+            let hint = "Check in orochi.workers() that the maintenance worker is running. If no worker slot is free, increase max_worker_processes.";
             rows.push(HealthRow::new("next chunk", Status::Warn, detail).object(name).hint(hint));
         }
     }

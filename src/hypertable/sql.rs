@@ -24,8 +24,7 @@ fn time_column(table: Rel, name: &str) -> Result<(pg_sys::AttrNumber, Kind), Oro
     let column = table.column_number(name);
     let kind = Kind::of(table.column_type(column)).ok_or_else(|| {
         let what = format!("column \"{name}\" cannot be the time column of a hypertable");
-        let hint =
-            "It has to be of type timestamptz, timestamp, date, smallint, integer, bigint, or uuid with version 7.";
+        let hint = "Use a column of type timestamptz, timestamp, date, smallint, integer, bigint or uuid (version 7).";
         OrochiError::Unsupported { what, hint: Some(hint) }
     })?;
     Ok((column, kind))
@@ -33,7 +32,10 @@ fn time_column(table: Rel, name: &str) -> Result<(pg_sys::AttrNumber, Kind), Oro
 
 /// An argument that has to be there; functions of 0.1.0 had it in the first place and by another name, so both can be used.
 fn required<T>(name: &str, value: Option<T>) -> T {
-    let what = || OrochiError::InvalidOption { what: format!("{name} is NULL"), hint: "It has to be given.".into() };
+    let what = || OrochiError::InvalidOption {
+        what: format!("{name} must not be null"),
+        hint: "Specify a value for this argument.".into(),
+    };
     value.ok_or_else(what).or_raise()
 }
 
@@ -74,8 +76,12 @@ fn create(call: Frame) -> bool {
     let table = required("relation", call.relation(0).or_else(|| call.relation(place::OLD[0])));
     let (column, range) = column(call);
     if place::SPACE.iter().any(|place| call.value(*place).is_some()) {
-        let hint = "Leave partitioning_column and number_partitions out; the option segment_by keeps rows with the same value together, and orochi.create_distributed_table() before this function spreads them over nodes.";
-        OrochiError::Unsupported { what: "chunks are made by time alone".into(), hint: Some(hint) }.raise();
+        let hint = "Omit partitioning_column and number_partitions. Use the columnar option segment_by to cluster rows by a column, or call orochi.create_distributed_table() first to shard the table.";
+        OrochiError::Unsupported {
+            what: "space partitioning of hypertables is not supported".into(),
+            hint: Some(hint),
+        }
+        .raise();
     }
     others::take_turn(table);
     let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
@@ -109,7 +115,7 @@ CREATE FUNCTION orochi.create_hypertable(relation regclass DEFAULT NULL, time_co
     partitioning_column text DEFAULT NULL, number_partitions integer DEFAULT NULL, table_name regclass DEFAULT NULL, time_column text DEFAULT NULL)
 RETURNS boolean VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 COMMENT ON FUNCTION orochi.create_hypertable(regclass, text, "any", boolean, boolean, boolean, text, integer, regclass, text) IS
-    'makes a table one that is partitioned by time into chunks, which come into being when rows for them do';
+    'converts a table to a hypertable, which is partitioned by time into automatically created chunks';
 "#)]
 fn create_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
     // SAFETY: the frame of this call.
@@ -148,7 +154,7 @@ fn set_interval(call: Frame) {
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.set_chunk_time_interval(hypertable regclass, chunk_time_interval "any")
 RETURNS void VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.set_chunk_time_interval(regclass, "any") IS 'sets how long new chunks of a hypertable are';
+COMMENT ON FUNCTION orochi.set_chunk_time_interval(regclass, "any") IS 'sets the time interval of new chunks of a hypertable';
 "#)]
 fn set_chunk_time_interval(info: pg_sys::FunctionCallInfo) {
     // SAFETY: the frame of this call.
@@ -185,10 +191,11 @@ fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if
     let (open, found) = convert::open_hypertable(hypertable.0, pg_sys::ShareUpdateExclusiveLock);
     let name = open.rel().name();
     if found.column.kind.unit() != Unit::Number {
-        OrochiError::WrongObject { what: format!("the times of hypertable \"{name}\" are no numbers") }.raise();
+        OrochiError::WrongObject { what: format!("hypertable \"{name}\" does not have an integer time column") }
+            .raise();
     }
     if found.options.now.is_some() && !replace_if_exists {
-        let what = format!("hypertable \"{name}\" has a function for the present already");
+        let what = format!("hypertable \"{name}\" already has an integer_now function");
         OrochiError::AlreadyThere { what }.raise();
     }
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
@@ -197,7 +204,7 @@ fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if
     let Some(function) = function.filter(|function| !function.contains([',', '='])) else {
         OrochiError::NoSuchObject {
             what: format!("function {integer_now_func}() does not exist"),
-            hint: "It has no arguments, is STABLE, and returns the present as the hypertable counts it: a smallint, integer or bigint.",
+            hint: "The function must take no arguments, be STABLE, and return the current time as a smallint, integer or bigint in the units of the time column.",
         }
         .raise()
     };
@@ -206,24 +213,24 @@ fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if
 
 extension_sql!(
     r#"
-COMMENT ON FUNCTION orochi.set_integer_now_func(regclass, text, bool) IS 'names the function that says what the present is, where times are numbers';
+COMMENT ON FUNCTION orochi.set_integer_now_func(regclass, text, bool) IS 'sets the function that returns the current time for a hypertable with an integer time column';
 COMMENT ON FUNCTION orochi.set_chunk_access_method(regclass, text) IS 'sets the access method of new chunks of a hypertable';
 
 CREATE TYPE orochi.time_range AS (column_name name, length interval, number bigint);
-COMMENT ON TYPE orochi.time_range IS 'what by_range returns for create_hypertable';
+COMMENT ON TYPE orochi.time_range IS 'time dimension that by_range builds for create_hypertable';
 CREATE FUNCTION orochi.by_range(column_name name, partition_interval interval DEFAULT NULL) RETURNS orochi.time_range
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN ROW(column_name, partition_interval, NULL)::orochi.time_range;
 CREATE FUNCTION orochi.by_range(column_name name, partition_interval bigint) RETURNS orochi.time_range
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN ROW(column_name, NULL, partition_interval)::orochi.time_range;
-COMMENT ON FUNCTION orochi.by_range(name, interval) IS 'the time column of a hypertable and the length of its chunks';
-COMMENT ON FUNCTION orochi.by_range(name, bigint) IS 'the time column of a hypertable and the length of its chunks, as a number';
+COMMENT ON FUNCTION orochi.by_range(name, interval) IS 'specifies the time column and chunk interval of a hypertable';
+COMMENT ON FUNCTION orochi.by_range(name, bigint) IS 'specifies the time column and integer chunk interval of a hypertable';
 CREATE FUNCTION orochi.create_hypertable(relation regclass, dimension orochi.time_range, chunk_time_interval "any" DEFAULT NULL,
     create_default_indexes boolean DEFAULT true, if_not_exists boolean DEFAULT false, migrate_data boolean DEFAULT false)
 RETURNS boolean VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', 'create_hypertable_wrapper';
 COMMENT ON FUNCTION orochi.create_hypertable(regclass, orochi.time_range, "any", boolean, boolean, boolean) IS
-    'makes a table one that is partitioned by time into chunks, given what by_range returns';
+    'converts a table to a hypertable, with a time dimension from by_range';
 
 -- The partitions of a hypertable, or those of its shards.
 CREATE FUNCTION orochi_internal.chunks_of(hypertable oid) RETURNS SETOF oid
@@ -265,7 +272,7 @@ CREATE VIEW orochi.chunks AS
     LEFT JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
         AND l.provider = 'orochi_hypertable' AND l.label LIKE 'created_at=%'
     CROSS JOIN LATERAL (SELECT regexp_match(pg_get_expr(c.relpartbound, c.oid), 'FROM \((.*)\) TO \((.*)\)') AS range) b;
-COMMENT ON VIEW orochi.chunks IS 'chunks of hypertables, with the first time of each and the first one after it';
+COMMENT ON VIEW orochi.chunks IS 'chunks of hypertables with their time ranges (start inclusive, end exclusive)';
 GRANT SELECT ON orochi.hypertables, orochi.chunks TO PUBLIC;
 "#,
     name = "hypertables",

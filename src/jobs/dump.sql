@@ -30,7 +30,7 @@ BEGIN
         IF job.owner IS NULL OR NOT pg_has_role(reader, job.owner, 'USAGE') THEN
             job.owner := reader;
             job.scheduled := false;
-            RAISE WARNING 'job % was that of role "%", and is not scheduled', job.job_id, dumped ->> 'owner';
+            RAISE WARNING 'job % was restored unscheduled because its ownership could not be assigned to role "%"', job.job_id, dumped ->> 'owner';
         END IF;
     END IF;
     INSERT INTO orochi_internal.job SELECT job.* RETURNING job_id INTO restored;

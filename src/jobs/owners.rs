@@ -63,10 +63,10 @@ pub unsafe fn before(statement: *mut pg_sys::Node) {
     let query = "SELECT string_agg(format('owner of job %s (%s)', job_id, proc), E'\\n' ORDER BY job_id) FROM orochi.jobs WHERE owner = ANY ($1)";
     if let Some(jobs) = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
         OrochiError::NotDone {
-            what: "the role cannot be dropped because some jobs depend on it".into(),
+            what: "role cannot be dropped because some jobs depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: jobs,
-            hint: Some("REASSIGN OWNED gives them to another role, DROP OWNED deletes them."),
+            hint: Some("Use REASSIGN OWNED to transfer the jobs to another role, or DROP OWNED to delete them."),
         }
         .raise();
     }

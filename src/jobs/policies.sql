@@ -47,7 +47,7 @@ DECLARE
     problem text := orochi_internal.age_problem(option, age);
 BEGIN
     IF problem IS NOT NULL THEN
-        RAISE invalid_parameter_value USING MESSAGE = problem, HINT = 'Say how long ago the last time of a chunk has to be, such as INTERVAL ''30 days''.';
+        RAISE invalid_parameter_value USING MESSAGE = problem, HINT = 'Specify the minimum age of a chunk, measured from the end of its time range, such as INTERVAL ''30 days''.';
     END IF;
 END $$;
 
@@ -87,7 +87,7 @@ BEGIN
     ELSIF TG_OP = 'UPDATE' THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
     END IF;
-    RAISE WARNING 'left out a job of %: %', NEW.proc, problem;
+    RAISE WARNING 'skipping job for %: %', NEW.proc, problem;
     RETURN NULL;
 END $$;
 CREATE TRIGGER bind_policy BEFORE INSERT OR UPDATE OF config ON orochi_internal.job FOR EACH ROW EXECUTE FUNCTION orochi_internal.bind_policy();
@@ -117,7 +117,7 @@ BEGIN
         RETURN orochi.add_job('orochi.policy_' || policy, schedule_interval, jsonb_build_object(option, age, 'hypertable', hypertable::oid::bigint),
             initial_start, timezone => timezone);
     ELSIF if_not_exists IS NOT TRUE THEN
-        RAISE duplicate_object USING MESSAGE = format('hypertable "%s" has a %s policy already', hypertable, policy);
+        RAISE duplicate_object USING MESSAGE = format('hypertable "%s" already has a %s policy', hypertable, policy);
     END IF;
     RETURN known;
 END $$;
@@ -147,8 +147,8 @@ DECLARE
 BEGIN
     SELECT h.integer_now_func, h.time_type INTO known FROM orochi.hypertables h WHERE h.hypertable = integer_ago.hypertable;
     IF known.integer_now_func IS NULL THEN
-        RAISE object_not_in_prerequisite_state USING MESSAGE = format('hypertable "%s" has no function that says what the present is', hypertable),
-            HINT = 'Name one with orochi.set_integer_now_func().';
+        RAISE object_not_in_prerequisite_state USING MESSAGE = format('hypertable "%s" has no integer_now function', hypertable),
+            HINT = 'Set one with orochi.set_integer_now_func().';
     END IF;
     present := orochi_internal.integer_now(hypertable);
     -- No less than the least number of the type: nothing is older than that.
@@ -178,7 +178,7 @@ DECLARE
 BEGIN
     PERFORM orochi_internal.check_age('drop_after', config -> 'drop_after');
     IF hypertable IS NULL THEN
-        RAISE NOTICE 'hypertable % is gone', config ->> 'hypertable';
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
     ELSIF jsonb_typeof(config -> 'drop_after') = 'number' THEN
         ago := orochi_internal.integer_ago(hypertable, config -> 'drop_after');
         IF ago IS NOT NULL THEN
@@ -202,7 +202,7 @@ CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop
     RETURN orochi_internal.add_policy('retention', COALESCE(relation, hypertable), 'drop_after', to_jsonb(drop_after), if_not_exists, schedule_interval,
         initial_start, timezone);
 COMMENT ON FUNCTION orochi.add_retention_policy(regclass, interval, boolean, interval, timestamptz, text, regclass) IS
-    'has chunks dropped that are older than an interval';
+    'adds a policy that drops chunks older than an interval';
 
 CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop_after bigint DEFAULT NULL, if_not_exists boolean DEFAULT false,
     schedule_interval interval DEFAULT '1 day', initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL, hypertable regclass DEFAULT NULL) RETURNS int
@@ -210,7 +210,7 @@ CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop
     RETURN orochi_internal.add_policy('retention', COALESCE(relation, hypertable), 'drop_after', to_jsonb(drop_after), if_not_exists, schedule_interval,
         initial_start, timezone);
 COMMENT ON FUNCTION orochi.add_retention_policy(regclass, bigint, boolean, interval, timestamptz, text, regclass) IS
-    'has chunks dropped that are older than a number, where times are numbers';
+    'adds a policy that drops chunks older than an integer age, for integer time columns';
 
 CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop_after text DEFAULT NULL, if_not_exists boolean DEFAULT false,
     schedule_interval interval DEFAULT '1 day', initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL, hypertable regclass DEFAULT NULL) RETURNS int
@@ -218,7 +218,7 @@ CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop
     RETURN orochi_internal.add_policy('retention', COALESCE(relation, hypertable), 'drop_after', orochi_internal.literal_age(drop_after), if_not_exists, schedule_interval,
         initial_start, timezone);
 COMMENT ON FUNCTION orochi.add_retention_policy(regclass, text, boolean, interval, timestamptz, text, regclass) IS
-    'has chunks dropped that are older than a literal says';
+    'adds a policy that drops chunks older than an age given as a string literal';
 
 CREATE FUNCTION orochi.remove_retention_policy(relation regclass DEFAULT NULL, if_exists boolean DEFAULT false, hypertable regclass DEFAULT NULL) RETURNS void
     LANGUAGE sql
@@ -233,7 +233,7 @@ DECLARE
 BEGIN
     PERFORM orochi_internal.check_age('compress_after', config -> 'compress_after');
     IF hypertable IS NULL THEN
-        RAISE NOTICE 'hypertable % is gone', config ->> 'hypertable';
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
         RETURN;
     END IF;
     RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> 'compress_after');
@@ -266,7 +266,7 @@ BEGIN
         COMMIT;
     END LOOP;
     IF busy OPERATOR(pg_catalog.>) 0 THEN
-        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not compress %s chunks of hypertable "%s", because others use them', busy,
+        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not compress %s chunks of hypertable "%s" because they are in use by other sessions', busy,
             orochi_internal.policy_hypertable(config));
     END IF;
 END $$;
@@ -283,7 +283,7 @@ BEGIN ATOMIC
         initial_start, timezone);
 END;
 COMMENT ON FUNCTION orochi.add_compression_policy(regclass, interval, boolean, interval, timestamptz, text) IS
-    'has chunks compressed that are older than an interval, and new ones made columnar';
+    'adds a policy that compresses chunks older than an interval; new chunks are created columnar';
 
 CREATE FUNCTION orochi.add_compression_policy(hypertable regclass, compress_after bigint, if_not_exists boolean DEFAULT false,
     schedule_interval interval DEFAULT '12 hours', initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
@@ -295,7 +295,7 @@ BEGIN ATOMIC
         initial_start, timezone);
 END;
 COMMENT ON FUNCTION orochi.add_compression_policy(regclass, bigint, boolean, interval, timestamptz, text) IS
-    'has chunks compressed that are older than a number, where times are numbers, and new ones made columnar';
+    'adds a policy that compresses chunks older than an integer age, for integer time columns; new chunks are created columnar';
 
 CREATE FUNCTION orochi.add_compression_policy(hypertable regclass, compress_after text, if_not_exists boolean DEFAULT false,
     schedule_interval interval DEFAULT '12 hours', initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
@@ -307,7 +307,7 @@ BEGIN ATOMIC
         schedule_interval, initial_start, timezone);
 END;
 COMMENT ON FUNCTION orochi.add_compression_policy(regclass, text, boolean, interval, timestamptz, text) IS
-    'has chunks compressed that are older than a literal says, and new ones made columnar';
+    'adds a policy that compresses chunks older than an age given as a string literal; new chunks are created columnar';
 
 CREATE FUNCTION orochi.remove_compression_policy(hypertable regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE sql

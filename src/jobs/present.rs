@@ -26,8 +26,8 @@ fn integer_now(hypertable: RegClass) -> Option<i64> {
     let call = done(server::with_system_names(|| select::one::<String>(CALL, &[hypertable.0.into()])));
     let Some(call) = call else {
         OrochiError::NoSuchObject {
-            what: format!("the function for the present of hypertable \"{}\" does not exist", table.rel().name()),
-            hint: "Name one with orochi.set_integer_now_func().",
+            what: format!("integer_now function of hypertable \"{}\" does not exist", table.rel().name()),
+            hint: "Set one with orochi.set_integer_now_func().",
         }
         .raise()
     };

@@ -89,8 +89,8 @@ fn rename(old: &str, new: &str) {
     });
     for table in done(tables) {
         if new.contains([',', '=']) {
-            let what = format!("cannot call the function {new}, because it says what the present is in a hypertable");
-            OrochiError::Unsupported { what, hint: Some("Choose a name without commas and equals signs.") }.raise();
+            let what = format!("cannot rename the integer_now function of a hypertable to {new}");
+            OrochiError::Unsupported { what, hint: Some("Choose a name without commas or equals signs.") }.raise();
         }
         // Nobody else may be writing the label.
         let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);

@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs that a previous primary, or this server before a crash, was about to start. They would otherwise block their jobs for a minute.
-const END_REPLAYED_RUNS: &str = "SELECT orochi_internal.end_run(run_id, '57P01', 'the process of the job ended before the job did', NULL)
+const END_REPLAYED_RUNS: &str = "SELECT orochi_internal.end_run(run_id, '57P01', 'job worker exited before the job finished', NULL)
     FROM orochi_internal.job_run WHERE status = 'starting' AND started_at <= pg_catalog.pg_last_xact_replay_timestamp()";
 
 thread_local! {
@@ -34,7 +34,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     while let (Some(run), Some(owner)) = server::transaction(next)? {
         if !process::start(run, owner) {
             server::transaction(|| {
-                let message = "no background process could be started: all of max_worker_processes are in use";
+                let message = "could not start a background worker: all max_worker_processes slots are in use";
                 super::process::end_run(run, Some(("53400", message, None)))
             })?;
             break;

@@ -125,12 +125,12 @@ BEGIN
         FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.status IN ('starting', 'running') FOR UPDATE OF j SKIP LOCKED
     LOOP
         IF known.status = 'starting' AND known.started_at < clock_timestamp() - interval '1 minute' THEN
-            PERFORM orochi_internal.end_run(known.run_id, '57P03', 'the process of the job did not start', 'The server log says why.');
+            PERFORM orochi_internal.end_run(known.run_id, '57P03', 'job worker failed to start', 'See the server log for details.');
         ELSIF known.started_at < pg_postmaster_start_time() OR (known.status = 'running' AND NOT known.alive) THEN
-            PERFORM orochi_internal.end_run(known.run_id, '57P01', 'the process of the job ended before the job did', NULL);
+            PERFORM orochi_internal.end_run(known.run_id, '57P01', 'job worker exited before the job finished', NULL);
         ELSIF known.status = 'running' AND known.max_runtime > interval '0' AND clock_timestamp() - known.started_at > known.max_runtime THEN
             PERFORM pg_terminate_backend(known.pid);
-            PERFORM orochi_internal.end_run(known.run_id, '57014', format('the job took longer than max_runtime (%s)', known.max_runtime), NULL);
+            PERFORM orochi_internal.end_run(known.run_id, '57014', format('job exceeded max_runtime (%s)', known.max_runtime), NULL);
         END IF;
     END LOOP;
 END $$;
@@ -177,8 +177,8 @@ BEGIN
             owner := 0;
             RETURN;
         END IF;
-        PERFORM orochi_internal.end_run(run, '28000', CASE WHEN may_connect IS NULL THEN 'the owner of the job does not exist'
-            ELSE format('the owner of the job, role "%s", is not permitted to log in', pg_get_userbyid(owner)) END, NULL);
+        PERFORM orochi_internal.end_run(run, '28000', CASE WHEN may_connect IS NULL THEN 'job owner does not exist'
+            ELSE format('job owner "%s" is not permitted to log in', pg_get_userbyid(owner)) END, NULL);
         run := NULL;
     END LOOP;
 END $$;
@@ -206,8 +206,8 @@ BEGIN ATOMIC
         RETURNING orochi_internal.job_statement(j);
 END;
 
-COMMENT ON FUNCTION orochi.add_job(text, interval, jsonb, timestamptz, boolean, text, boolean) IS 'adds a job, which runs by a schedule, and returns its number';
-COMMENT ON FUNCTION orochi.alter_job(int, interval, interval, int, interval, boolean, jsonb, timestamptz, text, boolean) IS 'changes a job';
+COMMENT ON FUNCTION orochi.add_job(text, interval, jsonb, timestamptz, boolean, text, boolean) IS 'schedules a background job and returns its ID';
+COMMENT ON FUNCTION orochi.alter_job(int, interval, interval, int, interval, boolean, jsonb, timestamptz, text, boolean) IS 'changes the schedule or configuration of a job';
 COMMENT ON FUNCTION orochi.delete_job(int) IS 'removes a job';
 
 CREATE VIEW orochi.jobs AS
@@ -219,7 +219,7 @@ CREATE VIEW orochi.jobs AS
     CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o
     LEFT JOIN LATERAL (SELECT r.status, r.started_at FROM orochi_internal.job_run r WHERE r.job_id = j.job_id ORDER BY r.started_at DESC LIMIT 1) l ON true
     WHERE j.hypertable IS NULL OR pg_catalog.pg_table_is_visible(j.hypertable) IS NOT NULL;
-COMMENT ON VIEW orochi.jobs IS 'jobs of the database';
+COMMENT ON VIEW orochi.jobs IS 'background jobs of the database';
 
 CREATE VIEW orochi.job_runs AS
     SELECT r.run_id, r.job_id, j.proc, r.status, r.started_at, r.finished_at, r.pid, r.sqlstate,
@@ -227,5 +227,5 @@ CREATE VIEW orochi.job_runs AS
         CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.detail END AS detail
     FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id)
     CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o;
-COMMENT ON VIEW orochi.job_runs IS 'runs of jobs, those included that go on';
+COMMENT ON VIEW orochi.job_runs IS 'history of job runs, including runs in progress';
 GRANT SELECT ON orochi.jobs, orochi.job_runs TO PUBLIC;

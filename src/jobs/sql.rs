@@ -12,7 +12,7 @@ use std::ffi::CString;
 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.
 pub fn done<T>(result: Result<T, spi::Error>) -> T {
-    result.map_err(|error| OrochiError::Internal(format!("could not read or write jobs: {error}"))).or_raise()
+    result.map_err(|error| OrochiError::Internal(format!("could not access the job catalog: {error}"))).or_raise()
 }
 
 /// What the names of policies begin with. Their owner is that of a table, who need not log in, and their code is ours.
@@ -31,7 +31,7 @@ fn function(name: &str) -> String {
     done(found).unwrap_or_else(|| {
         OrochiError::NoSuchObject {
             what: format!("function or procedure {name}(int, jsonb) does not exist"),
-            hint: "It gets the number of the job and its config.",
+            hint: "The function or procedure must accept the job ID and the job's config.",
         }
         .raise()
     })
@@ -42,7 +42,11 @@ fn require_owner(job: i32) -> pg_sys::Oid {
     let query = "SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 UNION ALL SELECT NULL LIMIT 1";
     let owner = done(as_keeper(|| Spi::get_one_with_args::<pg_sys::Oid>(query, &[job.into()])));
     let Some(owner) = owner else {
-        OrochiError::NoSuchObject { what: format!("job {job} does not exist"), hint: "orochi.jobs lists them." }.raise()
+        OrochiError::NoSuchObject {
+            what: format!("job {job} does not exist"),
+            hint: "See orochi.jobs for the existing jobs.",
+        }
+        .raise()
     };
     if !server::has_rights_of(owner) {
         OrochiError::Forbidden { what: format!("must be owner of job {job}") }.raise();
@@ -87,8 +91,8 @@ fn add_job(
         fixed_schedule.0.into(),
     ];
     let Some(job) = done(as_keeper(|| Spi::get_one_with_args::<i32>(statement, &arguments))) else {
-        let hint = "A warning says what is wrong with it.".into();
-        OrochiError::InvalidOption { what: "invalid config of a policy".into(), hint }.raise()
+        let hint = "See the preceding warning for the cause.".into();
+        OrochiError::InvalidOption { what: "invalid policy configuration".into(), hint }.raise()
     };
     check(job);
     workers::ask_at_commit();
@@ -102,7 +106,7 @@ pub fn check(job: i32) {
             WHEN max_runtime < '0' THEN 'max_runtime' WHEN max_retries < -1 THEN 'max_retries' WHEN retry_period <= '0' THEN 'retry_period' END
         FROM orochi_internal.job j WHERE job_id = $1";
     if let Some(argument) = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job.into()]))) {
-        let hint = "Intervals have to be positive, and months cannot be mixed with other units.".into();
+        let hint = "Intervals must be positive and cannot mix months with smaller units.".into();
         OrochiError::InvalidOption { what: format!("invalid {argument}"), hint }.raise();
     }
 }

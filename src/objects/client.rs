@@ -143,7 +143,9 @@ impl Bucket {
                 return Err(Fault::Replaced { key: self.full_key(key) });
             }
             if start > 0 && !response.content_range().is_some_and(|it| it.starts_with(&format!("bytes {start}-"))) {
-                return Err(Fault::Other { why: format!("it returned the wrong range of object \"{key}\"") });
+                return Err(Fault::Other {
+                    why: format!("response contains the wrong byte range of object \"{key}\""),
+                });
             }
             etag = etag.or(response.e_tag.take());
             let fault = loop {

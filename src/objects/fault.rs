@@ -13,7 +13,7 @@ pub enum Fault {
     NotSet,
     #[error("the S3 configuration is invalid: {why}")]
     Misconfigured { why: String },
-    #[error("the object store worker does not respond")]
+    #[error("the object store worker is not responding")]
     NoWorker,
     #[error("bucket \"{bucket}\" does not exist")]
     NoBucket { bucket: String },

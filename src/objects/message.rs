@@ -85,7 +85,10 @@ pub const PREFIX: usize = 8;
 pub fn head<T: Serialize>(message: &T, len: usize) -> io::Result<Vec<u8>> {
     let header = postcard::to_allocvec(message).map_err(io::Error::other)?;
     let number = |len: usize, most: usize| {
-        u32::try_from(len).ok().filter(|_| len <= most).ok_or_else(|| io::Error::other("a message is too long"))
+        u32::try_from(len)
+            .ok()
+            .filter(|_| len <= most)
+            .ok_or_else(|| io::Error::other("message exceeds the size limit"))
     };
     let mut head = Vec::with_capacity(PREFIX + header.len());
     head.extend_from_slice(&number(header.len(), MAX_HEADER_BYTES)?.to_le_bytes());
@@ -100,7 +103,7 @@ pub fn lengths(prefix: [u8; PREFIX]) -> io::Result<(usize, usize)> {
         |from: usize| prefix[from..from + 4].iter().rev().fold(0usize, |number, byte| number << 8 | usize::from(*byte));
     let (header, bytes) = (number(0), number(4));
     if header > MAX_HEADER_BYTES || bytes > MAX_DATA_BYTES {
-        return Err(io::Error::other("a message is too long"));
+        return Err(io::Error::other("message exceeds the size limit"));
     }
     Ok((header, bytes))
 }

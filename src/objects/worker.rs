@@ -33,7 +33,7 @@ fn run(argument: u64) {
     loop {
         match look_after_thread() {
             Ok(served) => seat.add_work(served),
-            Err(why) => return seat.record("serving requests for objects", failure(why)),
+            Err(why) => return seat.record("serving object store requests", failure(why)),
         }
         if !seat.turn(PERIOD) {
             return;

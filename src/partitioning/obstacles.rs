@@ -2,6 +2,7 @@
 
 use super::convert::one;
 use crate::pg::OpenRel;
+use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
@@ -23,20 +24,20 @@ pub struct Obstacle {
 pub const KINDS: [Obstacle; 3] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 > 0 AND (relkind <> 'r' OR relpersistence <> 'p')",
-        problem: "is not an ordinary table that is logged",
+        problem: "is not an ordinary logged table",
         hint: "Use an ordinary permanent table.",
     },
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class c WHERE oid = $1 AND $2 > 0 AND (relispartition OR reloftype <> 0
             OR EXISTS (SELECT FROM pg_catalog.pg_inherits WHERE c.oid IN (inhrelid, inhparent)))",
-        problem: "is a partition, a typed table, or takes part in inheritance",
-        hint: "Choose a table of its own.",
+        problem: "is a partition, a typed table, or part of an inheritance hierarchy",
+        hint: "Use a standalone table.",
     },
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 > 0
             AND relam NOT IN (SELECT oid FROM pg_catalog.pg_am WHERE amname IN ('heap', 'columnar'))",
-        problem: "uses another access method than \"heap\" and \"columnar\"",
-        hint: "ALTER TABLE ... SET ACCESS METHOD heap.",
+        problem: "uses an access method other than \"heap\" or \"columnar\"",
+        hint: "Convert the table with ALTER TABLE ... SET ACCESS METHOD heap.",
     },
 ];
 
@@ -45,7 +46,7 @@ const OBSTACLES: [Obstacle; 10] = [
         query: "SELECT relname::text FROM pg_catalog.pg_class c WHERE oid = $1 AND $2 > 0 AND (reloptions IS NOT NULL
             OR EXISTS (SELECT FROM pg_catalog.pg_class t WHERE t.oid = c.reltoastrelid AND t.reloptions IS NOT NULL))",
         problem: "has storage parameters, which a partitioned table cannot have",
-        hint: "Reset them with ALTER TABLE ... RESET, and set them for partitions.",
+        hint: "Reset them with ALTER TABLE ... RESET, and set them on the partitions afterwards.",
     },
     Obstacle {
         query: "SELECT attname::text FROM pg_catalog.pg_attribute WHERE attrelid = $1 AND attnum = $2 AND attgenerated <> ''",
@@ -55,13 +56,13 @@ const OBSTACLES: [Obstacle; 10] = [
     Obstacle {
         query: "SELECT c.relname::text FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
             WHERE i.indrelid = $1 AND $2 > 0 AND NOT i.indisvalid ORDER BY 1",
-        problem: "is an index that is not valid",
+        problem: "is an invalid index",
         hint: "REINDEX or drop it first.",
     },
     Obstacle {
         query: "SELECT c.relname::text FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
             WHERE i.indrelid = $1 AND $2 > 0 AND i.indisexclusion ORDER BY 1",
-        problem: "is an exclusion constraint or a key of periods, which a partitioned table cannot have",
+        problem: "is an exclusion constraint or a WITHOUT OVERLAPS key, which a partitioned table cannot have",
         hint: "Drop the constraint first.",
     },
     Obstacle {
@@ -69,18 +70,18 @@ const OBSTACLES: [Obstacle; 10] = [
             WHERE i.indrelid = $1 AND i.indisunique AND NOT EXISTS (SELECT FROM generate_series(0, i.indnkeyatts - 1) k
                 JOIN pg_catalog.pg_opclass o ON o.oid = i.indclass[k] WHERE i.indkey[k] = $2 AND o.opcdefault) ORDER BY 1",
         problem: "is a unique index without COLUMN in its key",
-        hint: "Add the column to the key, with its default operator class: rows are compared with those of their own partition.",
+        hint: "Add the column to the key with its default operator class. Uniqueness is enforced per partition.",
     },
     Obstacle {
         query: "SELECT conname::text FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND $2 > 0 AND contype IN ('c', 'n') AND connoinherit ORDER BY 1",
-        problem: "is a constraint with NO INHERIT, which a partitioned table cannot have",
-        hint: "Add the constraint without NO INHERIT.",
+        problem: "is a NO INHERIT constraint, which a partitioned table cannot have",
+        hint: "Recreate the constraint without NO INHERIT.",
     },
     Obstacle {
         query: "SELECT conname::text FROM pg_catalog.pg_constraint k WHERE conrelid = $1 AND $2 > 0 AND contype IN ('c', 'f', 'n') AND NOT convalidated
             AND coalesce((to_jsonb(k) ->> 'conenforced')::bool, true) ORDER BY 1",
-        problem: "is a constraint that is NOT VALID, which a partitioned table cannot have",
-        hint: "ALTER TABLE ... VALIDATE CONSTRAINT, or drop it.",
+        problem: "is a NOT VALID constraint, which a partitioned table cannot have",
+        hint: "Validate the constraint with ALTER TABLE ... VALIDATE CONSTRAINT, or drop it.",
     },
     Obstacle {
         query: "SELECT tgname::text FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND $2 > 0 AND NOT tgisinternal AND tgtype & 1 = 1
@@ -91,15 +92,15 @@ const OBSTACLES: [Obstacle; 10] = [
     Obstacle {
         query: "SELECT pubname::text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid
             WHERE r.prrelid = $1 AND $2 > 0 AND NOT p.pubviaroot ORDER BY 1",
-        problem: "is a publication of the table that would publish partitions by their own names, which subscribers do not know",
-        hint: "ALTER PUBLICATION ... SET (publish_via_partition_root = true): changes of partitions are those of the table then.",
+        problem: "is a publication that would publish changes under partition names unknown to subscribers",
+        hint: "Use ALTER PUBLICATION ... SET (publish_via_partition_root = true) to publish changes under the table's name.",
     },
     Obstacle {
         query: "SELECT pubname::text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid
             JOIN pg_catalog.pg_class c ON c.oid = r.prrelid WHERE r.prrelid = $1 AND $2 > 0
             AND c.relam = (SELECT oid FROM pg_catalog.pg_am WHERE amname = 'columnar') ORDER BY 1",
-        problem: "is a publication of the table, whose partitions would be columnar: their changes are not decoded",
-        hint: "Take the table out of the publication.",
+        problem: "is a publication of the table, and columnar partitions do not support logical decoding",
+        hint: "Remove the table from the publication.",
     },
 ];
 
@@ -114,10 +115,21 @@ pub fn check_all<'a>(
     column: pg_sys::AttrNumber,
     aim: &Aim,
 ) -> Result<(), spi::Error> {
+    check_relation(obstacles, table, table, column, aim)
+}
+
+/// Checks `relation`, which is `table` or one of its partitions. The error names `table`.
+fn check_relation<'a>(
+    obstacles: impl IntoIterator<Item = &'a Obstacle>,
+    table: Oid,
+    relation: Oid,
+    column: pg_sys::AttrNumber,
+    aim: &Aim,
+) -> Result<(), spi::Error> {
     for obstacle in obstacles {
-        if let Some(name) = one(obstacle.query, &[table.into(), i32::from(column).into()])? {
+        if let Some(name) = one(obstacle.query, &[relation.into(), i32::from(column).into()])? {
             let problem = obstacle.problem.replace("COLUMN", aim.column);
-            let what = format!("cannot make the table {}: \"{name}\" {problem}", aim.table);
+            let what = format!("cannot make table {} {}: \"{name}\" {problem}", sql_name(table), aim.table);
             OrochiError::Unsupported { what, hint: Some(obstacle.hint) }.raise();
         }
     }
@@ -136,7 +148,7 @@ pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Re
     check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
     if let Some(name) = one(WIDE_PUBLICATION, &[table.into()])? {
         pgrx::warning!(
-            "publication \"{name}\" will publish the partitions of the table by their own names, unless publish_via_partition_root is set"
+            "publication \"{name}\" will publish the table's changes under partition names unless publish_via_partition_root is set"
         );
     }
     Ok(())
@@ -147,16 +159,18 @@ pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &Aim) -> R
     let number = |table| OpenRel::table(table, pg_sys::NoLock).rel().column_number(column);
     check_all(&OBSTACLES, table, number(table), aim)?;
     let [ordinary, _, method] = &KINDS;
-    partitions
-        .iter()
-        .try_for_each(|part| check_all([ordinary, method].into_iter().chain(&OBSTACLES), *part, number(*part), aim))
+    partitions.iter().try_for_each(|part| {
+        check_relation([ordinary, method].into_iter().chain(&OBSTACLES), table, *part, number(*part), aim)
+    })
 }
 
 /// Says that subscribers will miss what happens to chunks, if a hypertable is published by name.
 pub fn warn_of_columnar_chunks(table: Oid) -> Result<(), spi::Error> {
     let query = "SELECT pubname::pg_catalog.text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid WHERE r.prrelid = $1 ORDER BY 1";
     if let Some(name) = one(query, &[table.into()])? {
-        pgrx::warning!("publication \"{name}\" will leave out the changes of columnar chunks, which are not decoded");
+        pgrx::warning!(
+            "publication \"{name}\" will omit changes to columnar chunks, which do not support logical decoding"
+        );
     }
     Ok(())
 }

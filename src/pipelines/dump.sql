@@ -36,15 +36,15 @@ BEGIN
         PERFORM setval('orochi_internal.pipeline_dead_letter_letter_id_seq', (SELECT max(letter_id) FROM orochi_internal.pipeline_dead_letter));
         RETURN;
     ELSIF new_target IS NULL THEN
-        RAISE WARNING 'pipeline % was left out because its target % does not exist', id, dumped ->> 'target';
+        RAISE WARNING 'skipping pipeline % because its target % does not exist', id, dumped ->> 'target';
         RETURN;
     ELSIF new_owner IS NULL OR NOT pg_has_role(reader, new_owner, 'USAGE') THEN
-        RAISE WARNING 'pipeline % was that of role "%"', id, dumped ->> 'owner';
+        RAISE WARNING 'could not restore ownership of pipeline % to role "%"', id, dumped ->> 'owner';
         new_owner := reader;
     END IF;
     INSERT INTO orochi_internal.pipeline (pipeline_id, name, owner, source_type, target, format, options, missing, state, created_at, trouble)
         SELECT id, p.name, new_owner, p.source_type, new_target, p.format, p.options, p.missing, CASE p.state WHEN 'running' THEN 'paused' ELSE p.state END, p.created_at,
-            CASE p.state WHEN 'running' THEN 'it ran when it was dumped, and has been paused since it was restored' END
+            CASE p.state WHEN 'running' THEN 'paused after being restored from a dump' END
         FROM jsonb_populate_record(NULL::orochi_internal.pipeline, dumped - '{owner,target}'::text[]) p;
     INSERT INTO orochi_internal.pipeline_checkpoint SELECT c.* FROM jsonb_populate_recordset(NULL::orochi_internal.pipeline_checkpoint, dumped -> 'checkpoints') c
         WHERE c.pipeline_id = id;

@@ -42,5 +42,5 @@ fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
 
 /// Raises the errors that SPI returns as values.
 fn done<T>(result: Result<T, spi::Error>) -> T {
-    result.map_err(|error| OrochiError::Internal(format!("could not read or write pipelines: {error}"))).or_raise()
+    result.map_err(|error| OrochiError::Internal(format!("could not access the pipeline catalog: {error}"))).or_raise()
 }

@@ -21,10 +21,10 @@ pub unsafe fn before(statement: *mut pg_sys::Node) {
     let query = "SELECT string_agg(format('owner of pipeline %s (%s)', pipeline_id, name), E'\\n' ORDER BY pipeline_id) FROM orochi.pipelines WHERE owner = ANY ($1)";
     if let Some(pipelines) = done(as_superuser(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
         OrochiError::NotDone {
-            what: "the role cannot be dropped because some pipelines depend on it".into(),
+            what: "role cannot be dropped because some pipelines depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: pipelines,
-            hint: Some("REASSIGN OWNED gives them to another role, DROP OWNED deletes them."),
+            hint: Some("Use REASSIGN OWNED to transfer the pipelines to another role, or DROP OWNED to delete them."),
         }
         .raise();
     }

@@ -58,7 +58,7 @@ fn preview_pipeline(
     let definition = sql::find(pipeline_id).definition;
     let missing = definition.options.missing(definition.source, definition.format);
     if !missing.is_empty() {
-        unready(format!("It lacks options: {}.", missing.join(", "))).raise();
+        unready(format!("Required options are missing: {}.", missing.join(", "))).raise();
     }
     let checkpoints = catalog::checkpoints(pipeline_id);
     TableIterator::new(definition.inspect(|mapping| {

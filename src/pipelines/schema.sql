@@ -126,7 +126,7 @@ BEGIN
                 ORDER BY s.next_start, s.pipeline_id LIMIT 1 FOR UPDATE SKIP LOCKED)
             RETURNING p.pipeline_id, p.owner::oid INTO pipeline, role;
         EXIT WHEN pipeline IS NULL OR EXISTS (SELECT FROM pg_roles r WHERE r.oid = role AND r.rolcanlogin);
-        UPDATE orochi_internal.pipeline p SET trouble = format('the owner of the pipeline, role "%s", is not permitted to log in', pg_get_userbyid(role)),
+        UPDATE orochi_internal.pipeline p SET trouble = format('pipeline owner "%s" is not permitted to log in', pg_get_userbyid(role)),
             trouble_at = COALESCE(p.trouble_at, clock_timestamp()), waiting = false WHERE p.pipeline_id = pipeline;
     END LOOP;
 END $$;
@@ -182,7 +182,7 @@ BEGIN ATOMIC
             max(c.updated_at) FILTER (WHERE c.messages > 0)
         FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_stats.pipeline_id;
 END;
-COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative counts of a pipeline';
+COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative statistics of a pipeline';
 
 CREATE VIEW orochi_internal.pipeline_positions WITH (security_barrier) AS
     SELECT p.pipeline_id, s.source, s.position, s.end_position
@@ -198,7 +198,7 @@ BEGIN ATOMIC
     SELECT p.source, p.position, p.end_position, p.end_position - LEAST(p.position, p.end_position)
         FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id ORDER BY p.source;
 END;
-COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'how far a pipeline is behind in each file, object or partition';
+COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'lag of a pipeline in each file, object or partition';
 
 REVOKE EXECUTE ON FUNCTION orochi_internal.begin_pipeline(bigint, oid), orochi_internal.advance_pipeline(bigint, jsonb),
     orochi_internal.trouble_pipeline(bigint, text, boolean), orochi_internal.pipeline_to_start() FROM PUBLIC;

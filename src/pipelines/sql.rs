@@ -163,8 +163,8 @@ impl Pipeline {
                 OrochiError::NotDone {
                     what: format!("could not stop the worker of pipeline {}", self.id),
                     sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
-                    detail: format!("It has not exited within {} seconds.", WORKER_EXIT_TIMEOUT.as_secs()),
-                    hint: Some("orochi.health() reports what it is waiting for."),
+                    detail: format!("The worker did not exit within {} seconds.", WORKER_EXIT_TIMEOUT.as_secs()),
+                    hint: Some("Check orochi.health() to see what the worker is waiting for."),
                 }
                 .raise();
             }
@@ -178,9 +178,9 @@ impl Pipeline {
     /// Warns about missing options.
     fn warn(&self, pipeline: i64) {
         if !self.missing.is_empty() {
-            let what = format!("pipeline {pipeline} lacks options: {}", self.missing.join(", "));
+            let what = format!("pipeline {pipeline} is missing required options: {}", self.missing.join(", "));
             ErrorReport::new(PgSqlErrorCode::ERRCODE_WARNING, what, "orochi")
-                .set_hint("It runs as soon as orochi.alter_pipeline() has added them.")
+                .set_hint("Add them with orochi.alter_pipeline(). The pipeline cannot run until then.")
                 .report(PgLogLevel::WARNING);
         }
     }
@@ -206,8 +206,8 @@ fn change(pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
         OrochiError::NotDone {
             what: format!("pipeline {pipeline} is not {}", from.join(" or ")),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: format!("It is {}.", known.state),
-            hint: Some("orochi.start_pipeline() starts it."),
+            detail: format!("The pipeline's state is \"{}\".", known.state),
+            hint: Some("Start it with orochi.start_pipeline()."),
         }
         .raise();
     }

@@ -32,7 +32,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     let next = || Spi::get_two::<i64, pg_sys::Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()");
     while let (Some(pipeline), Some(owner)) = server::transaction(next)? {
         if !process::start(pipeline, owner) {
-            let statement = "UPDATE orochi_internal.pipeline SET trouble = 'no background process could be started: all of max_worker_processes are in use',
+            let statement = "UPDATE orochi_internal.pipeline SET trouble = 'could not start a background worker: all max_worker_processes slots are in use',
                 trouble_at = COALESCE(trouble_at, clock_timestamp()), waiting = true WHERE pipeline_id = $1";
             server::transaction(|| Spi::run_with_args(statement, &[pipeline.into()]))?;
             break;

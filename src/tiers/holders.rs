@@ -141,14 +141,14 @@ fn read(key: &str) -> Result<Option<List>, Fault> {
         Ok(bytes) if bytes != get()? => Err(Fault::Other { why: format!("two reads of object \"{key}\" differ") }),
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
-            .map_err(|error| Fault::Other { why: format!("object \"{key}\" is not a list of groups: {error}") }),
+            .map_err(|error| Fault::Other { why: format!("object \"{key}\" is not a valid holder list: {error}") }),
         Err(Fault::Gone { .. }) => Ok(None),
         Err(fault) => Err(fault),
     }
 }
 
 fn fail(fault: Fault) -> crate::pg::error::OrochiError {
-    fault.at("could not tell who needs which objects".into())
+    fault.at("could not access the holder lists in the object store".into())
 }
 
 /// Where the database is. Its files have other numbers and times in a copy, and the same for as long as they are there.

@@ -51,8 +51,8 @@ impl Tier {
 
     fn parse(name: &str) -> Result<Self, OrochiError> {
         TIERS.into_iter().find(|tier| tier.name() == name).ok_or_else(|| OrochiError::InvalidOption {
-            what: format!("there is no tier \"{name}\""),
-            hint: "Tiers are hot, warm, cold and frozen.".into(),
+            what: format!("unrecognized storage tier \"{name}\""),
+            hint: "Valid tiers are hot, warm, cold and frozen.".into(),
         })
     }
 }
@@ -81,7 +81,7 @@ fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
 fn done<T>(result: Result<T, pgrx::spi::Error>) -> T {
     match result {
         Ok(value) => value,
-        Err(error) => OrochiError::Internal(format!("could not read or write what is known of tiers: {error}")).raise(),
+        Err(error) => OrochiError::Internal(format!("could not access the tiering catalog: {error}")).raise(),
     }
 }
 

@@ -97,8 +97,8 @@ fn check(table: Oid) {
     let name = open.rel().name();
     if open.rel().is_temporary() {
         OrochiError::Unsupported {
-            what: format!("temporary table \"{name}\" cannot be moved to the object store"),
-            hint: Some("It ends with the session."),
+            what: format!("cannot move temporary table \"{name}\" to the object store"),
+            hint: Some("Use a permanent table."),
         }
         .raise();
     }
@@ -133,7 +133,7 @@ fn call(function: &str, table: Oid) {
 fn note(table: Oid) -> u64 {
     let group = random::number();
     if let Err(failure) = NOTER.run([i64::from(table.to_u32()), group as i64]) {
-        failure.raise_as("could not note a move to the object store".into());
+        failure.raise_as("could not record a move to the object store".into());
     }
     group
 }
@@ -158,7 +158,7 @@ fn record(table: Oid, from: Tier, to: Tier, moved: Hauled) {
 extension_sql!(
     r#"
 COMMENT ON FUNCTION orochi.move_chunk_to_tier(regclass, text) IS
-    'moves a chunk: hot is the heap, warm is columnar, cold has its values in the object store, frozen is cold and not read by accident';
+    'moves a chunk to a storage tier: hot (heap), warm (columnar), cold (S3) or frozen (S3, readable only with orochi.read_frozen)';
 "#,
     name = "move_chunk",
     requires = [move_chunk_to_tier, "tiers", "compress_chunk"]

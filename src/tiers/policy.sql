@@ -22,7 +22,7 @@ DECLARE
     active regclass[] := '{}';
 BEGIN
     IF hypertable IS NULL THEN
-        RAISE NOTICE 'hypertable % is gone', config ->> 'hypertable';
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
         RETURN;
     END IF;
     -- Young chunks are observed too, so that their idle time is known when they come of age.
@@ -68,11 +68,11 @@ BEGIN
         COMMIT;
     END LOOP;
     IF busy OPERATOR(pg_catalog.>) 0 THEN
-        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not move %s chunks of hypertable "%s", because others use them', busy,
+        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not move %s chunks of hypertable "%s" because they are in use by other sessions', busy,
             orochi_internal.policy_hypertable(config));
     END IF;
 END $$;
-COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of config.hypertable to the tiers that config.thresholds say';
+COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of config.hypertable between storage tiers according to config.thresholds';
 
 CREATE FUNCTION orochi.set_tiering_policy(hypertable regclass, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
@@ -87,7 +87,7 @@ BEGIN
     PERFORM orochi_internal.require_owner(hypertable);
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem,
-            HINT = 'A threshold is the age from which a chunk is on the tier. With -1 no chunk becomes cold, or frozen.';
+            HINT = 'Specify each threshold as a chunk age between 0 and 1000000. Use -1 to disable the cold or frozen tier.';
     END IF;
     -- Says what is wrong with the table before a job finds out.
     PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
@@ -102,7 +102,7 @@ BEGIN
     RETURN known;
 END $$;
 COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, interval, timestamptz, text) IS
-    'has chunks of a hypertable moved from tier to tier as they grow older, and returns the job''s number';
+    'sets a policy that moves chunks to colder storage tiers as they age, and returns its job ID';
 
 CREATE FUNCTION orochi.set_idle_tiering_policy(hypertable regclass, min_idle interval, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
@@ -128,4 +128,4 @@ COMMENT ON FUNCTION orochi.set_idle_tiering_policy(regclass, interval, int, int,
 CREATE FUNCTION orochi.remove_tiering_policy(hypertable regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE sql
     RETURN orochi_internal.remove_policy('tiering', hypertable, if_exists);
-COMMENT ON FUNCTION orochi.remove_tiering_policy(regclass, boolean) IS 'removes the tiering policy of a hypertable; chunks stay where they are';
+COMMENT ON FUNCTION orochi.remove_tiering_policy(regclass, boolean) IS 'removes the tiering policy of a hypertable; chunks stay in their current tiers';

@@ -73,7 +73,7 @@ pub extern "C-unwind" fn orochi_publish_holder_main(_argument: pg_sys::Datum) {
 pub fn publish_own(context: &JobContext) -> bool {
     let mut publication = Publication::default();
     loop {
-        match context.attempt("publishing the list of needed objects", || publication.step()) {
+        match context.attempt("publishing the holder list", || publication.step()) {
             Some(true) => {}
             finished => return finished.is_some(),
         }
@@ -91,7 +91,7 @@ pub fn publish_others(context: &JobContext, is_selected: impl Fn(&Database) -> b
     let mut is_complete = true;
     for other in server::transaction(database::list).into_iter().filter(is_pending).filter(is_selected) {
         is_complete &= !context.should_stop()
-            && context.attempt("publishing the list of another database", || visit(other.oid)).is_some();
+            && context.attempt("publishing the holder list of another database", || visit(other.oid)).is_some();
         context.progress();
     }
     is_complete
@@ -102,7 +102,7 @@ fn visit(other: Oid) {
     if let Err(failure) = PUBLISHER.run_in(other, [0, 0])
         && let Some(name) = database::name(other)
     {
-        failure.raise_as(format!("could not publish the objects that database \"{name}\" needs"));
+        failure.raise_as(format!("could not publish the holder list of database \"{name}\""));
     }
     VISITED.with_borrow_mut(|visited| visited.insert(other, Instant::now()));
 }

@@ -41,7 +41,7 @@ CREATE VIEW orochi.tier_transitions AS
     SELECT t.transition_id, t.chunk_name AS chunk, t.from_tier, t.to_tier, t.moved_at, t.moved_by, t.stripes, t.bytes
     FROM orochi_internal.tier_transition t LEFT JOIN pg_catalog.pg_class c ON c.oid = t.chunk
     WHERE pg_catalog.pg_has_role('pg_monitor', 'USAGE') OR pg_catalog.pg_has_role(c.relowner, 'USAGE');
-COMMENT ON VIEW orochi.tier_transitions IS 'moves of chunks from tier to tier, of the chunks that one owns';
+COMMENT ON VIEW orochi.tier_transitions IS 'history of tier moves for the chunks that the current user owns';
 GRANT SELECT ON orochi.tier_transitions TO PUBLIC;
 
 -- The row counters of each chunk when orochi.chunk_last_access() last saw them change.

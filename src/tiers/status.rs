@@ -77,7 +77,7 @@ fn tier_status(
 }
 
 extension_sql!(
-    "COMMENT ON FUNCTION orochi.tier_status(regclass) IS 'tier of each chunk of a table, and what it has here and in the object store';",
+    "COMMENT ON FUNCTION orochi.tier_status(regclass) IS 'storage tier of each chunk of a table, with its local and object store sizes';",
     name = "tier_status_comment",
     requires = [tier_status]
 );

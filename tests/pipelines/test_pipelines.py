@@ -25,7 +25,7 @@ def test_life(db):
     ok(db, "CREATE TABLE t (id int)")
     assert ok(db, "SELECT pipeline_id FROM orochi.create_pipeline('test', 'kafka', 't'::regclass, 'json', '{\"group\": \"g\"}'::jsonb)") == [("1",)]
     started = perform(db, "SELECT orochi.start_pipeline(1)")
-    assert started.error is None and "lacks options: brokers, topic" in started.notices[0]
+    assert started.error is None and "is missing required options: brokers, topic" in started.notices[0]
     status = "SELECT status, missing FROM orochi.pipeline_status(1)"
     assert ok(db, status) == [("incomplete", "{brokers,topic}")]
     assert ok(db, "SELECT status, object FROM orochi.health() WHERE \"check\" = 'pipeline'") == [("fail", "pipeline 1 (test)")]

@@ -155,7 +155,7 @@ fn notify_overflow(index: Rel, fitting: usize, rows: usize) {
     let message = format!("the graph of index \"{}\" does not fit into maintenance_work_mem", index.name());
     pg_sys::panic::ErrorReport::new(PgSqlErrorCode::ERRCODE_SUCCESSFUL_COMPLETION, message, "orochi")
         .set_detail(format!(
-            "{fitting} of {rows} rows fit. The others are added more slowly, without parallel workers."
+            "Only {fitting} of {rows} rows fit. The remaining rows are inserted on disk, which is slower and does not use parallel workers."
         ))
         .set_hint("Increase maintenance_work_mem to speed up the build.")
         .report(PgLogLevel::NOTICE);

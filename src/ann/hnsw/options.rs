@@ -4,11 +4,16 @@ use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::reloptions::{self, Choice};
 
-const M: Choice =
-    Choice { name: c"m", description: c"links per node; twice as many in layer 0", default: 16, least: 2, most: 100 };
+const M: Choice = Choice {
+    name: c"m",
+    description: c"Maximum number of connections per node (doubled in layer 0)",
+    default: 16,
+    least: 2,
+    most: 100,
+};
 const EF_CONSTRUCTION: Choice = Choice {
     name: c"ef_construction",
-    description: c"candidates considered for the links of a new node",
+    description: c"Size of the candidate list during graph construction",
     default: 64,
     least: 4,
     most: 1000,

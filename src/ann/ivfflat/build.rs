@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub const OPTIONS: [Choice; 1] =
-    [Choice { name: c"lists", description: c"number of lists", default: 100, least: 1, most: 32_768 }];
+    [Choice { name: c"lists", description: c"Number of inverted lists", default: 100, least: 1, most: 32_768 }];
 
 const SAMPLES_PER_LIST: usize = 50;
 const MIN_SAMPLES: usize = 10_000;

@@ -87,7 +87,7 @@ impl Lists {
         let lists = Self::with_meta(index, meta);
         if lists.lists_per_page() == 0 || lists.layout.capacity == 0 {
             OrochiError::NotDone {
-                what: format!("entries of ivfflat index \"{}\" do not fit a page", index.name()),
+                what: format!("entries of ivfflat index \"{}\" do not fit on a page", index.name()),
                 sqlstate: ERRCODE_PROGRAM_LIMIT_EXCEEDED,
                 detail: format!("A vector of {} dimensions takes {} bytes.", space.dimensions, space.bytes()),
                 hint: Some("Use an hnsw index, or at most 2000 dimensions with vector and 4000 with halfvec."),

@@ -285,7 +285,7 @@ impl Leader {
     /// A worker has gone although it had not said that it is done.
     fn raise_lost(&self) -> ! {
         self.workers.raise_errors();
-        OrochiError::Internal("a parallel worker of COPY has ended too early".into()).raise()
+        OrochiError::Internal("parallel COPY worker exited unexpectedly".into()).raise()
     }
 
     /// Ends the workers and what only they needed.
@@ -293,7 +293,7 @@ impl Leader {
         self.workers.finish();
         let rows = self.output.rows;
         if rows != self.sent {
-            let what = format!("workers of COPY have written {rows} of {} rows", self.sent);
+            let what = format!("parallel COPY workers wrote {rows} rows, expected {}", self.sent);
             OrochiError::Internal(what).raise();
         }
         let stripes = self.output.release();
@@ -324,5 +324,5 @@ fn fill(batch: &mut Batch, input: &mut CopyInput, constrained: bool, most: u32) 
 }
 
 fn out_of_memory(TooLarge(bytes): TooLarge) -> OrochiError {
-    OrochiError::OutOfMemory { detail: format!("{bytes} bytes for a line of the input could not be allocated.") }
+    OrochiError::OutOfMemory { detail: format!("Failed to allocate {bytes} bytes for an input line.") }
 }

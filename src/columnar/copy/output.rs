@@ -53,7 +53,7 @@ impl Output {
 
     /// Does what a message of a worker says.
     pub fn take(&mut self, message: &[u8]) -> Result<Event, OrochiError> {
-        let unknown = || OrochiError::Internal("a worker of COPY has sent a message that cannot be one".into());
+        let unknown = || OrochiError::Internal("invalid message from parallel COPY worker".into());
         match message.split_first() {
             Some((&message::BYTES, _)) if self.discards => Ok(Event::Bytes),
             Some((&message::STRIPE, _)) if self.discards => Ok(Event::Stripe),

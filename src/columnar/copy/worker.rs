@@ -60,7 +60,7 @@ fn wait_for_verdict(rows: &mut Receiver) {
 }
 
 fn lost() -> ! {
-    OrochiError::Internal("a worker of COPY has lost the session that it works for".into()).raise()
+    OrochiError::Internal("parallel COPY worker lost its connection to the leader".into()).raise()
 }
 
 /// A stripe in the making, with the numbers that its rows may have.
@@ -87,7 +87,7 @@ impl Worker {
             match message.split_first() {
                 Some((&message::ROWS, lines)) => self.take(lines, place, results),
                 Some((&message::END, _)) => break,
-                _ => OrochiError::Internal("a worker of COPY has got a message of an unknown kind".into()).raise(),
+                _ => OrochiError::Internal("parallel COPY worker received an unrecognized message type".into()).raise(),
             }
         }
         if let Some(building) = self.building.take() {

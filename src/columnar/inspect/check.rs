@@ -67,7 +67,7 @@ fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Res
         false => Err(OrochiError::Corrupted {
             relation: store.table().name(),
             what: format!(
-                "stripe {}, column \"{}\": a value lies outside its zone map",
+                "stripe {}, column \"{}\": value is outside the zone map bounds",
                 stripe.meta.stripe_id,
                 store.column_name(column)
             ),

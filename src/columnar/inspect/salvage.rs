@@ -26,7 +26,7 @@ pub fn salvage(store: &Store, mut each: impl FnMut(*mut pg_sys::TupleTableSlot))
         // SAFETY: the slot is one of ours, of the table's row type.
         match unsafe { row::put(store, row, stored.pinned.view(), slot.raw()) } {
             Ok(()) => each(slot.raw()),
-            Err(error) => pgrx::warning!("{error}; the row is lost"),
+            Err(error) => pgrx::warning!("{error}; skipping the row"),
         }
     }
     Ok(())
@@ -42,7 +42,7 @@ fn salvage_stripe(
     let meta = described.meta;
     let open = match stripe::open_described(store, described) {
         Ok(open) => open,
-        Err(error) => return pgrx::warning!("{error}; its {} rows are lost", meta.row_count),
+        Err(error) => return pgrx::warning!("{error}; skipping the stripe's {} rows", meta.row_count),
     };
     let dead = TombstoneSet::of_stripe(store, &meta, snapshot);
     let mut reader = RowReader::for_scan(open.clone(), None).leniently();
@@ -50,7 +50,7 @@ fn salvage_stripe(
         let rows = match open.rows(store, vector) {
             Ok(rows) => rows,
             Err(error) => {
-                pgrx::warning!("{error}; the rows of vector {vector} are lost");
+                pgrx::warning!("{error}; skipping the rows of vector {vector}");
                 continue;
             }
         };
@@ -61,13 +61,13 @@ fn salvage_stripe(
             }
             // SAFETY: the slot is one of ours, of the table's row type.
             if let Err(error) = unsafe { reader.fill(store, at, slot.raw()) } {
-                pgrx::warning!("{error}; a row is lost");
+                pgrx::warning!("{error}; skipping the row");
                 continue;
             }
             each(slot.raw());
         }
         for error in reader.take_damage() {
-            pgrx::warning!("{error}; the column's values in vector {vector} are NULL");
+            pgrx::warning!("{error}; returning NULL for this column in vector {vector}");
         }
     }
 }

@@ -135,7 +135,7 @@ fn columnar_check(
 CREATE FUNCTION orochi.columnar_salvage(row_type anyelement) RETURNS SETOF anyelement
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'columnar_salvage_wrapper';
 COMMENT ON FUNCTION orochi.columnar_salvage(anyelement) IS
-    'rows of a columnar table as far as they can be read: SELECT * FROM orochi.columnar_salvage(NULL::my_table)';
+    'returns the readable rows of a corrupted columnar table: SELECT * FROM orochi.columnar_salvage(NULL::my_table)';
 ")]
 fn columnar_salvage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
     // SAFETY: core's argument; `InitMaterializedSRF` checks that the caller takes a set and makes its tuplestore.
@@ -143,7 +143,10 @@ fn columnar_salvage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
         let row_type = pg_sys::get_fn_expr_argtype((*fcinfo).flinfo, 0);
         let table_name = pg_sys::typeidTypeRelid(row_type);
         if table_name == pg_sys::InvalidOid {
-            OrochiError::WrongObject { what: "the argument is not of the row type of a columnar table".into() }.raise();
+            OrochiError::WrongObject {
+                what: "argument of columnar_salvage must have the row type of a columnar table".into(),
+            }
+            .raise();
         }
         let table = open_owned(table_name);
         pg_sys::InitMaterializedSRF(fcinfo, 0);
@@ -157,9 +160,9 @@ fn columnar_salvage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
 
 extension_sql!(
     r#"
-COMMENT ON FUNCTION orochi.columnar_stripes(regclass) IS 'stripes of a columnar table: rows, deleted rows, bytes';
-COMMENT ON FUNCTION orochi.columnar_stats(regclass) IS 'columns of the stripes of a columnar table: NULLs, distinct values, bytes, encodings';
-COMMENT ON FUNCTION orochi.columnar_check(regclass) IS 'reads all stripes of a columnar table and returns what is wrong with them';
+COMMENT ON FUNCTION orochi.columnar_stripes(regclass) IS 'stripes of a columnar table, with row count, deleted row count and size';
+COMMENT ON FUNCTION orochi.columnar_stats(regclass) IS 'statistics per stripe and column of a columnar table: null count, distinct values, size and encodings';
+COMMENT ON FUNCTION orochi.columnar_check(regclass) IS 'verifies all stripes of a columnar table and reports corruption';
 "#,
     name = "columnar_inspect_comments",
     requires = [columnar_stripes, columnar_stats, columnar_check]

@@ -65,7 +65,8 @@ pub fn back(table: Rel) -> Result<Hauled, OrochiError> {
         for (range, part) in parts(0..source.len).zip(0..) {
             let bytes = Objects::default().get(&far::key(&source, part), None).map_err(|fault| fail(&store, &fault))?;
             if bytes.len() as u64 != range.end - range.start {
-                let fault = Fault::Other { why: format!("object \"{}\" has another length", far::key(&source, part)) };
+                let fault =
+                    Fault::Other { why: format!("object \"{}\" has an unexpected size", far::key(&source, part)) };
                 return Err(fail(&store, &fault));
             }
             writer.append(&store, &bytes);
@@ -107,7 +108,7 @@ fn store_far(store: &Store, open: &OpenStripe, target: &FarRef) -> Result<(), Or
         let sent = Objects::default().put(&key, bytes.as_slice()).and_then(|()| Objects::default().get(&key, None));
         let sent = sent.map_err(|fault| fail(store, &fault))?;
         if sent != bytes.as_slice() {
-            let fault = Fault::Other { why: format!("object \"{key}\" is not what was stored") };
+            let fault = Fault::Other { why: format!("object \"{key}\" failed verification after upload") };
             return Err(fail(store, &fault));
         }
     }

@@ -91,7 +91,7 @@ pub fn for_each_row(
 fn list_rows(store: &Store, stripe: &Rc<OpenStripe>, reader: usize, rows: &mut Vec<RowAt>) -> Result<(), OrochiError> {
     let count = stripe.meta.row_count as usize;
     rows.try_reserve(count).map_err(|_| OrochiError::OutOfMemory {
-        detail: format!("The row numbers of {count} rows could not be held."),
+        detail: format!("Failed to allocate the row number list for {count} rows."),
     })?;
     stripe.each_row(store, |row, at| {
         if !stripe.is_deleted(store, at)? {
@@ -156,7 +156,7 @@ pub fn remove(store: &Store, at: pg_sys::ItemPointerData, cid: pg_sys::CommandId
     match heap::delete(store.relation(), at, cid, std::ptr::null_mut(), true, false).0 {
         TM_Result::TM_Ok => Ok(()),
         other => Err(OrochiError::Internal(format!(
-            "could not replace a stripe of columnar table \"{}\" (outcome {other})",
+            "could not replace a stripe of columnar table \"{}\": unexpected heap_delete status {other}",
             store.table().name()
         ))),
     }

@@ -15,7 +15,7 @@ use pgrx::prelude::*;
 fn columnar_compact_goal(table_name: RegClass) -> i64 {
     let table = open(table_name, c"orochi.columnar_compact_goal()");
     if let Err(failure) = compactor::help(table.rel()) {
-        failure.raise_as(format!("could not compact \"{}\"", table.rel().name()));
+        failure.raise_as(format!("could not compact table \"{}\"", table.rel().name()));
     }
     begin(table.rel()).into()
 }
@@ -46,9 +46,9 @@ fn open(table_name: RegClass, what: &'static std::ffi::CStr) -> OpenRel {
 extension_sql!(
     r#"
 COMMENT ON FUNCTION orochi.columnar_compact_goal(regclass) IS
-    'begins a compaction of a columnar table, and returns the goal for its steps';
+    'starts compacting a columnar table and returns the goal to pass to columnar_compact_step';
 COMMENT ON FUNCTION orochi.columnar_compact_step(regclass, bigint) IS
-    'does one step of moving rows of a columnar table into stripes, up to a goal; true if there may be more to do';
+    'runs one compaction step on a columnar table; returns true if more work may remain';
 CREATE PROCEDURE orochi.columnar_compact(table_name regclass) LANGUAGE plpgsql AS $$
 DECLARE
     goal bigint := orochi.columnar_compact_goal(table_name);
@@ -63,7 +63,7 @@ BEGIN
 END
 $$;
 COMMENT ON PROCEDURE orochi.columnar_compact(regclass) IS
-    'moves the rows that a columnar table has into full stripes, in short transactions';
+    'compacts a columnar table into full stripes, in short transactions';
 "#,
     name = "columnar_compact",
     requires = [columnar_compact_goal, columnar_compact_step]

@@ -345,7 +345,7 @@ fn covered_by_new_stripe(store: &Store, row: RowNumber) -> bool {
 /// The error for a row that must be there and is not.
 pub fn vanished(store: &Store, row: RowNumber) -> OrochiError {
     OrochiError::Internal(format!(
-        "row ({},{}) of columnar table \"{}\" has vanished",
+        "could not find row ({},{}) in columnar table \"{}\"",
         row.block(),
         row.offset(),
         store.table().name()

@@ -276,7 +276,7 @@ impl RowReader {
         Err(OrochiError::Corrupted {
             relation: store.table().name(),
             what: format!(
-                "stripe {}, column \"{}\": it is not of the column's type",
+                "stripe {}, column \"{}\": stored type does not match the column type",
                 self.stripe.meta.stripe_id,
                 store.column_name(column)
             ),

@@ -210,7 +210,7 @@ unsafe fn state<'a>(scan: pg_sys::TableScanDesc) -> &'a mut ScanState {
     // SAFETY: the caller's promise.
     match unsafe { (*scan.cast::<ColumnarScan>()).state.get() } {
         Some(state) => state,
-        None => OrochiError::Internal("a scan was used after its end".into()).raise(),
+        None => OrochiError::Internal("columnar scan has already ended".into()).raise(),
     }
 }
 

@@ -134,7 +134,10 @@ unsafe fn write(table: Rel, locked: &Locked, change: impl FnOnce(*mut u8)) {
 
 fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
     if meta.magic != MAGIC {
-        return Err(OrochiError::Corrupted { relation: table.name(), what: "the metapage has no magic number".into() });
+        return Err(OrochiError::Corrupted {
+            relation: table.name(),
+            what: "invalid magic number in the metapage".into(),
+        });
     }
     if !(FORMAT_VERSION..=WITH_BULK_TOMBSTONES).contains(&meta.version) {
         let (found, known) = (meta.version, WITH_BULK_TOMBSTONES);

@@ -37,7 +37,7 @@ pub fn first_part(image: &[u8]) -> Vec<u8> {
 pub fn insert_rest(store: &Store, row: RowNumber, image: &[u8], cid: pg_sys::CommandId) {
     for (i, part) in image.chunks(PART).enumerate().skip(1) {
         if i as u32 >= MAX_PARTS {
-            OrochiError::Exhausted { relation: store.table().name(), what: "parts of one row" }.raise();
+            OrochiError::Exhausted { relation: store.table().name(), what: "fragments per row" }.raise();
         }
         store.insert(Item::Row { row, part: i as u32 }.key(), part, cid, 0);
     }
@@ -99,7 +99,7 @@ pub fn list(store: &Store, range: KeyRange, snapshot: Snap) -> Vec<(RowNumber, p
 pub fn corrupted(store: &Store, row: RowNumber) -> OrochiError {
     OrochiError::Corrupted {
         relation: store.table().name(),
-        what: format!("row ({},{}) of the row store is incomplete", row.block(), row.offset()),
+        what: format!("row ({},{}) in the row store is incomplete", row.block(), row.offset()),
     }
 }
 
@@ -156,9 +156,9 @@ pub fn with_image<T>(
 fn collect(store: &Store, row: RowNumber, head: &[u8], parts: u32) -> Result<Vec<u8>, OrochiError> {
     let mut image = Vec::new();
     let wanted = (parts as usize).saturating_mul(PART);
-    image
-        .try_reserve(wanted)
-        .map_err(|_| OrochiError::OutOfMemory { detail: format!("A row of {wanted} bytes could not be assembled.") })?;
+    image.try_reserve(wanted).map_err(|_| OrochiError::OutOfMemory {
+        detail: format!("Failed to allocate {wanted} bytes to reassemble a row."),
+    })?;
     image.extend_from_slice(head);
     let mut next = 1;
     // Parts have no versions of their own: whatever has the key belongs to the row.

@@ -111,7 +111,7 @@ impl ReadError {
     pub fn at(self, table: &str, place: &str) -> OrochiError {
         match self {
             Self::Encoding(EncodingError::OutOfMemory { bytes }) => OrochiError::OutOfMemory {
-                detail: format!("{bytes} bytes for {place} of columnar table \"{table}\" could not be allocated."),
+                detail: format!("Failed to allocate {bytes} bytes for {place} of columnar table \"{table}\"."),
             },
             Self::Encoding(EncodingError::UnsupportedVersion { version, known, .. }) => {
                 OrochiError::UnknownFormat { relation: table.to_owned(), found: version, known }
@@ -121,7 +121,7 @@ impl ReadError {
             }
             Self::Missing { piece } => OrochiError::Corrupted {
                 relation: table.to_owned(),
-                what: format!("{place}: piece {piece} of its bytes is missing"),
+                what: format!("{place}: blob piece {piece} is missing"),
             },
             Self::Far(fault) => fault.at(format!("could not read {place} of cold table \"{table}\"")),
             Self::Frozen => OrochiError::Frozen { relation: table.to_owned() },

@@ -85,7 +85,7 @@ pub struct OpenStripe {
 /// Reads the description that a stripe tuple carries.
 pub fn parse_meta(store: &Store, stored: &Stored) -> Result<StripeMeta, OrochiError> {
     StripeMeta::parse(stored.pinned.payload())
-        .map_err(|error| ReadError::from(error).at(&store.table().name(), "a stripe description"))
+        .map_err(|error| ReadError::from(error).at(&store.table().name(), "a stripe descriptor"))
 }
 
 /// A description with the transaction that wrote it and its place.

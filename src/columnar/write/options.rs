@@ -45,7 +45,7 @@ fn number(name: &str, value: &str, from: i32, to: i32) -> Result<i32, OrochiErro
     parsed.ok_or_else(|| {
         invalid(
             format!("invalid value for columnar option \"{name}\": \"{value}\""),
-            &format!("It is a number from {from} to {to}."),
+            &format!("Valid values are between {from} and {to}."),
         )
     })
 }
@@ -56,10 +56,7 @@ impl Options {
         let mut options = Self::default();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
             let Some((name, value)) = pair.split_once('=') else {
-                return Err(invalid(
-                    format!("invalid columnar option: \"{pair}\""),
-                    "Options are written as name=value.",
-                ));
+                return Err(invalid(format!("invalid columnar option: \"{pair}\""), "Specify options as name=value."));
             };
             options.set(name.trim(), value.trim())?;
         }
@@ -74,7 +71,7 @@ impl Options {
                 self.compression = Some(method.ok_or_else(|| {
                     invalid(
                         format!("invalid value for columnar option \"compression\": \"{value}\""),
-                        "It is one of none, lz4 and zstd.",
+                        "Valid values are none, lz4 and zstd.",
                     )
                 })?);
             }
@@ -84,7 +81,7 @@ impl Options {
             _ => {
                 return Err(invalid(
                     format!("unrecognized columnar option \"{name}\""),
-                    "The options are compression, compression_level, stripe_row_limit and recluster_stripes; segment_by, order_by and bloom_filter belong to columns.",
+                    "Valid table options are compression, compression_level, stripe_row_limit and recluster_stripes. Valid column options are segment_by, order_by and bloom_filter.",
                 ));
             }
         }

@@ -93,9 +93,9 @@ fn parse_list(role: Role, text: &str) -> Result<Vec<Named>, OrochiError> {
     let mut keys: Vec<Named> = Vec::new();
     for item in split(text) {
         let form = match role {
-            Role::Segment | Role::Filter => "It is a list of columns, separated by commas.",
+            Role::Segment | Role::Filter => "Specify a comma-separated list of columns.",
             Role::Order => {
-                "It is a list of columns, each with ASC or DESC and NULLS FIRST or LAST if need be, separated by commas."
+                "Specify a comma-separated list of columns, each optionally followed by ASC or DESC and NULLS FIRST or NULLS LAST."
             }
         };
         let named = identifier(item.trim()).and_then(|(column, rest)| {
@@ -104,12 +104,12 @@ fn parse_list(role: Role, text: &str) -> Result<Vec<Named>, OrochiError> {
         });
         let named = named.ok_or_else(|| invalid(role, item, form))?;
         if keys.iter().any(|key| key.column == named.column) {
-            return Err(invalid(role, text, &format!("Column \"{}\" is named twice.", named.column)));
+            return Err(invalid(role, text, &format!("Column \"{}\" is specified more than once.", named.column)));
         }
         keys.push(named);
     }
     if keys.len() > MAX_KEYS {
-        return Err(invalid(role, text, &format!("It names at most {MAX_KEYS} columns.")));
+        return Err(invalid(role, text, &format!("Specify at most {MAX_KEYS} columns.")));
     }
     Ok(keys)
 }
@@ -215,7 +215,7 @@ pub fn set_list(table: Rel, role: Role, text: &str) {
         let found = attributes(table).iter().find(|a| !a.attisdropped && name(a) == key.column);
         let attribute = found.ok_or_else(|| OrochiError::InvalidOption {
             what: format!("column \"{}\" of table \"{}\" does not exist", key.column, table.name()),
-            hint: "The options segment_by, order_by and bloom_filter name columns of the table.".into(),
+            hint: "Use columns of the table in segment_by, order_by and bloom_filter.".into(),
         });
         let attribute = attribute.or_raise();
         require_type(table, attribute, role);
@@ -241,8 +241,8 @@ pub fn set_list(table: Rel, role: Role, text: &str) {
 pub fn check_label(table: Rel, attribute_number: i32, text: &str) {
     let Some(labels) = parse_label(text) else {
         OrochiError::InvalidOption {
-            what: format!("invalid columnar option of a column: \"{text}\""),
-            hint: "It is one or more of segment_by=1, order_by=1 DESC NULLS LAST and bloom_filter=1, separated by commas; the number is the column's place among its like.".into(),
+            what: format!("invalid columnar option for a column: \"{text}\""),
+            hint: "Specify a comma-separated list of segment_by=N, order_by=N [DESC] [NULLS LAST] and bloom_filter=N, where N is the column's position in that option.".into(),
         }
         .raise();
     };
@@ -291,18 +291,22 @@ fn require_type(table: Rel, attribute: &pg_sys::FormData_pg_attribute, role: Rol
     let (fits, lacking, hint) = match role {
         Role::Segment | Role::Order => (
             sort_key(attribute, Direction::default()).is_some(),
-            "an order",
-            "Columns of segment_by and order_by need a type with a btree operator class.",
+            "sorting",
+            "Columns in segment_by and order_by must have a type with a btree operator class.",
         ),
         Role::Filter => (
             has_equality_hash(columns::order(attribute.atttypid)),
-            "a Bloom filter",
-            "Columns of bloom_filter are integers, numerics, texts, byte strings, UUIDs, dates, times or timestamps.",
+            "Bloom filters",
+            "Columns in bloom_filter must have an integer, numeric, string, bytea, uuid, date, time or timestamp type.",
         ),
     };
     if !fits {
         OrochiError::InvalidOption {
-            what: format!("column \"{}\" of table \"{}\" has a type without {lacking}", name(attribute), table.name()),
+            what: format!(
+                "type of column \"{}\" of table \"{}\" does not support {lacking}",
+                name(attribute),
+                table.name()
+            ),
             hint: hint.into(),
         }
         .raise();

@@ -211,7 +211,7 @@ pub fn measure(rows: &mut Vec<MetricRow>) {
             MetricRow::new(
                 "row_store_rows",
                 waiting as f64,
-                "Rows that wait to be moved into stripes, as far as is known.",
+                "Estimated number of rows waiting to be moved from row stores into stripes.",
             )
             .label("table_oid", table),
         );

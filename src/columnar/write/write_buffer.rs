@@ -67,13 +67,10 @@ fn current_subtransaction() -> pg_sys::SubTransactionId {
 pub fn writer_error(table: Rel, error: &EncodingError) -> OrochiError {
     match error {
         EncodingError::OutOfMemory { bytes } => OrochiError::OutOfMemory {
-            detail: format!(
-                "{bytes} bytes for a stripe of columnar table \"{}\" could not be allocated.",
-                table.name()
-            ),
+            detail: format!("Failed to allocate {bytes} bytes for a stripe of columnar table \"{}\".", table.name()),
         },
         EncodingError::Compress { .. } => OrochiError::OutOfMemory {
-            detail: format!("A stripe of columnar table \"{}\" could not be compressed.", table.name()),
+            detail: format!("Failed while compressing a stripe of columnar table \"{}\".", table.name()),
         },
         other => {
             OrochiError::Internal(format!("could not write a stripe of columnar table \"{}\": {other}", table.name()))

@@ -7,14 +7,14 @@ pub struct Nobody;
 
 impl Server for Nobody {
     fn add(&mut self, _: &[u8], _: &[u8]) -> Vec<u8> {
-        unreachable!("there are no numerics")
+        unreachable!("unexpected numeric operation")
     }
 
     fn multiply(&mut self, _: &[u8], _: &[u8]) -> Vec<u8> {
-        unreachable!("there are no numerics")
+        unreachable!("unexpected numeric operation")
     }
 
     fn order(&mut self, _: usize, _: &[u8], _: &[u8]) -> Ordering {
-        unreachable!("nothing is compared by the server")
+        unreachable!("unexpected comparison callback")
     }
 }

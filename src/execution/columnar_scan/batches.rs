@@ -104,8 +104,12 @@ impl Input for TableInput<'_> {
         let column = match unsafe { scan::part_column(self.scan, number)? } {
             Some(vector) => {
                 let compressed = vector.has_compressed();
-                let column = column_of(vector, kind)
-                    .ok_or_else(|| OrochiError::Internal(format!("column {} is not of its type", number + 1)))?;
+                let column = column_of(vector, kind).ok_or_else(|| {
+                    OrochiError::Internal(format!(
+                        "stored type of column {} does not match the column type",
+                        number + 1
+                    ))
+                })?;
                 if compressed { plain(column, &self.rows)? } else { column }
             }
             None => self.missing(number, kind)?,

@@ -128,7 +128,7 @@ unsafe fn attach(node: *mut CustomScanState, shared: *mut c_void) {
         state.finished = false;
         match shared.cast::<Common>().as_ref() {
             Some(common) => state.filter.0.borrow_mut().share(&common.counts),
-            None => OrochiError::Internal("a parallel scan has no shared memory".into()).raise(),
+            None => OrochiError::Internal("parallel ColumnarScan has no shared memory".into()).raise(),
         }
         scan::set_filter(desc, Box::new(state.filter.clone()));
     }

@@ -403,7 +403,7 @@ impl Operand {
     unsafe fn element_keys(&self, elements: &[Datum]) -> Result<Option<Vec<Zone>>, OrochiError> {
         let mut keys = Vec::new();
         keys.try_reserve(elements.len()).map_err(|_| OrochiError::OutOfMemory {
-            detail: format!("Failed on the keys of {} array elements.", elements.len()),
+            detail: format!("Failed while allocating zone map keys for {} array elements.", elements.len()),
         })?;
         for value in elements {
             // SAFETY: the caller's promise.

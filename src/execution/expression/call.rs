@@ -125,7 +125,9 @@ impl Call {
             let argument = Column { values: Values::Words(vec![word].into()), nulls: Selection::none(), same: true };
             let found = self.call(&[unit.clone(), Rc::new(argument)], &one, &Selection::none(), 1)?;
             let result = found.words().map(|words| words.get(0));
-            result.ok_or_else(|| OrochiError::Internal("a timestamp is not one".into()))
+            result.ok_or_else(|| {
+                OrochiError::Internal("unexpected result type of a vectorized timestamp function".into())
+            })
         };
         for row in rows.iter() {
             if let Some(result) = results.get_mut(row) {
@@ -173,7 +175,7 @@ impl Call {
         unsafe {
             let (arguments, results, wanted) = (arguments.as_slice(), results.as_mut_slice(), wanted.as_slice());
             let Some(function) = (*(*frame).flinfo).fn_addr else {
-                return Err(OrochiError::Internal("a function has no address".into()));
+                return Err(OrochiError::Internal("function call info is not initialized".into()));
             };
             let old = pg_sys::MemoryContextSwitchTo(self.memory);
             let count = self.arguments;

@@ -324,5 +324,5 @@ pub fn align_scales(found: &[Option<Decimal>], scale: u8) -> Option<Decimals> {
 }
 
 pub(super) fn too_large() -> OrochiError {
-    OrochiError::OutOfMemory { detail: "Failed on the values of a batch.".into() }
+    OrochiError::OutOfMemory { detail: "Failed while allocating the values of a batch.".into() }
 }

@@ -172,7 +172,8 @@ fn blend_bytes(
         }
     }
     let mut buffer = AlignedBuf::new();
-    let detail = || OrochiError::OutOfMemory { detail: format!("Failed on a batch of {} bytes.", bytes.len()) };
+    let detail =
+        || OrochiError::OutOfMemory { detail: format!("Failed to allocate {} bytes for a batch.", bytes.len()) };
     if u32::try_from(bytes.len()).is_err() {
         return Err(detail());
     }

@@ -70,5 +70,5 @@ fn copy(place: &mut [u8], value: &[u8]) -> Result<(), OrochiError> {
 }
 
 fn misstated() -> OrochiError {
-    OrochiError::Internal("a compressed value is not as long as it states".into())
+    OrochiError::Internal("decompressed length of a value does not match its header".into())
 }

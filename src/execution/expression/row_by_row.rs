@@ -52,7 +52,7 @@ impl RowByRow {
         // allocated or dropped and no guarded function called, so that an ERROR may pass over it.
         unsafe {
             let Some(evaluate) = (*state).evalfunc else {
-                return Err(OrochiError::Internal("an expression has not been prepared".into()));
+                return Err(OrochiError::Internal("expression state is not initialized".into()));
             };
             let copied = kind.pointed_len().filter(|_| pg_sys::contain_subplans((*state).expr.cast()));
             pg_sys::ExecClearTuple(slot);

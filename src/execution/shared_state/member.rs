@@ -65,7 +65,7 @@ pub unsafe extern "C-unwind" fn reinitialize<T: Member>(
         match *state.shared() {
             Some(shared) => shared.restart((*(*node).ss.ps.state).es_query_dsa),
             None if (*context).seg.is_null() => {}
-            None => OrochiError::Internal("a parallel node has given up its shared state".into()).raise(),
+            None => OrochiError::Internal("shared state of a parallel node was already released".into()).raise(),
         }
     }
 }

@@ -156,7 +156,9 @@ impl SharedState {
     /// Tells the others something about `what`.
     pub fn say(self, what: usize, bytes: &[u8], area: *mut dsa_area) -> Result<(), OrochiError> {
         let own = self.pieces().get(self.number() * PIECES + what);
-        let own = own.ok_or_else(|| OrochiError::Internal("a plan has more workers than it was made for".into()))?;
+        let own = own.ok_or_else(|| {
+            OrochiError::Internal("parallel worker number exceeds the planned number of workers".into())
+        })?;
         own.put(bytes.iter().copied(), area)
     }
 
@@ -183,7 +185,7 @@ impl SharedState {
 
     /// The room that one of the processes has made.
     pub fn room(self, area: *mut dsa_area) -> Result<Block, OrochiError> {
-        let missing = || OrochiError::Internal("a parallel plan has no shared memory".into());
+        let missing = || OrochiError::Internal("shared memory of a parallel plan is not allocated".into());
         self.common().room.locate(area)?.map(|(block, _)| block).ok_or_else(missing)
     }
 
@@ -241,7 +243,7 @@ fn name_of(kind: &str, part: usize, process: usize) -> CString {
 /// The query's shared memory, which there is while a parallel plan runs.
 fn checked(area: *mut dsa_area) -> Result<*mut dsa_area, OrochiError> {
     match area.is_null() {
-        true => Err(OrochiError::Internal("a part of a parallel plan runs by itself".into())),
+        true => Err(OrochiError::Internal("parallel-aware node has no dynamic shared memory area".into())),
         false => Ok(area),
     }
 }
@@ -255,7 +257,7 @@ impl Piece {
     ) -> Result<(), OrochiError> {
         match self.allocate(values.len() * size_of::<T>(), area)?.write(0, values) {
             true => Ok(()),
-            false => Err(OrochiError::Internal("shared memory is smaller than it should be".into())),
+            false => Err(OrochiError::Internal("write exceeds the size of a shared memory allocation".into())),
         }
     }
 

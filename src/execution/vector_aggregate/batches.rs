@@ -134,7 +134,7 @@ impl Input for GroupInput<'_> {
         if let Some(Some(column)) = self.groups.columns.get(number) {
             return Ok(column.clone());
         }
-        let missing = || OrochiError::Internal(format!("a group has no column {number}"));
+        let missing = || OrochiError::Internal(format!("VectorAggregate output has no column {number}"));
         let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
         let column = if let Some(key) = self.state.keys.iter().position(|place| *place == number) {
             self.state.key_column(key, kind, self.groups.range.clone())?

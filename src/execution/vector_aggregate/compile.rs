@@ -26,7 +26,7 @@ const PROCESSES: usize = 4;
 pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Result<State, OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        let unknown = || OrochiError::Internal("an aggregation is not as it was planned".into());
+        let unknown = || OrochiError::Internal("invalid VectorAggregate plan".into());
         let shape = Shape::decode((*scan).custom_private).ok_or_else(unknown)?;
         let Shape { mode, batches, columns, keys, sets, questions, calls } = shape;
         let entries: Vec<*mut pg_sys::Node> =

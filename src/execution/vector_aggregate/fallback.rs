@@ -39,7 +39,7 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         let below = (*above).plan.lefttree;
         if found.is_none() && (*below).type_ == NodeTag::T_Append && !has_aggregates(above) && keys.len() == child.len()
         {
-            return "the duplicates of a UNION";
+            return "duplicate elimination for UNION";
         }
         found.unwrap_or(DEARER)
     }

@@ -36,7 +36,7 @@ pub unsafe fn function_of(call: &Aggref) -> Result<Function, &'static str> {
         let argument = match arguments.as_slice() {
             [] => None,
             [argument] => Some(pg_sys::exprType((**argument).expr.cast())),
-            _ => return Err("an aggregate of several arguments"),
+            _ => return Err("an aggregate with multiple arguments"),
         };
         let own = arguments.first().map(|argument| (**argument).expr.cast());
         if !call.aggdistinct.is_null() && own.and_then(|own| equality_of(own)).is_none() {

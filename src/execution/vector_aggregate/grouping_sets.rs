@@ -51,14 +51,14 @@ impl Sets {
             let mut references: Vec<(u32, usize)> = Vec::new();
             for (clause, group) in clauses.iter().zip(groups) {
                 let key = grouping.keys.iter().position(|key| pg_sys::equal(child[*key].cast(), group.cast()));
-                let key = key.ok_or("a grouping expression that is not computed below")?;
+                let key = key.ok_or("a grouping expression that the input does not provide")?;
                 if references.iter().any(|known| known.1 == key) {
-                    return Err("grouping sets of equal expressions");
+                    return Err("grouping sets with duplicate expressions");
                 }
                 references.push(((**clause).tleSortGroupRef, key));
             }
             if references.len() != grouping.keys.len() || references.is_empty() {
-                return Err("grouping sets beside other expressions");
+                return Err("grouping sets combined with other grouping expressions");
             }
             let keys = |list: *mut List| {
                 let key =

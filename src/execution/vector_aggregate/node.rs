@@ -67,7 +67,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
     unsafe {
         let scan = (*node).ss.ps.plan.cast::<CustomScan>();
         let Some(child) = pointers::<Plan>((*scan).custom_plans).first().copied() else {
-            OrochiError::Internal("an aggregate has nothing to aggregate".into()).raise();
+            OrochiError::Internal("VectorAggregate has no child plan".into()).raise();
         };
         let child = ExecInitNode(child, estate, flags);
         (*node).custom_ps = lappend(std::ptr::null_mut(), child.cast());
@@ -127,7 +127,7 @@ unsafe fn with_output<T>(
     // SAFETY: the caller's promise.
     unsafe {
         let state = state(node);
-        let missing = || OrochiError::Internal("an aggregation gives no batches".into());
+        let missing = || OrochiError::Internal("VectorAggregate is not initialized for batch output".into());
         let mut output = state.output.take().ok_or_else(missing)?;
         let old = MemoryContextSwitchTo((*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
         let result = function(&mut output, state);

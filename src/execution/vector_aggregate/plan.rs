@@ -59,14 +59,14 @@ impl Grouping {
             let mut search =
                 Search { child, keys: Vec::new(), calls: Vec::new(), questions: Vec::new(), missing: false };
             for group in groups {
-                let place = search.place(*group).ok_or("a grouping expression that is not computed below")?;
+                let place = search.place(*group).ok_or("a grouping expression that the input does not provide")?;
                 search.add_key(place);
             }
             for expression in output {
                 visit(*expression, (&raw mut search).cast());
             }
             if search.missing {
-                return Err("an expression that is not computed below");
+                return Err("an expression that the input does not provide");
             }
             for key in &search.keys {
                 let expression = child[*key];

@@ -184,13 +184,13 @@ impl Aggregation {
         let found = unsafe { Grouping::find(&columns, &self.groups, &self.wanted) }?;
         // Without keys there is a group also of no rows.
         if found.keys.is_empty() && (self.keys_only || !self.groups.is_empty()) {
-            return Err("nothing to group by");
+            return Err("no grouping keys");
         }
         let others: Vec<*mut Node> =
             found.keys.iter().map(|key| columns[*key]).filter(|key| !self.is_group(*key)).collect();
         // SAFETY: as above.
         if !others.is_empty() && !unsafe { all_depend(self.root, &others) } {
-            return Err("columns that are not grouped by, for an expression after ORDER BY and LIMIT");
+            return Err("ungrouped columns in an expression evaluated after ORDER BY and LIMIT");
         }
         if self.sets > 0 {
             // SAFETY: the caller's promise.
@@ -386,7 +386,7 @@ unsafe extern "C-unwind" fn plan_path(
     unsafe {
         let AggregatePath { having, mode, keys_only, .. } = *path.cast::<AggregatePath>();
         let Some(child) = pointers::<Plan>(plans).first().copied() else {
-            OrochiError::Internal("an aggregate has nothing to aggregate".into()).raise();
+            OrochiError::Internal("VectorAggregate has no child plan".into()).raise();
         };
         let columns: Vec<*mut Node> =
             pointers::<TargetEntry>((*child).targetlist).iter().map(|entry| (**entry).expr.cast()).collect();
@@ -396,7 +396,7 @@ unsafe extern "C-unwind" fn plan_path(
         let below: Vec<*mut Node> = wanted.iter().map(|expression| as_below(root, *expression)).collect();
         // What a partial aggregation puts out is keys and states.
         let groups = if mode == Mode::Partial || keys_only { Vec::new() } else { group_expressions(root) };
-        let unplanned = |reason| OrochiError::Internal(format!("an aggregation was planned in spite of {reason}"));
+        let unplanned = |reason| OrochiError::Internal(format!("could not create VectorAggregate plan: {reason}"));
         let mut grouping = Grouping::find(&columns, &groups, &below).map_err(unplanned).or_raise();
         let sets = match mode {
             Mode::Final => Sets::find(root, &grouping, &columns, &groups).map_err(unplanned).or_raise(),

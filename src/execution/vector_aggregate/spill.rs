@@ -245,7 +245,7 @@ impl State {
             for call in &self.calls {
                 let state = call.state.and_then(value);
                 let Some(state) = state else {
-                    return Err(OrochiError::Internal("a partial aggregate has no state".into()));
+                    return Err(OrochiError::Internal("partial aggregate has no transition state".into()));
                 };
                 let state = pg_sys::pg_detoast_datum_packed(state.cast_mut_ptr());
                 let bytes = pointed_bytes(Datum::from(state), -1);

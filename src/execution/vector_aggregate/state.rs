@@ -219,7 +219,7 @@ type Taken = (Selection, Option<Rc<Column>>);
 
 /// Memory is short.
 pub fn short(_: OutOfMemory) -> OrochiError {
-    OrochiError::OutOfMemory { detail: "Failed on the groups of an aggregate.".into() }
+    OrochiError::OutOfMemory { detail: "Failed while allocating the groups of VectorAggregate.".into() }
 }
 
 /// What PostgreSQL's aggregates raise.
@@ -239,7 +239,7 @@ impl Input for ChildInput<'_> {
     }
 
     fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        let missing = || OrochiError::Internal(format!("a batch has no column {number}"));
+        let missing = || OrochiError::Internal(format!("VectorAggregate input has no column {number}"));
         self.0.columns.get(number).cloned().ok_or_else(missing)
     }
 }

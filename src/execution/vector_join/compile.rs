@@ -29,7 +29,7 @@ pub unsafe fn compile(
     unsafe {
         let scan = (*node).ss.ps.plan.cast::<CustomScan>();
         let shape = plan::decode((*scan).custom_private)
-            .ok_or_else(|| OrochiError::Internal("the plan of a join cannot be read".into()))?;
+            .ok_or_else(|| OrochiError::Internal("invalid VectorJoin plan".into()))?;
         let entries = pointers::<TargetEntry>((*scan).custom_scan_tlist);
         let kinds: Vec<Option<Kind>> = entries.iter().map(|entry| kind_of(exprType((**entry).expr.cast()))).collect();
         let expressions = pointers::<pg_sys::Node>((*scan).custom_exprs);
@@ -49,7 +49,7 @@ pub unsafe fn compile(
         };
         let key_types: Vec<(Kind, Equality)> = build_keys.iter().filter_map(|key| key_type(*key)).collect();
         if key_types.len() != shape.keys {
-            return Err(OrochiError::Internal("a key of a join cannot be compared".into()));
+            return Err(OrochiError::Internal("unsupported join key in VectorJoin plan".into()));
         }
         let key_params = build_keys
             .iter()

@@ -28,7 +28,7 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
             return "enable_hashjoin is off";
         }
         if (*statement).commandType != CmdType::CMD_SELECT || !(*statement).rowMarks.is_null() {
-            return "rows are locked or changed";
+            return "the statement locks or modifies rows";
         }
         let mut conditions = pointers::<Node>((*above).joinqual);
         match (*above).plan.type_ {
@@ -41,10 +41,10 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         let inner = (*above).jointype == JoinType::JOIN_INNER;
         let unknown = |clause: &*mut Node| contain_volatile_functions(*clause) || (!inner && contain_subplans(*clause));
         if conditions.iter().any(unknown) {
-            return "a join by a volatile function or a subquery";
+            return "a volatile function or a subquery in a join condition";
         }
         if !conditions.iter().any(|clause| is_key(*clause)) {
-            return "a join without an equality that is vectorized";
+            return "a join without a vectorizable equality condition";
         }
         DEARER
     }

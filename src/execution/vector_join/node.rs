@@ -48,7 +48,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
     unsafe {
         let scan = (*node).ss.ps.plan.cast::<CustomScan>();
         let &[probe, build] = pointers::<Plan>((*scan).custom_plans).as_slice() else {
-            OrochiError::Internal("a join has not two sides".into()).raise();
+            OrochiError::Internal("VectorJoin requires two child plans".into()).raise();
         };
         let probe = ExecInitNode(probe, estate, flags);
         let build = ExecInitNode(build, estate, flags);

@@ -45,7 +45,7 @@ impl Pairs {
     }
 
     fn make(&self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        let missing = || OrochiError::Internal(format!("a join has no column {number}"));
+        let missing = || OrochiError::Internal(format!("VectorJoin output has no column {number}"));
         let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
         let null = || Rc::new(Column::null(kind));
         if number < self.shape.probe {

@@ -444,7 +444,7 @@ unsafe extern "C-unwind" fn plan_path(
     unsafe {
         let JoinPath { way, clauses, .. } = *path.cast::<JoinPath>();
         let &[probe, build] = pointers::<Plan>(plans).as_slice() else {
-            OrochiError::Internal("a join has not two sides".into()).raise();
+            OrochiError::Internal("VectorJoin requires two child plans".into()).raise();
         };
         let output = |plan: *mut Plan| {
             pointers::<TargetEntry>((*plan).targetlist).into_iter().map(|entry| (*entry).expr.cast::<Node>())

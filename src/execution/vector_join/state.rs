@@ -103,7 +103,7 @@ impl State {
 
     /// The columns of the table, to be changed.
     pub fn columns_mut(&mut self) -> Result<&mut Vec<Stored>, OrochiError> {
-        let in_use = || OrochiError::Internal("the build side of a join is still in use".into());
+        let in_use = || OrochiError::Internal("VectorJoin build side is still in use".into());
         Rc::get_mut(&mut self.columns).ok_or_else(in_use)
     }
 
@@ -167,7 +167,7 @@ impl Side {
 
 /// Memory is short.
 pub fn short(_: OutOfMemory) -> OrochiError {
-    OrochiError::OutOfMemory { detail: "Failed on the build side of a join.".into() }
+    OrochiError::OutOfMemory { detail: "Failed while allocating the build side of VectorJoin.".into() }
 }
 
 /// The columns of a side.
@@ -182,7 +182,7 @@ impl Input for SideInput<'_> {
     }
 
     fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        let missing = || OrochiError::Internal(format!("a side of a join has no column {number}"));
+        let missing = || OrochiError::Internal(format!("VectorJoin input has no column {number}"));
         let column = number.checked_sub(self.first).and_then(|number| self.batch.columns.get(number));
         column.cloned().ok_or_else(missing)
     }

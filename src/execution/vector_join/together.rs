@@ -157,6 +157,6 @@ impl State {
 fn trouble(fault: Fault) -> OrochiError {
     match fault {
         Fault::Memory => short(crate::execution::aggregate::OutOfMemory),
-        Fault::Broken => OrochiError::Internal("the parts of a join's build side do not fit together".into()),
+        Fault::Broken => OrochiError::Internal("inconsistent shared build side in parallel VectorJoin".into()),
     }
 }

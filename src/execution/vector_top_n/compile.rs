@@ -34,7 +34,7 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
         let (mut keys, mut sort_keys) = (Vec::with_capacity(columns.len()), Vec::with_capacity(columns.len()));
         for (number, column) in columns.iter().enumerate() {
             let known = entries.get(column.place).and_then(|entry| sort_key(*entry, number, column));
-            keys.push(known.ok_or_else(|| OrochiError::Internal("rows cannot be sorted by a column".into()))?);
+            keys.push(known.ok_or_else(|| OrochiError::Internal("unsupported sort key in VectorTopN plan".into()))?);
             let entry = entries[column.place];
             let (type_oid, collation) = (exprType(entry), exprCollation(entry));
             server.comparisons.push(Server::comparison(type_oid, collation));

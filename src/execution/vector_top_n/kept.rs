@@ -179,7 +179,7 @@ impl Kept {
             Kept::First(best) => best.into_sorted(order),
             Kept::OfEach(leaders, _) => leaders.into_sorted(order),
         };
-        let missing = || OrochiError::Internal("a row was not found again".into());
+        let missing = || OrochiError::Internal("VectorTopN could not fetch a selected row".into());
         sorted.into_iter().map(|entry| tuple(entry).ok_or_else(missing)).collect()
     }
 }
@@ -192,5 +192,5 @@ fn tuple(entry: Entry<Place>) -> Option<MinimalTuple> {
 }
 
 fn short(_: crate::execution::aggregate::OutOfMemory) -> OrochiError {
-    OrochiError::OutOfMemory { detail: "Failed on the first rows of groups.".into() }
+    OrochiError::OutOfMemory { detail: "Failed while allocating the per-group rows of VectorTopN.".into() }
 }

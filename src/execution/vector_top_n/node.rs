@@ -27,7 +27,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
     unsafe {
         let scan = (*node).ss.ps.plan.cast::<CustomScan>();
         let Some(child) = pointers::<Plan>((*scan).custom_plans).first().copied() else {
-            OrochiError::Internal("there is nothing to sort".into()).raise();
+            OrochiError::Internal("VectorTopN has no child plan".into()).raise();
         };
         // The child is read once, forwards.
         let flags = flags & !((EXEC_FLAG_REWIND | EXEC_FLAG_BACKWARD | EXEC_FLAG_MARK) as i32);

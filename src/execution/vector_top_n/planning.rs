@@ -216,7 +216,7 @@ unsafe extern "C-unwind" fn plan_path(
     // SAFETY: core's arguments; the node is zeroed, then its fields are set.
     unsafe {
         let Some(child) = pointers::<Plan>(plans).first().copied() else {
-            OrochiError::Internal("there is nothing to sort".into()).raise();
+            OrochiError::Internal("VectorTopN has no child plan".into()).raise();
         };
         let scan = palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
         (*scan).scan.plan.type_ = NodeTag::T_CustomScan;

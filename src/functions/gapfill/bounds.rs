@@ -46,7 +46,7 @@ pub fn range(query: Ref<Query>, call: BucketCall) -> Result<[NodeRef; 2], Orochi
         given.into_iter().chain(inferred).reduce(|one, other| build::coalesce([one, other])).ok_or_else(|| {
             OrochiError::InvalidOption {
                 what: format!("could not infer argument \"{name}\" of time_bucket_gapfill from the WHERE clause"),
-                hint: "Give the time a lower and an upper bound in WHERE, or pass start and finish.".into(),
+                hint: "Add a lower and an upper bound on the time column to WHERE, or pass start and finish.".into(),
             }
         })
     };
@@ -105,7 +105,7 @@ pub fn time_argument(frame: Frame, number: usize) -> (Kind, Option<i64>) {
     let kind = Kind::of(given.r#type).filter(|kind| *kind != Kind::Uuid);
     let kind = kind
         .ok_or_else(|| OrochiError::Unsupported {
-            what: "gap filling needs timestamps, dates or integers".into(),
+            what: "time_bucket_gapfill requires a timestamp, date or integer argument".into(),
             hint: None,
         })
         .or_raise();
@@ -133,5 +133,5 @@ fn gapfill_bound(info: FunctionCallInfo) -> Option<i64> {
 }
 
 pub fn out_of_range() -> OrochiError {
-    OrochiError::OutOfRange { what: "bound of time_bucket_gapfill is out of range for the type of the time".into() }
+    OrochiError::OutOfRange { what: "bound of time_bucket_gapfill is out of range for the time type".into() }
 }

@@ -79,7 +79,7 @@ fn between(at: i64, (from, a): Point, (to, b): Point, r#type: Oid) -> Result<Dat
             })
         }
         _ => Err(OrochiError::Unsupported {
-            what: "interpolate needs integers or floating-point numbers".into(),
+            what: "interpolate requires an integer or floating-point argument".into(),
             hint: None,
         }),
     }

@@ -72,7 +72,7 @@ impl Rewrite {
         };
         if series.iter().any(|key| key.0.sortop == pg_sys::InvalidOid) {
             return Err(unsupported(
-                "time_bucket_gapfill needs GROUP BY columns that can be sorted",
+                "time_bucket_gapfill requires sortable GROUP BY columns",
                 "Cast them to a type such as text.",
             ));
         }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 fn required<T>(value: Option<T>, name: &str) -> T {
     let error = || OrochiError::InvalidOption {
         what: format!("invalid argument \"{name}\" of time_bucket_gapfill"),
-        hint: "It must be neither null nor infinite, also if it is inferred from the WHERE clause.".into(),
+        hint: "The bound must be finite and not null, even when it is inferred from the WHERE clause.".into(),
     };
     value.ok_or_else(error).or_raise()
 }

@@ -105,7 +105,7 @@ pub fn execute(
             _ => None,
         };
         let altered = || OrochiError::WrongObject {
-            what: format!("a part of continuous aggregate {} has a rule", aggregate.name()),
+            what: format!("an internal relation of continuous aggregate {} has an unexpected rule", aggregate.name()),
         };
         let plan = pg_sys::pg_plan_query(
             query.ok_or_else(altered).or_raise().raw(),

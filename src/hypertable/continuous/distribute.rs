@@ -61,7 +61,7 @@ pub fn around_conversion(table: Oid, convert: &mut dyn FnMut()) {
     let joining = aggregates.iter().find(|aggregate| !aggregate.shape().joined.is_empty()).cloned();
     if let Some(aggregate) = joining.or_else(|| Aggregate::of_part(table)) {
         let what = format!("cannot change the distribution of table {}", sql_name(table));
-        let detail = format!("It is a part of continuous aggregate {}, or of its join.", aggregate.name());
+        let detail = format!("The table belongs to, or is joined by, continuous aggregate {}.", aggregate.name());
         unsupported(what, detail, "Drop the aggregate, and create it again afterwards.").raise();
     }
     table_ddl::unobserved(|| aggregates.iter().for_each(|aggregate| triggers::remove(aggregate)));

@@ -36,7 +36,7 @@ fn window(aggregate: &Aggregate, call: Frame) -> Result<Span, OrochiError> {
 fn batching(options: &JsonbArgument) -> Result<Batching, OrochiError> {
     serde_json::from_value(options.parse("options")?).map_err(|error| OrochiError::InvalidOption {
         what: format!("invalid refresh options: {error}"),
-        hint: "They are buckets_per_batch, max_batches_per_execution and refresh_newest_first.".into(),
+        hint: "Valid options are buckets_per_batch, max_batches_per_execution and refresh_newest_first.".into(),
     })
 }
 
@@ -92,7 +92,7 @@ fn redefine_continuous_aggregate(view: RegClass, query: NotNull<&str>) {
     };
     let invalid = || OrochiError::InvalidOption {
         what: "invalid continuous aggregate query".into(),
-        hint: "Pass one SELECT.".into(),
+        hint: "Pass a single SELECT statement.".into(),
     };
     create::redefine(
         &aggregate,

@@ -199,7 +199,7 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
             let aggregate = Aggregate::of_part(table)?;
             // SAFETY: this command has a role.
             if unsafe { pg_sys::get_rolespec_oid(command.newowner, false) } != aggregate.owner {
-                let detail = format!("It is a part of continuous aggregate {}.", aggregate.name());
+                let detail = format!("The relation belongs to continuous aggregate {}.", aggregate.name());
                 unsupported(
                     format!("cannot change the owner of {}", sql_name(table)),
                     detail,

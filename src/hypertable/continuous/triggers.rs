@@ -71,7 +71,7 @@ pub fn require(aggregate: &Aggregate) -> Result<(), OrochiError> {
         what: format!("could not refresh continuous aggregate {}", aggregate.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "Its invalidation triggers were dropped, or are not restored yet.".into(),
-        hint: Some("refresh_continuous_aggregate() with force => true recreates them."),
+        hint: Some("Call refresh_continuous_aggregate() with force => true to recreate the triggers."),
     })
 }
 

@@ -197,7 +197,7 @@ fn alter(statement: Ref<pg_sys::AlterTableStmt>) -> Option<()> {
                 let what = format!("this form of ALTER is not supported for continuous aggregate {}", aggregate.name());
                 OrochiError::Unsupported {
                     what,
-                    hint: Some("Alter its storage, which orochi.continuous_aggregates names."),
+                    hint: Some("Alter the table shown in column \"storage\" of orochi.continuous_aggregates instead."),
                 }
                 .raise()
             }

@@ -84,8 +84,8 @@ impl Gate {
         let (tick, has_time) = unsafe { (column.kind.tick(value), column.kind.has_time(value)) };
         if !has_time {
             OrochiError::InvalidOption {
-                what: format!("a UUID in the time column of hypertable \"{}\" has no time", table.name()),
-                hint: "Use UUIDs of version 7.".into(),
+                what: format!("UUID in the time column of hypertable \"{}\" contains no timestamp", table.name()),
+                hint: "Use version 7 UUIDs.".into(),
             }
             .raise();
         }
@@ -94,7 +94,7 @@ impl Gate {
         self.missing += 1;
         match self.place(tick) {
             Place::Chunk(span) => self.known = span,
-            Place::Gap(_) => OrochiError::Internal("a chunk that was made is not there".into()).raise(),
+            Place::Gap(_) => OrochiError::Internal("could not find newly created chunk".into()).raise(),
         }
     }
 

@@ -270,7 +270,8 @@ unsafe extern "C-unwind" fn provide_foreseen(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn take_waiting(node: *mut CustomScanState) -> *mut TupleTableSlot {
     // SAFETY: the caller's promise.
     let slot = unsafe { state(node) }.ahead.as_mut().and_then(RowQueue::pop);
-    slot.ok_or_else(|| OrochiError::Internal("a row that has waited for its chunk is gone".into())).or_raise()
+    slot.ok_or_else(|| OrochiError::Internal("could not find a row that was queued for chunk creation".into()))
+        .or_raise()
 }
 
 /// The actions of the MERGE whose guard this is. Raises nothing.

@@ -52,7 +52,10 @@ impl Sts {
 }
 
 fn convert(issued: Option<types::Credentials>) -> Result<Credentials, Fault> {
-    let issued = issued.ok_or_else(|| Fault::NoCredentials { why: "STS returned none".into(), is_transient: false })?;
+    let issued = issued.ok_or_else(|| Fault::NoCredentials {
+        why: "STS response contains no credentials".into(),
+        is_transient: false,
+    })?;
     Ok(keys(
         issued.access_key_id,
         issued.secret_access_key,

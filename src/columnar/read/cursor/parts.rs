@@ -66,7 +66,7 @@ impl<F: Filter> Cursor<F> {
     pub fn part_reader(&mut self) -> Result<&mut RowReader, OrochiError> {
         match &mut self.open {
             Some(Open::Stripe(cursor)) => Ok(&mut cursor.reader),
-            _ => Err(OrochiError::Internal("a scan is not at a vector".into())),
+            _ => Err(OrochiError::Internal("columnar scan is not positioned on a vector".into())),
         }
     }
 

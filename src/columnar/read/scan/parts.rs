@@ -71,6 +71,6 @@ unsafe fn with_cursor<T>(
     let state = unsafe { (*scan.cast::<ColumnarScan>()).state.get() };
     match state.map(|state| (&state.store, &mut state.cursor)) {
         Some((Some(store), Some(cursor))) => use_it(store, cursor),
-        _ => Err(OrochiError::Internal("a scan has not begun".into())),
+        _ => Err(OrochiError::Internal("columnar scan is not initialized".into())),
     }
 }

@@ -61,35 +61,35 @@ fn reject(column: ColumnType, encoding: Encoding, payload: &[u8], message: &str)
 #[test]
 fn integer_payloads() {
     let reject = |payload: &[u8], message| reject(BIGINT, Encoding::Integers, payload, message);
-    reject(&[5], "unknown code");
-    reject(&[0, 65, 0], "64 bits");
-    reject(&[0, 0x80, 0, 3], "more patches");
+    reject(&[5], "unrecognized code");
+    reject(&[0, 65, 0], "bit width");
+    reject(&[0, 0x80, 0, 3], "patch count");
     reject(&[0, 0x80, 0, 1, 2, 0], "patch");
     reject(&[0, 0x81, 0, 0], "truncated");
     reject(&[&[0, 0x80, 0, 1][..], &[0xff; 10], &[0, 0]].concat(), "64 bits");
     reject(&[&[0, 0x80, 0, 1, 0][..], &[0x80; 10], &[0]].concat(), "64 bits");
-    reject(&[3, 0], "entries");
-    reject(&[3, 1, 0, 0, 0, 4], "run is longer");
-    reject(&[3, 1, 0, 0, 0, 0], "runs end");
-    reject(&[4, 1, 0, 0, 0, 2], "no entry");
+    reject(&[3, 0], "list length");
+    reject(&[3, 1, 0, 0, 0, 4], "run extends");
+    reject(&[3, 1, 0, 0, 0, 0], "runs do not cover");
+    reject(&[4, 1, 0, 0, 0, 2], "dictionary code");
 }
 
 #[test]
 fn float_payloads() {
     reject(DOUBLE, Encoding::Alp, &[23, 0], "exponents");
     reject(DOUBLE, Encoding::Alp, &[1, 1], "exponents");
-    reject(DOUBLE, Encoding::Alp, &[0, 0, 3], "more exceptions");
+    reject(DOUBLE, Encoding::Alp, &[0, 0, 3], "exception count");
     reject(DOUBLE, Encoding::Alp, &[&[0, 0, 1, 2][..], &[0; 11]].concat(), "exception");
-    reject(DOUBLE, Encoding::AlpRd, &[7, 1], "cut");
-    reject(DOUBLE, Encoding::AlpRd, &[8, 9], "cut");
+    reject(DOUBLE, Encoding::AlpRd, &[7, 1], "split width");
+    reject(DOUBLE, Encoding::AlpRd, &[8, 9], "split width");
 }
 
 #[test]
 fn variable_length_payloads() {
-    reject(NUMERIC, Encoding::Decimal, &[19, 0], "places");
-    reject(NUMERIC, Encoding::Decimal, &[0, 19], "places");
-    reject(TEXT, Encoding::Dictionary, &[1, 0, 2, 3], "no value");
-    reject(TEXT, Encoding::Dictionary, &[0x81, 0x08, 0, 0], "no value");
+    reject(NUMERIC, Encoding::Decimal, &[19, 0], "decimal scale");
+    reject(NUMERIC, Encoding::Decimal, &[0, 19], "decimal scale");
+    reject(TEXT, Encoding::Dictionary, &[1, 0, 2, 3], "dictionary code");
+    reject(TEXT, Encoding::Dictionary, &[0x81, 0x08, 0, 0], "dictionary code");
     // A TOAST pointer, a length below that of the header, a misaligned header, and padding past the end.
     for payload in [&[3, 1][..], &[4, 0, 0, 0], &[3, 16, 0, 0, 0], &[3, 0]] {
         reject(TEXT, Encoding::Plain, payload, "length");
@@ -100,19 +100,19 @@ fn variable_length_payloads() {
 
 #[test]
 fn fsst_payloads() {
-    reject(TEXT, Encoding::Fsst, &[0xff; 8], "more symbols");
+    reject(TEXT, Encoding::Fsst, &[0xff; 8], "too many symbols");
     // After a table with one symbol come constant frames of header kinds and lengths, then the codes.
     let table = [1, 0, 0, 0, 0, 0, 0, 0, b'a'];
     let reject = |rest: &[u8], message| reject(TEXT, Encoding::Fsst, &[&table, rest].concat(), message);
     reject(&[], "truncated");
-    reject(&[0, 0, 6, 0, 0, 0], "unknown header");
+    reject(&[0, 0, 6, 0, 0, 0], "unrecognized varlena header");
     reject(&[0, 0, 0, 0, 0, 0xfe, 1], "header");
     reject(&[0, 0, 2, 0, 0, 0xfe, 0x7f], "limit");
-    reject(&[0, 0, 0, 0, 0, 2], "longer than its codes");
-    reject(&[0, 0, 0, 0, 0, 2, 0], "as much as");
-    reject(&[0, 0, 0, 0, 0, 2, 0, 0, 0, 0], "more than");
-    reject(&[0, 0, 0, 0, 0, 2, 0, 1], "no symbol");
-    reject(&[0, 0, 0, 0, 0, 2, 0, 0xff], "no symbol");
+    reject(&[0, 0, 0, 0, 0, 2], "number of codes");
+    reject(&[0, 0, 0, 0, 0, 2, 0], "does not match the value lengths");
+    reject(&[0, 0, 0, 0, 0, 2, 0, 0, 0, 0], "exceeds the expected length");
+    reject(&[0, 0, 0, 0, 0, 2, 0, 1], "undefined symbol");
+    reject(&[0, 0, 0, 0, 0, 2, 0, 0xff], "undefined symbol");
 }
 
 #[test]
@@ -127,10 +127,10 @@ fn entries_that_contradict_their_payload() {
         (VectorEntry { stored_len: 9, ..entry }, "truncated"),
         (VectorEntry { checksum: 0, ..entry }, "checksum"),
         (VectorEntry { raw_len: 1001, ..entry }, "limit"),
-        (VectorEntry { raw_len: 9, ..entry }, "stored length"),
-        (VectorEntry { null_count: 1, ..entry }, "NULLs"),
-        (VectorEntry { null_count: 2, rows: 3, ..entry }, "NULLs"),
-        (VectorEntry { null_count: 2, encoding: Encoding::Decimal, ..entry }, "NULLs"),
+        (VectorEntry { raw_len: 9, ..entry }, "stored and raw lengths"),
+        (VectorEntry { null_count: 1, ..entry }, "null"),
+        (VectorEntry { null_count: 2, rows: 3, ..entry }, "null"),
+        (VectorEntry { null_count: 2, encoding: Encoding::Decimal, ..entry }, "null"),
     ] {
         reject_entry(NUMERIC, entry, &payload, message);
     }

@@ -37,7 +37,8 @@ impl Client {
         let consumer = configure(context, &brokers, fetch_bytes)?
             .create()
             .map_err(|error| Trouble::failing(format!("could not create the Kafka client: {error}")))?;
-        let native = NativeConsumer::new(consumer).ok_or_else(|| Trouble::failing("the Kafka client has no group"))?;
+        let native =
+            NativeConsumer::new(consumer).ok_or_else(|| Trouble::failing("the Kafka client has no consumer group"))?;
         let topic = context.options.text("topic").unwrap_or_default().to_owned();
         let c_topic = CString::new(topic.as_str()).unwrap_or_default();
         Ok(Self { native, topic, c_topic, brokers, timeout: REQUEST_TIMEOUTS[0].into(), failure: None.into() })
