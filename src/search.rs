@@ -1,4 +1,5 @@
-//! Binary search that begins at a guess. A statement about one row finds nothing in the processor's cache, so each place that is looked at costs a miss.
+//! Binary search from an initial guess. Single-row statements run with a cold CPU cache, so every probe is a cache
+//! miss.
 
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
-//! Which instructions the kernels use.
+//! Runtime SIMD dispatch.
 //!
-//! A kernel is a plain loop over slices. [`kernel!`] has the compiler make it once for each [`Level`], and chooses among them when it is
-//! called: by what the processor has, and by `orochi.simd_level`, which can lower that. All levels compute the same.
+//! A kernel is a plain loop over slices. [`kernel!`] compiles it once per [`Level`] and dispatches on the CPU's
+//! features, capped by `orochi.simd_level`. All levels give identical results.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

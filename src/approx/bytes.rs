@@ -1,4 +1,4 @@
-//! What the text forms of stored sketches have in common, and reading their bytes.
+//! Hexadecimal text format and byte parsing shared by the sketch types.
 
 use crate::pg::error::OrochiError;
 

@@ -1,4 +1,4 @@
-//! The aggregate `reservoir_sample`: some rows' values, each row's with the same probability.
+//! The aggregate `reservoir_sample`: a uniform random sample of a column.
 
 use super::reservoir;
 use crate::pg::error::OrochiError;

@@ -1,4 +1,4 @@
-//! The table access method: PostgreSQL's callbacks, each handed on to the module that does the work.
+//! Table access method callbacks. Each delegates to the module that implements it.
 
 use super::dml::{self, Change};
 use super::index_build::{self, Build, Extent};

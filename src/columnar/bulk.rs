@@ -1,4 +1,5 @@
-//! UPDATE and DELETE of many stripe rows (docs/internals/storage.md, "Many rows"). What is not a plain case here is left to [`super::dml`].
+//! Bulk UPDATE and DELETE of stripe rows (docs/internals/storage.md, "Bulk UPDATE and DELETE"). Special cases fall back
+//! to [`super::dml`].
 
 use super::read::finder::Finder;
 use super::read::lookup::Found;

@@ -1,6 +1,7 @@
-//! Options of a columnar table. PostgreSQL gives access methods no storage parameters, so they are the table's security
-//! label of the provider `orochi`, which pg_dump keeps: `compression=zstd, compression_level=9, stripe_row_limit=50000`.
-//! The columns of segment_by, order_by and bloom_filter have labels of their own (`ordering.rs`).
+//! Options of a columnar table. Table access methods cannot define storage parameters, so options are stored in a
+//! security label of the provider `orochi`, which pg_dump preserves:
+//! `compression=zstd, compression_level=9, stripe_row_limit=50000`. Columns in segment_by, order_by and bloom_filter
+//! have their own labels (`ordering.rs`).
 
 use super::am;
 use super::write::options::{Options, PROVIDER};

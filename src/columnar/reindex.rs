@@ -1,7 +1,8 @@
 //! REINDEX CONCURRENTLY of a storage relation's index (docs/internals/storage.md, "The storage index").
 //!
-//! Its validation lists the entries that there are, and adds one for each other tuple that an earlier snapshot sees. That sees lock tuples which are made meanwhile,
-//! for they are frozen. So in the process that validates, a new index first looks whether it has the entry by now.
+//! Validation lists the existing entries and inserts one for every other tuple visible to its earlier snapshot. Lock
+//! tuples are frozen, so that snapshot also sees those created since. The validating process therefore checks for an
+//! existing entry before each insertion.
 
 use super::store::key::{Item, Key, KeyRange};
 use super::store::{span_lock, tid};

@@ -1,8 +1,8 @@
-//! Tables whose rows were stored anew by ALTER TABLE ... SET ACCESS METHOD, which gives all of them to the transaction that does it: an older snapshot, such as that of
-//! a pg_dump, would find none. It gets an error instead.
+//! Tracks table rewrites by ALTER TABLE ... SET ACCESS METHOD. A rewrite is not MVCC-safe: an older snapshot, such as
+//! pg_dump's, would see an empty table. It gets an error instead.
 //!
-//! A columnar table has a metapage that says so. For those that became heaps the transaction is noted in shared memory, which lasts as long as any snapshot does; standbys
-//! are told by a record that ends their older queries.
+//! A columnar table records the rewriting transaction in its metapage. For a table converted to heap, it is recorded in
+//! shared memory, which outlives any snapshot. On standbys, a WAL record cancels older queries.
 
 use super::am;
 use super::store::{activity, metapage};

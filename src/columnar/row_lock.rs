@@ -1,4 +1,4 @@
-//! Row locks, and the way from a version to its successors (docs/internals/storage.md, "Writing").
+//! Row locking and following update chains (docs/internals/storage.md, "Writing").
 
 use super::dml::{moved, refuse_to_wait, take, translate, wait_by_policy};
 use super::read::lookup;

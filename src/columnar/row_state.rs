@@ -1,4 +1,4 @@
-//! The state of a row, which changes and locks of it go by (docs/internals/storage.md, "Writing").
+//! The row state on which UPDATE, DELETE and row locks act (docs/internals/storage.md, "Writing").
 
 use super::read::{last_found, lookup, snapshot_stripes};
 use super::store::bulk_tombstone::{self, Successor};

@@ -1,4 +1,4 @@
-//! Statements that mean something else for columnar tables.
+//! Utility statements that need special handling for columnar tables.
 
 use super::{am, options, rewrites, storage};
 use crate::pg::error::OrochiError;

@@ -1,4 +1,4 @@
-//! The life of a table's files, and its sizes.
+//! Relation file lifecycle and size estimates.
 
 use super::read::cursor::{All, Cursor, Sequential};
 use super::store::{Store, metapage, slot};

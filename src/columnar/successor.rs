@@ -1,4 +1,4 @@
-//! Filling a columnar table with rows that were there before, in another table.
+//! Loads a columnar table with the existing rows of another table.
 
 use super::read::cursor::{All, Cursor, Sequential};
 use super::store::{Store, metapage, slot};

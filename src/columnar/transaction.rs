@@ -1,4 +1,4 @@
-//! What happens to write buffers when transactions and subtransactions end.
+//! Transaction and subtransaction callbacks that flush or discard write buffers.
 
 use super::read::{last_found, superseded};
 use super::store::activity;

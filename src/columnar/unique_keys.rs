@@ -1,7 +1,8 @@
-//! Unique B-trees of columnar tables, which are kept from meeting all versions of a row (docs/internals/storage.md, "Hot rows").
+//! Keeps unique B-trees on columnar tables from visiting every version of a row
+//! (docs/internals/storage.md, "Hot rows").
 //!
-//! A session has its own copy of each index's functions, two of which are replaced here. They are not guarded and own nothing, so that errors of the
-//! index keep their fields.
+//! Two callbacks are replaced in the session's copy of the index access method routine. They are unguarded and own no
+//! resources, so index errors keep their fields.
 
 use super::am;
 use super::read::fetch::{self, Walk};

@@ -1,4 +1,5 @@
-//! VACUUM of a columnar table: its indexes and its statistics. Core vacuums the storage relation by itself, the mover makes stripes.
+//! VACUUM of a columnar table's indexes and statistics. PostgreSQL vacuums the storage relation itself, and the mover
+//! builds stripes.
 
 use super::read::finder::Finder;
 use super::read::lookup::{self, Expected};

@@ -1,10 +1,10 @@
-//! Floating-point numbers that were decimals once, as integers. The idea and the way exponents are chosen are those of ALP (Afroozeh, Kuffo
-//! and Boncz, "ALP: Adaptive Lossless floating-Point Compression", SIGMOD 2023).
+//! ALP: encodes floats that originated as decimals as integers. The method and exponent selection follow Afroozeh,
+//! Kuffo and Boncz, "ALP: Adaptive Lossless floating-Point Compression", SIGMOD 2023.
 //!
-//! A number is multiplied by ten to the power of `e` and rounded. If the way back leads to the same bits, the integer stands for it; the few
-//! numbers for which it does not are kept as they are. The way back is a division, where ALP multiplies with the inverse: an integer and a
-//! power of ten that doubles represent exactly have the nearest double as their quotient, which is what a decimal was read as. The inverse is
-//! rounded, and misses every seventh decimal of ten digits at the best of exponents.
+//! A value is multiplied by 10^`e` and rounded. Values that do not round-trip bit for bit are stored as exceptions.
+//! Decoding divides where the paper multiplies by the inverse: the quotient of an exactly representable integer and
+//! power of ten is the nearest double, which is what parsing the decimal produced. The inverse is rounded, and misses
+//! one in seven ten-digit decimals even with the best exponents.
 
 use super::bytes::{Cursor, reserve};
 use super::decode::convert;

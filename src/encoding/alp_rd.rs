@@ -1,7 +1,7 @@
-//! Doubles that use all their digits: ALP-RD, "ALP for real doubles" of the paper that `alp.rs` names.
+//! ALP-RD ("ALP for real doubles", from the paper cited in `alp.rs`) for full-precision doubles.
 //!
-//! The high bits (sign, exponent, first digits) of a vector's numbers have few values, which a dictionary of eight holds; the low bits are
-//! packed as they are. High bits that are not among the eight are kept apart.
+//! The high bits (sign, exponent, leading mantissa bits) are encoded with an eight-entry dictionary, with exceptions
+//! for the rest. The low bits are bit-packed.
 
 use super::bytes::{Cursor, reserve};
 use super::exceptions::{self, Exceptions};

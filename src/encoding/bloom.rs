@@ -1,8 +1,8 @@
-//! Bloom filters: which values a column of a stripe cannot have.
+//! Split-block Bloom filters for the columns of a stripe.
 //!
-//! A filter is an array of blocks of 256 bits, and a value has one bit in each of the eight words of one block (Putze, Sanders and Singler,
-//! "Cache-, Hash- and Space-Efficient Bloom Filters", ACM Journal of Experimental Algorithmics 14, 2009). So a look-up reads one block,
-//! and with it the chunk that has a checksum of its own.
+//! A filter is an array of 256-bit blocks. A value sets one bit in each of the eight words of one block (Putze, Sanders
+//! and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", ACM Journal of Experimental Algorithmics 14, 2009),
+//! so a lookup reads only the separately checksummed chunk that contains that block.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -1,4 +1,4 @@
-//! Little-endian reading and writing with every bound checked, and the checksum that closes a block.
+//! Bounds-checked little-endian reads and writes, and block checksums.
 
 use xxhash_rust::xxh3::xxh3_64;
 

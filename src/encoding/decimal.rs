@@ -1,8 +1,7 @@
-//! PostgreSQL's `numeric` as a 64-bit integer and a number of decimal places, and back.
+//! Converts between PostgreSQL's `numeric` and a scaled 64-bit integer.
 //!
-//! A numeric is a sign, a number of decimal places to show (`dscale`) and digits to the base 10,000, in one of two forms. What fits is
-//! any finite value whose digits, without the decimal point and brought to a multiple of four places, are below 2^63. The others are
-//! stored as they are.
+//! A numeric has a sign, a display scale (`dscale`) and base-10,000 digits, in short or long format. A finite value
+//! fits if it is below 2^63 when scaled to a multiple of four decimal places. Other values are stored unencoded.
 
 use super::values::varlena_content;
 

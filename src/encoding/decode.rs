@@ -1,4 +1,4 @@
-//! Reading vectors from their stored bytes.
+//! Decodes stored vectors.
 
 use super::alp::{self, Float};
 use super::bytes::{Cursor, checksum, reserve};

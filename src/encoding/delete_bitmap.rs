@@ -1,4 +1,4 @@
-//! Which rows of a stripe are deleted.
+//! The bitmap of a stripe's deleted rows.
 
 use super::bytes::{Cursor, VARINT_MAX_LEN, put_varint, reserve, seal, with_capacity};
 use super::{EncodingError, Result, Selection};

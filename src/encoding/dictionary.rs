@@ -1,4 +1,4 @@
-//! Values of which few are different: each once, and for each row its place among them.
+//! Dictionary encoding for low-cardinality vectors.
 
 use xxhash_rust::xxh3::xxh3_64;
 

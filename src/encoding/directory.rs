@@ -1,4 +1,4 @@
-//! The directory of a column: where its vectors are and what is known about them.
+//! The column directory: location and metadata of each vector.
 
 use super::bytes::{Cursor, checksum, with_capacity};
 use super::compress::Method;

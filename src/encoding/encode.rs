@@ -1,4 +1,4 @@
-//! Choosing how a vector is written, and writing it.
+//! Selects an encoding for a vector and encodes it.
 
 use super::bytes::{align_up, reserve};
 use super::compress::{Method, VectorCompressor};

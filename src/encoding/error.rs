@@ -1,4 +1,4 @@
-//! What can be wrong with a stripe.
+//! Errors of the stripe format.
 
 use thiserror::Error;
 

@@ -1,4 +1,4 @@
-//! Values that an encoding keeps as they are: how many, and for each its index (a varint) and its low bytes.
+//! Exceptions, the values that an encoding stores verbatim: a count, then each one's index (a varint) and low bytes.
 
 use super::bytes::{Cursor, put_varint, reserve};
 use super::{EncodingError, Result};

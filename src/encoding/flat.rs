@@ -1,6 +1,6 @@
-//! A decoded vector as one run of bytes, out of which single values are taken. It is for memory only.
+//! A contiguous in-memory layout of a decoded vector, for random access.
 //!
-//! The number of rows and a bitmap of NULLs come first, then where each value begins if lengths vary, then the values.
+//! It holds the row count, the null bitmap, offsets for variable-length types, and the values.
 
 use super::types::{MAX_VECTOR_ROWS, Physical, stride};
 use super::values::value_at;

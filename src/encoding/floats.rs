@@ -1,4 +1,4 @@
-//! Which form makes the floating-point numbers of a vector shortest.
+//! Selects the smallest encoding for a vector of floats.
 
 use super::alp::{self, Float};
 use super::alp_rd;

@@ -1,4 +1,4 @@
-//! The footer: what a reader has to know of a stripe before anything else.
+//! The stripe footer: the metadata that a reader loads first.
 
 use std::ops::{Range, RangeInclusive};
 

@@ -1,4 +1,4 @@
-//! The footer as bytes.
+//! Serialization of the stripe footer.
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,6 @@
-//! Integers as offsets from the least of them, packed, with the few that are too far away kept apart: frame of reference with patches
-//! (Goldstein, Ramakrishnan and Shaft, ICDE 1998; Zukowski et al., "Super-Scalar RAM-CPU Cache Compression", ICDE 2006).
+//! Patched frame-of-reference encoding: bit-packed offsets from the minimum, with outliers stored as patches
+//! (Goldstein, Ramakrishnan and Shaft, ICDE 1998; Zukowski et al., "Super-Scalar RAM-CPU Cache Compression", ICDE
+//! 2006).
 
 use super::bytes::{Cursor, put_varint, reserve};
 use super::pack::{MAX_WIDTH, Unpacked, pack, packed_len, unpack, width_of};

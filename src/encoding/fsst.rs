@@ -1,8 +1,7 @@
-//! Texts as codes for the byte sequences that occur most often in them: FSST (Boncz, Neumann and Leis, "FSST: Fast Random Access String
-//! Compression", VLDB 2020).
+//! FSST string compression (Boncz, Neumann and Leis, "FSST: Fast Random Access String Compression", VLDB 2020).
 //!
-//! The crate `fsst` finds the symbols of a vector and replaces them by codes. That is expanded once before it is used, so a mistake there
-//! costs room and not values. Reading (`fsst_decode.rs`) does without the crate, whose own decoder panics where bytes are damaged.
+//! The `fsst` crate trains the symbol table and encodes. Its output is verified by decoding, so a bug there costs space
+//! but not data. The decoder (`fsst_decode.rs`) is our own, because the crate's panics on corrupted input.
 
 use fsst::{Compressor, CompressorParts, Symbol};
 

@@ -1,4 +1,4 @@
-//! Reading texts that are codes for byte sequences. The writer is in `fsst.rs`.
+//! The FSST decoder. The encoder is in `fsst.rs`.
 
 use super::aligned::AlignedBuf;
 use super::bytes::{Cursor, align_up, reserve};

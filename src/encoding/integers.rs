@@ -1,5 +1,5 @@
-//! Sequences of integers: the scheme that makes one shortest is found by looking at all of it, which takes a few passes over at most
-//! 1,024 values; a sample says which schemes are not worth the look.
+//! Integer encoding. A sample rules out unpromising schemes, and a few passes over the at most 1,024 values select the
+//! smallest of the rest.
 
 use super::bytes::{Cursor, put_varint, reserve};
 use super::frame::{self, Frame, unzigzag, zigzag};

@@ -1,4 +1,4 @@
-//! What is known of a stripe without reading it: the contents of its metadata tuple.
+//! The stripe descriptor: the contents of a stripe's metadata tuple.
 
 use super::bytes::{Cursor, seal, with_capacity};
 use super::footer::Footer;

@@ -1,4 +1,4 @@
-//! Narrowing rows down by the values of a column.
+//! Filters a row selection by a column's values.
 
 use super::selection::{Selection, Test};
 use super::types::Order;

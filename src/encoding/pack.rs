@@ -1,8 +1,8 @@
-//! Packing unsigned numbers into as many bits as the greatest of them needs.
+//! Bit packing of unsigned integers.
 //!
-//! A full vector is packed by the `fastlanes` crate (Afroozeh and Boncz, "The FastLanes Compression Layout", VLDB 2023), whose order
-//! of bits lets the compiler unpack many numbers with one instruction. Fewer numbers follow each other as a stream of bits, low ones
-//! first. Either takes `count * width` bits, rounded up to bytes.
+//! Full vectors use the SIMD-friendly layout of the `fastlanes` crate (Afroozeh and Boncz, "The FastLanes Compression
+//! Layout", VLDB 2023). Shorter ones use a bit stream, least significant bit first. Both take `count * width` bits,
+//! rounded up to bytes.
 
 use fastlanes::BitPacking;
 

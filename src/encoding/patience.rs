@@ -1,4 +1,4 @@
-//! What a column's writer has learned from its vectors: what did not pay is tried less often.
+//! Per-column backoff: encodings that did not pay off are tried less often.
 
 use super::Result;
 use super::fsst::Lessons;

@@ -1,4 +1,4 @@
-//! Finding rows by their numbers in a stripe whose numbers do not increase.
+//! Lookup by row number in stripes that are not in row number order.
 
 use super::bytes::with_capacity;
 use super::row_numbers::{RowBlock, WHAT};

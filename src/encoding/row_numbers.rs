@@ -1,7 +1,7 @@
-//! Row numbers: which number each row of a stripe has.
+//! Encodes the row numbers of a stripe.
 //!
-//! Consecutive numbers cost nothing. Others are listed per vector: the footer has the bounds of each vector's numbers, a block has the
-//! numbers. In a stripe that is sorted by its values they come in any order.
+//! Consecutive numbers take no space. Others are stored in one block per vector, with their bounds in the footer. In a
+//! sorted stripe they can be in any order.
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,5 @@
-//! A sample of a stripe's rows, for statistics. Each row of as many has the same chance, and those that are chosen lie evenly over the
-//! stripe: of each stretch of rows one is taken. The longer the stripe gets the longer are the stretches.
+//! Stratified sampling of a stripe's rows for statistics: one uniformly chosen row per stratum. Strata grow with the
+//! stripe.
 
 use super::Result;
 use super::column::Meter;

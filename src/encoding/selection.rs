@@ -1,4 +1,4 @@
-//! Which rows of a vector matter.
+//! The set of selected rows in a vector.
 
 use super::types::MAX_VECTOR_ROWS;
 use super::zone::Zone;

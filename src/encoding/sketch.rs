@@ -1,4 +1,4 @@
-//! How many values of a column are different: a HyperLogLog sketch. Sketches of several stripes join to that of all their values.
+//! A HyperLogLog sketch of a column's distinct count, mergeable across stripes.
 //!
 //! Flajolet, Fusy, Gandouet, Meunier: HyperLogLog: the analysis of a near-optimal cardinality estimation algorithm, 2007. The estimate is that of
 //! Ertl: New cardinality estimation algorithms for HyperLogLog sketches, 2017, which takes no correction for small or large numbers.

@@ -1,4 +1,4 @@
-//! What the planner is told of a column of a stripe: how many values are different, and a sample of them.
+//! Planner statistics for a column of a stripe: a distinct-count sketch and a sample.
 
 use super::bytes::{Cursor, reserve, seal, unseal};
 use super::column::{ColumnWriter, Meter, Workspace};

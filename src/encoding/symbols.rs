@@ -1,4 +1,4 @@
-//! A table of symbols: byte sequences of one to eight bytes for which codes of one byte stand.
+//! The FSST symbol table, which maps one-byte codes to sequences of one to eight bytes.
 
 use super::bytes::{Cursor, reserve};
 use super::{EncodingError, Result};

@@ -1,4 +1,4 @@
-//! What a column holds and how a stripe is built.
+//! Column types and stripe writer parameters.
 
 use super::{EncodingError, Result};
 

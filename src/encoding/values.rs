@@ -1,4 +1,4 @@
-//! Values of variable length one after the other, as they lie in memory: with their headers, and found by walking.
+//! Sequences of variable-length values in their in-memory layout, traversed by their headers.
 
 use std::ops::Range;
 

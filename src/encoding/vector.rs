@@ -1,4 +1,4 @@
-//! Vectors in memory: the values of one column for up to 1,024 rows, where they can be used as they lie.
+//! In-memory vectors: up to 1,024 values of one column, usable without copying.
 
 use super::bytes::{align_up, reserve};
 use super::decimal::{Decimal, MAX_RENDERED};

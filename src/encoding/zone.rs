@@ -1,4 +1,4 @@
-//! Zone maps: the least and the greatest value of a vector, as integers that sort like the values.
+//! Zone maps: a vector's minimum and maximum as order-preserving integer keys.
 
 use super::decimal::{APPROXIMATION_STEPS, POWERS, approximate};
 use super::encode::Source;

@@ -1,7 +1,7 @@
-//! Batches of the nodes below an Append of PostgreSQL's: of partitions and of UNION ALL.
+//! Reads batches from the children of an Append (partitions or UNION ALL).
 //!
-//! The Append itself is not asked for rows, for it would pass them on one by one; it only says which of its nodes comes next, so that what it
-//! leaves out, and what other workers take, is its business.
+//! The Append is not asked for rows, since it would return them one at a time. It only chooses the next child, so it
+//! still controls pruning and the assignment of children to parallel workers.
 
 use super::batch::Kind;
 use super::batch_node::Batch;

@@ -1,4 +1,4 @@
-//! Nodes that give batches to nodes of ours above them: what each registers beside core's methods.
+//! The interface that batch-producing nodes register in addition to their custom scan methods.
 
 use super::batch::Column;
 use super::custom_node::{self, Methods};

@@ -1,4 +1,4 @@
-//! Paths whose rows can be asked for in batches, by nodes of ours above them.
+//! Planner paths that can produce batches for a vectorized parent.
 
 use super::batch_node;
 use super::expression::kind_of;

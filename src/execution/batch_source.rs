@@ -1,4 +1,4 @@
-//! Where nodes of ours read rows from: batches of those that give them, and collected rows of others.
+//! Input of vectorized nodes: batches from vectorized children, or rows from other nodes collected into batches.
 
 use super::appended;
 use super::batch::{Column, Kind, MAX_ROWS};

@@ -1,4 +1,4 @@
-//! What our custom scan nodes have in common.
+//! Code shared by Orochi's custom scan nodes.
 
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};

@@ -1,6 +1,6 @@
-//! Why a node of ours gives rows to PostgreSQL's nodes and not batches to ours, for EXPLAIN.
+//! Reports in EXPLAIN why a node's parent is not vectorized.
 //!
-//! Nothing is kept for that while a query is planned: the finished plan shows what stands above a node and what that asks for.
+//! The reason is derived from the finished plan, so nothing is recorded during planning.
 
 use super::batch_node;
 use super::batch_path::can_project;

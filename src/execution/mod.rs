@@ -1,11 +1,11 @@
-//! Query execution: nodes that read no more of a columnar table than the query needs, and that work on batches of its columns.
+//! Vectorized query execution over columnar tables.
 //!
-//! - [`custom_node`]: what all custom nodes have in common, and [`batch_node`], what those register that give batches. [`batch_path`]: their paths.
-//! - [`batch_source`], [`appended`]: where a node reads batches from. [`explain_fallback`]: why it does not.
-//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the nodes.
-//! - [`batch`], [`expression`], [`aggregate`], [`join`], [`order`]: what they compute with.
-//! - [`shared_state`], [`records`], [`spread`]: shared memory of parallel plans, and temporary files.
-//! - [`fetches`], [`ranks`]: what rows fetched by index need of the columns; how values are spread.
+//! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
+//! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
+//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the executor nodes.
+//! - [`batch`], [`expression`], [`aggregate`], [`join`], [`order`]: their data structures and kernels.
+//! - [`shared_state`], [`records`], [`spread`]: parallel coordination and spill files.
+//! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod aggregate;
 mod appended;

@@ -1,4 +1,4 @@
-//! Where values stand among those of a column, by its statistics.
+//! Estimates the rank of a value in a column from its statistics.
 
 use crate::encoding::first_integer;
 use crate::pg::catalog::statistic;

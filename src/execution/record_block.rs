@@ -1,7 +1,7 @@
-//! Records go to temporary files by blocks, compressed: most of their bytes are the upper ones of small numbers.
+//! Compressed blocks of records in spill files. Most of their bytes are the high bytes of small integers.
 //!
-//! A block is three words: how many records it has, and its bytes as they are and as they are stored. The records follow, then the length of each. Records of one length are compressed
-//! byte by byte, the first of all, then the second: that brings together what is alike.
+//! A block has a three-word header (record count, raw size, stored size), the records, and their lengths. Fixed-length
+//! records are byte-transposed before compression to group similar bytes.
 
 use super::records::broken;
 use crate::pg::error::OrochiError;

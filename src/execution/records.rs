@@ -1,4 +1,4 @@
-//! Rows in temporary files: each as a record of its values.
+//! Serializes rows as records in spill files.
 
 use super::aggregate::{Reader, put};
 use super::batch::{Column, Kind, MAX_ROWS, Values};

@@ -1,4 +1,4 @@
-//! Rows that take more memory than they may are spread over temporary files by a hash of their keys, and then looked at file by file.
+//! Hash-partitions rows that exceed the memory limit into spill files, which are processed one at a time.
 
 use super::record_block::Block;
 use super::shared_state::SharedState;

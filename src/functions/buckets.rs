@@ -1,4 +1,4 @@
-//! Buckets of the same number of ticks or months, and where they begin. Free of PostgreSQL but for the type of intervals.
+//! Boundaries of buckets with a fixed width in ticks or months. Independent of PostgreSQL except for the interval type.
 
 use crate::hypertable::interval::{Interval, Unit};
 use crate::pg::error::OrochiError;

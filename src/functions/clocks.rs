@@ -1,7 +1,8 @@
-//! Where a bucket begins by clocks that are put forward and back. Free of PostgreSQL.
+//! Bucket boundaries across daylight saving time transitions. Independent of PostgreSQL.
 //!
-//! A bucket begins when the clocks first show its beginning, or go past it. Where they go back they show some times again: buckets that fit into that stretch come
-//! twice then, such as the hours of a night in October, and a longer one, such as the day, goes on. So every bucket begins at or before its moments, and after the one before.
+//! A bucket starts when local time first reaches or passes its start. When clocks fall back, buckets that fit in the
+//! repeated period (an hour) occur twice, and longer ones (a day) continue. Every bucket thus starts at or before the
+//! instants that it contains, and after the previous bucket.
 
 /// Around a moment clocks change at most once within it, and by less: some zones have left out a day, or had one twice. In microseconds.
 const NEAR: i64 = 26 * 3_600_000_000;

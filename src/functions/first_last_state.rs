@@ -1,4 +1,4 @@
-//! The value of the row with the least, or the greatest, of another value: what the aggregates `first` and `last` keep.
+//! The transition state of `first` and `last`: the value from the row with the smallest or largest sort key.
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;

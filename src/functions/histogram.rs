@@ -1,4 +1,4 @@
-//! The aggregate `histogram`: how many values lie in each of some ranges of the same width.
+//! The aggregate `histogram`: counts values in equal-width buckets.
 
 use super::histogram_state;
 use crate::pg::error::{OrRaise, OrochiError};

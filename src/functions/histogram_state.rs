@@ -1,6 +1,7 @@
-//! An `int[]` as the state of an aggregate, whose elements are changed where they lie.
+//! An `int[]` transition state that is updated in place.
 //!
-//! Anybody may make an aggregate of these functions, or call them, with arrays of his own: none is trusted to have the form that ours have.
+//! Users can pass arbitrary arrays to the support functions, directly or through their own aggregates, so every array
+//! is validated.
 
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame;

@@ -1,4 +1,4 @@
-//! How large tables are, with their partitions.
+//! Size and row count functions for tables and their partitions.
 
 use pgrx::prelude::*;
 

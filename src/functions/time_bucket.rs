@@ -1,7 +1,8 @@
-//! `time_bucket`: the beginning of the stretch of time that a value belongs to.
+//! `time_bucket`: the start of the bucket that contains a value.
 //!
-//! For times without a time zone these are SQL functions that the planner puts into the query in the place of the call, so that PostgreSQL's own `date_bin` is left, which indexes
-//! can have and which is computed for whole batches of columnar tables (`execution/expression/bins.rs`). What that does not know is here: months, time zones, and dates.
+//! Variants without a time zone are SQL functions that the planner inlines to `date_bin`, which is indexable and
+//! vectorized (`execution/expression/bins.rs`). This module implements what `date_bin` lacks: months, time zones and
+//! dates.
 
 use super::buckets::Buckets;
 use super::grid::Grid;

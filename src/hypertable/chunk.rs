@@ -1,7 +1,7 @@
-//! Making chunks, and having them made.
+//! Chunk creation.
 //!
-//! A session cannot attach a partition to a table that it is writing to, and if it could, others would wait for its commit before they write
-//! to the chunk. So a process of its own makes the chunk, and commits at once (docs/guides/hypertables.md).
+//! A session cannot attach a partition to a table that it is writing to, and if it could, other writers would wait for
+//! its commit. A background worker therefore creates the chunk and commits immediately (docs/guides/hypertables.md).
 
 use super::definition::{Definition, TimeColumn};
 use super::span::{Place, Span};

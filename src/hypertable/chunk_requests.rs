@@ -1,4 +1,5 @@
-//! Chunks that sessions wait for: one process makes all that are wanted of a hypertable, which takes less time than one after the other.
+//! Pending chunk requests. One worker creates all requested chunks of a hypertable as a batch, which is faster than one
+//! at a time.
 
 use crate::pg::server::process;
 use crate::pg::server::shmem::Area;

@@ -1,4 +1,4 @@
-//! Making a table a hypertable.
+//! Converts a table to a hypertable.
 
 use super::chunk;
 use super::definition::{Definition, Options, TimeColumn};

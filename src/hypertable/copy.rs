@@ -1,7 +1,7 @@
 //! COPY FROM into a hypertable.
 //!
-//! PostgreSQL's COPY finds partitions by itself, and there is no place in it from which a missing one could be made. So this is another one, which uses
-//! its parts.
+//! PostgreSQL's COPY has no hook in tuple routing from which a missing partition could be created, so this module
+//! reimplements it from its components.
 
 use super::definition::Definition;
 use super::guard::gate::Gate;

@@ -1,4 +1,5 @@
-//! When chunks were made, which PostgreSQL does not remember of tables: a label on the chunk, in microseconds since 2000 (UTC).
+//! Chunk creation times, which PostgreSQL does not record. They are stored in a label on the chunk, in microseconds
+//! since 2000 (UTC).
 
 use super::definition::PROVIDER;
 use crate::pg::OpenRel;

@@ -1,9 +1,11 @@
-//! What makes a table a hypertable: it is partitioned by ranges of its time column, and has a label that says how long chunks are.
+//! Hypertable metadata. A hypertable is range-partitioned by its time column and has a label with its chunk interval.
 //!
-//! The label is a security label of the provider `orochi_hypertable`, because pg_dump keeps those: `chunk_time_interval=86400000000` or
-//! `chunk_time_interval=1 months, chunk_access_method=columnar`. A number is one of ticks of the column's type (`interval.rs`).
+//! It is a security label of the provider `orochi_hypertable`, which pg_dump preserves:
+//! `chunk_time_interval=86400000000` or `chunk_time_interval=1 months, chunk_access_method=columnar`. A plain number
+//! counts ticks of the column's type (`interval.rs`).
 //!
-//! A distributed hypertable is partitioned by hash, and its shards by time. It has the same label, and its time column has the label `time`: a node may have no shard that would tell.
+//! A distributed hypertable is partitioned by hash, and its shards by time. Its time column also has the label `time`,
+//! because a node may hold no shard from which to infer it.
 
 use super::created;
 use super::interval::Interval;

@@ -1,7 +1,8 @@
-//! The earliest that a moment such as `now() - interval '1 day'` can be from now on, whatever the session's time zone will be.
+//! Computes a lower bound for an expression such as `now() - interval '1 day'` that holds at any later time and in any
+//! time zone.
 //!
-//! It is computed here and not by PostgreSQL's functions, which may raise errors: a query that never comes to evaluate the moment must not fail while
-//! it is planned. What is not known here has no earliest moment.
+//! PostgreSQL's functions are not used because they can raise errors, and a query that never evaluates the expression
+//! must not fail at plan time. Unsupported expressions have no bound.
 
 use super::interval::{Interval, Unit};
 use crate::pg::compat::pointers;

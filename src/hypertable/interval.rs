@@ -1,4 +1,4 @@
-//! How long chunks are, and where one begins.
+//! Chunk intervals and boundary alignment.
 
 use super::span::Span;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The time column: its values as ticks, and ticks as values.
+//! Converts between time column values and ticks.
 
 use super::interval::{self, Unit};
 use super::span::Span;

@@ -1,4 +1,4 @@
-//! How long chunks are to be, as functions are given it.
+//! Parses and validates `chunk_time_interval` arguments.
 
 use super::interval::{Interval, Unit};
 use super::key::Kind;

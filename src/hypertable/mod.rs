@@ -1,16 +1,14 @@
-//! Hypertables: tables partitioned by time, whose partitions, called chunks, come into being when the first row for them does.
-//! docs/guides/hypertables.md describes them.
+//! Hypertables: tables partitioned by time into chunks, which are created on first insert (docs/guides/hypertables.md).
 //!
-//! - [`interval`], [`span`]: arithmetic on time, free of PostgreSQL.
-//! - [`key`], [`definition`]: the time column, and what a hypertable says about its chunks.
-//! - [`chunk`], [`created`], [`chunk_requests`]: making chunks, when that was, and which are wanted.
-//! - [`by_age`], [`moment`]: listing and dropping them. [`compress`]: making them columnar.
-//! - [`guard`]: sees to it that rows of a running statement find theirs.
-//! - [`copy`] is COPY.
-//! - [`next_chunk`]: chunks that are made before rows come for them. [`now`], [`earliest`]: conditions that depend on the time of the query.
-//! - [`convert`]: making a table a hypertable, with `partitioning`.
+//! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
+//! - [`key`], [`definition`]: the time column and hypertable metadata.
+//! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
+//! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
+//! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
+//! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
+//! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
-//! - [`length`], [`sql`]: functions.
+//! - [`length`], [`sql`]: SQL functions.
 
 mod by_age;
 mod chunk;

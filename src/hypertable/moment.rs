@@ -1,4 +1,4 @@
-//! Moments as functions are given them: a time, an age, or a number; with a type, or as a literal without one.
+//! Parses time arguments: a timestamp, an age or an integer, either typed or as an untyped literal.
 
 use super::interval::Unit;
 use super::key::Kind;

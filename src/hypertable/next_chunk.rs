@@ -1,4 +1,4 @@
-//! The chunk that comes next is made before its time begins, so that no session has to wait for it.
+//! Pre-creates the next chunk, so that writers do not wait for it.
 
 use super::chunk;
 use super::definition::Definition;

@@ -1,8 +1,8 @@
-//! Conditions such as `time > now() - interval '1 day'`.
+//! Plan-time chunk pruning for predicates such as `time > now() - interval '1 day'`.
 //!
-//! The planner leaves out the chunks that constants rule out, and puts all others into the plan, to be left out when the query begins: with
-//! thousands of chunks that takes seconds. So each such condition gets a companion, the same with a constant that is somewhat earlier. Time only
-//! goes on, so the companion stays true as long as a prepared statement keeps the plan.
+//! The planner prunes only by constants and leaves the rest to executor startup, which takes seconds with thousands of
+//! chunks. Each such predicate therefore gets an implied one with a slightly earlier constant. Time only advances, so
+//! it stays valid in cached plans.
 
 use super::definition::Definition;
 use super::earliest::{DAY, earliest};

@@ -1,4 +1,4 @@
-//! Stretches of the time axis that chunks cover.
+//! The time ranges that chunks cover.
 //!
 //! Time is counted in ticks here, whatever the type of the time column is (`key.rs`).
 

@@ -1,4 +1,5 @@
-//! Jobs in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
+//! Dump and restore of jobs. `dump.sql` defines the table that pg_dump uses, and these functions identify the calling
+//! role.
 
 use super::as_keeper;
 use super::sql::{check, done};

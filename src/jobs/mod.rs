@@ -1,10 +1,11 @@
-//! Jobs that users add: procedures that run in the background by a schedule, with the rights of their owner. docs/guides/jobs.md describes them.
+//! User-defined jobs: procedures that run in the background on a schedule, with their owner's privileges
+//! (docs/guides/jobs.md).
 //!
-//! - [`sql`]: functions that add, change and remove them; `schema.sql` has their tables, and decides when one is due.
-//! - [`scheduler`]: what the maintenance worker of a database does for them.
-//! - [`process`]: the process of a run.
-//! - [`present`]: what policies on numbers go by; `policies.sql` has the rest of them. [`refresh_policy`]: that of continuous aggregates.
-//! - [`dump`]: jobs in dumps. [`owners`]: statements on roles. [`renames`]: statements that change names of functions.
+//! - [`sql`]: functions that add, alter and delete jobs. `schema.sql` has the catalog and the scheduling rules.
+//! - [`scheduler`]: starts due jobs from the database's maintenance worker.
+//! - [`process`]: the job worker.
+//! - `policies.sql`, [`refresh_policy`]: built-in policies. [`present`]: the current time for integer time columns.
+//! - [`dump`]: dump and restore. [`owners`]: role DDL. [`renames`]: function renames.
 
 mod dump;
 mod health;

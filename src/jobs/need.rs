@@ -1,4 +1,4 @@
-//! When the scheduler has to look at a database again.
+//! Computes when the scheduler must next visit a database.
 
 use pgrx::prelude::*;
 use std::time::Duration;

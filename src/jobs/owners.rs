@@ -1,4 +1,4 @@
-//! Statements on roles that have to reach their jobs as they reach what PostgreSQL keeps itself. They know the jobs of this database only.
+//! Applies DROP ROLE, REASSIGN OWNED and DROP OWNED to jobs, in the current database only.
 
 use super::as_keeper;
 use super::sql::done;

@@ -1,4 +1,4 @@
-//! What the present is in a hypertable whose times are numbers: a function of its owner says so.
+//! Calls a hypertable's `integer_now` function, which gives the current time for an integer time column.
 
 use super::sql::done;
 use crate::pg::error::OrochiError;

@@ -1,4 +1,4 @@
-//! The process of a run: connects as the job's owner, executes it, and notes what came of it.
+//! The job worker: connects as the job's owner, runs the job and records the result.
 
 use super::as_keeper;
 use crate::pg::server::{self, top_level, worker};

@@ -1,5 +1,5 @@
-//! Functions that are called by name: those of jobs, and those that say what the present is in a hypertable whose times are numbers. Names are what pg_dump can
-//! write, so when a function or its schema gets another one, what names the function does as well.
+//! Updates references to job procedures and `integer_now` functions when a function or its schema is renamed. They are
+//! stored by name so that they survive pg_dump.
 
 use super::as_keeper;
 use super::sql::done;

@@ -1,4 +1,4 @@
-//! The bucket for backends, which wait interruptibly for the worker's answer.
+//! The object store interface for backends, which wait interruptibly for the worker's reply.
 
 use super::blob::{BlobId, Block, Downloads};
 use super::client::Object;

@@ -1,4 +1,4 @@
-//! Objects in the user's own bucket.
+//! Access to S3-compatible object storage.
 //!
 //! Backends run no async runtime. They ask a worker of Orochi, through a socket in the data directory, and wait interruptibly.
 //!

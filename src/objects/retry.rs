@@ -1,4 +1,4 @@
-//! When a failed request is retried.
+//! The retry policy for failed requests.
 
 use super::fault::Fault;
 use std::hash::{BuildHasher, RandomState};

@@ -1,4 +1,4 @@
-//! The process that talks to the object store.
+//! The object store background worker.
 
 use super::config::{BucketConfig, CacheConfig};
 use super::serve::Server;

@@ -1,4 +1,4 @@
-//! Replica identities: what an UPDATE or DELETE tells subscribers of the old row. Partitions have their own.
+//! Propagates a table's replica identity to its partitions, which do not inherit it.
 
 use super::rights::ours;
 use crate::pg::error::{OrRaise, OrochiError};

@@ -1,7 +1,7 @@
-//! What hypertables and distributed tables have in common: both are ordinary tables that become partitioned ones, in place.
+//! In-place conversion of an ordinary table to a partitioned table, shared by hypertables and distributed tables.
 //!
-//! - [`convert`]: turning a table into a partitioned one; [`obstacles`]: what keeps it from that; [`moving`]: its rows go into partitions.
-//! - [`part`]: making a partition. [`rights`], [`identity`]: what partitions have of their table, and get when a statement changes it.
+//! - [`convert`]: the conversion. [`obstacles`]: its preconditions. [`moving`]: row migration.
+//! - [`part`]: partition creation. [`rights`], [`identity`]: propagation of privileges and replica identity.
 
 pub mod convert;
 pub mod identity;

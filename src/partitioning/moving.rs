@@ -1,7 +1,7 @@
-//! Moving the rows of a table that has become a partitioned one into partitions.
+//! Migrates the rows of a newly partitioned table into its partitions.
 //!
-//! Nothing has changed for anybody: so no trigger, rule, policy or constraint of the table's has a say, subscribers hear nothing, and snapshots from before
-//! see the same rows, or are told that they cannot.
+//! This is not a logical change: triggers, rules, policies and constraints are bypassed, and nothing is sent to
+//! subscribers. Older snapshots see the same rows or get an error.
 
 use crate::columnar::am::is_columnar;
 use crate::columnar::successor::{self, Successor};

@@ -1,4 +1,5 @@
-//! What a table can have and a partitioned one cannot, because PostgreSQL refuses it for partitioned tables. It would stay unnoticed until a dump is restored.
+//! Rejects table features that PostgreSQL does not allow on partitioned tables. They would otherwise go unnoticed until
+//! a dump is restored.
 
 use super::convert::one;
 use crate::pg::OpenRel;

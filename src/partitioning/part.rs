@@ -1,4 +1,4 @@
-//! Making partitions. They have what their table has: owner, rights, indexes, constraints, and the options of columnar tables.
+//! Creates partitions with the parent's owner, privileges, indexes, constraints and columnar options.
 
 use super::identity;
 use crate::columnar;

@@ -1,7 +1,8 @@
-//! Rights on partitions of hypertables and distributed tables.
+//! Privileges on the partitions of hypertables and distributed tables.
 //!
-//! A partition has the owner, the privileges and the row security of its table. So who may read all of the table can dump it, which needs the partitions, and nobody reads more from a
-//! partition than from the table: policies are not copied, and without one whoever is subject to row security sees no rows.
+//! A partition has its parent's owner, privileges and row security setting, so a role that can read the whole table can
+//! dump it. A partition never exposes more than its parent: policies are not copied, and row security without a policy
+//! denies all rows.
 
 use crate::pg::catalog::{label, privileges};
 use crate::pg::compat::pointers;

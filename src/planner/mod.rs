@@ -1,5 +1,5 @@
-//! What PostgreSQL's planner is told of columnar tables: statistics of columns that were never analyzed, sizes of joins, and joins in the
-//! place of correlated subqueries; and what statements for one partition of several cost.
+//! Planner support: statistics for unanalyzed columnar tables, join cardinality estimates, subquery decorrelation, and
+//! costing of single-partition statements.
 
 pub mod join_sizes;
 pub mod joined_subqueries;

@@ -1,6 +1,7 @@
-//! The cost of statements for one value of a distribution column that is a parameter.
+//! Costing of generic plans that compare the distribution column with a parameter.
 //!
-//! Their generic plans have all partitions, and read one. PostgreSQL counts all of them, and so would rather plan such a statement each time it is executed.
+//! Such a plan contains all partitions but prunes to one at run time. PostgreSQL charges for all of them, and would
+//! therefore replan on every execution.
 
 use crate::pg::catalog::label;
 use crate::pg::compat::{self, pointers};

@@ -1,9 +1,9 @@
-//! Deleting objects that nobody needs any more.
+//! Garbage collection of unreferenced objects.
 //!
-//! The descriptions of stripes say which objects are in use, whatever has become of the move that stored them. So a look at the table is enough after a
-//! crash, a rollback, TRUNCATE, DROP TABLE and whatever writes stripes anew. A description counts until no snapshot can see it. Then its objects are noted,
-//! with the place in the WAL, and deleted once `orochi.object_keep_minutes` have passed, all standbys have come to that place, and no copy of the database
-//! needs them ([`holders`]).
+//! Stripe descriptors determine which objects are in use, so scanning them suffices after a crash, rollback, TRUNCATE,
+//! DROP TABLE or rewrite. Once no snapshot can see a descriptor, its objects are recorded with the current LSN. They
+//! are deleted when `orochi.object_keep_minutes` have passed, all standbys have reached that LSN, and no copy of the
+//! database references them ([`holders`]).
 
 use super::retention::{self, EXPIRED};
 use super::{done, holders, publisher};

@@ -1,8 +1,9 @@
-//! Who needs which objects, when there are copies of a database.
+//! Holder lists: track which copies of a database reference which objects.
 //!
-//! A database that was copied, by CREATE DATABASE or with its whole server, reads the objects of the original. So each database keeps a list in the bucket
-//! of the groups that its chunks, backups and standbys need, and nothing is deleted that is on the list of another one. Two copies must not share a list. One that is at another
-//! place than who wrote the list begins its own. So does one that finds there what it has not written: a copy of the whole disk has written it.
+//! A copy made by CREATE DATABASE or by cloning the server reads the original's objects. Each database therefore keeps
+//! a list in the bucket of the object groups that its chunks, backups and standbys need, and nothing on another
+//! database's list is deleted. Copies must not share a list. A database starts a new one if its location differs from
+//! the writer's, or if the list has contents that it did not write, which indicates a disk clone.
 
 use super::done;
 use super::retention::{self, EXPIRED};

@@ -1,9 +1,10 @@
-//! Chunks on several tiers: hot on the heap, warm in stripes, cold with the stripes' values in the user's bucket, frozen the same but not read by accident.
+//! Tiered storage: hot (heap), warm (columnar), cold (vectors in S3) and frozen (cold, and readable only with
+//! `orochi.read_frozen`).
 //!
-//! - [`moving`]: `move_chunk_to_tier`. `schema.sql` has the moves that there were, and which objects belong to which.
-//! - [`status`]: which chunk is where. `policy.sql`: moving them by age and last [`access`]. [`verify`]: checking their objects.
-//! - [`cleaner`]: deleting objects that nobody needs any more, and [`holders`]: what copies of the database need.
-//! - [`retention`]: what backups and standbys need. [`publisher`]: who writes the holder lists.
+//! - [`moving`]: `move_chunk_to_tier`. `schema.sql` has the move history and the object groups.
+//! - [`status`]: each chunk's tier. `policy.sql`: tiering by age and last [`access`]. [`verify`]: integrity checks.
+//! - [`cleaner`]: garbage collection. [`holders`]: references from copies of the database.
+//! - [`retention`]: retention for backups and standbys. [`publisher`]: publishing holder lists.
 
 mod access;
 mod cleaner;

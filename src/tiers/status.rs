@@ -1,4 +1,4 @@
-//! Which chunk is on which tier.
+//! `tier_status`: the storage tier of each chunk.
 
 use super::{Tier, as_keeper, done, tables_of};
 use crate::columnar::store::Store;

@@ -1,4 +1,4 @@
-//! Lines of the input on their way to a worker: number, text if it may be shown, and fields, many of them in one message.
+//! Batches input lines into messages for a worker: line number, fields, and the raw text if it may be shown.
 
 use std::ffi::CStr;
 

@@ -1,7 +1,7 @@
-//! The index entries of rows that workers have loaded.
+//! Inserts index entries for rows loaded by parallel workers.
 //!
-//! A row gets its number from the session and its place in a stripe from a worker, which may sort it. So entries are made when all stripes
-//! are stored, of the rows as they lie there: no index is among these that could find a row wrong.
+//! The leader assigns row numbers, but a worker may sort rows within a stripe. Entries are therefore built from the
+//! stored stripes once all are written. Only indexes that cannot reject a row take this path.
 
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::slot::OwnSlot;

@@ -1,7 +1,8 @@
-//! The session of a COPY with workers: reads lines, deals them out, hands out row numbers, and writes the stripes that come back.
+//! The parallel COPY leader: reads and dispatches lines, allocates row numbers, and writes the stripes that workers
+//! return.
 //!
-//! It never waits for one worker alone: what cannot be sent stays in an outbox, and when there is nothing to do it waits for all of
-//! them. One stripe is written at a time, for its bytes should lie together; who has another one waits in its queue.
+//! It never blocks on a single worker: unsent data stays in an outbox, and when idle it waits for any worker. It writes
+//! one stripe at a time to keep each contiguous, while other workers wait on their queues.
 
 use super::batch::{Batch, TooLarge};
 use super::output::{Event, Output};

@@ -1,10 +1,10 @@
-//! The messages between the leader of a COPY and its workers. The first byte says which it is.
+//! The protocol between the COPY leader and its workers. The first byte is the message type.
 //!
-//! The leader sends rows, and at last that there are no more. A worker sends the bytes of each stripe when it is complete, then what
-//! the stripe's description says, and at last that it is done. Row numbers go another way (`pg::copy::shared`), past rows that wait.
+//! The leader sends rows, then an end marker. A worker sends each finished stripe's bytes and descriptor, then a
+//! completion message. Row numbers bypass the queues through `pg::copy::shared`.
 //!
-//! A worker that finds a line wrong says which and waits. When all others have looked at what they had got by then, the leader lets the
-//! one with the first of such lines raise its error: it is the one that is reported without workers.
+//! A worker that hits an invalid line reports its number and waits. Once the others have processed their pending input,
+//! the leader lets the worker with the earliest invalid line raise its error, which matches serial COPY.
 
 use crate::encoding::StripeSummary;
 

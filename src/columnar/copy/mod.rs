@@ -1,7 +1,7 @@
-//! COPY FROM with parallel workers (docs/internals/storage.md, "Writing").
+//! Parallel COPY FROM (docs/internals/storage.md, "Writing").
 //!
-//! The session reads the input through PostgreSQL's own code and begins like any COPY: the first rows go to the row store, the next
-//! ones into the first small stripes. What comes after that is dealt out to workers, which make stripes of it.
+//! The leader reads the input with PostgreSQL's code and starts serially: the first rows go to the row store and the
+//! next into small stripes. The rest is dispatched to workers, which encode stripes.
 
 mod batch;
 mod indexing;

@@ -1,4 +1,4 @@
-//! What workers of a COPY send on its way into the table: stripes, one after the other, and row numbers for them.
+//! Writes the stripes received from COPY workers, one at a time, and allocates their row numbers.
 
 use super::message;
 use crate::columnar::store::Store;

@@ -1,4 +1,4 @@
-//! A worker of a COPY: makes rows out of texts, and stripes out of rows.
+//! A parallel COPY worker: parses fields into rows and encodes them as stripes.
 
 use super::{batch, message};
 use crate::columnar::write::options::Options;

@@ -1,4 +1,4 @@
-//! Reading all of a stripe and saying what is wrong with it.
+//! Verifies a whole stripe and reports corruption.
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, Keep, OpenStripe};

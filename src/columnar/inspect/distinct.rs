@@ -1,4 +1,4 @@
-//! How many values of a stripe's column are different.
+//! Counts the distinct values in a stripe's column.
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{Keep, OpenStripe};

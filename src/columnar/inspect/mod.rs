@@ -1,4 +1,4 @@
-//! Looking into columnar tables: what their stripes hold, and whether all of it can be read.
+//! Inspection and integrity checks of columnar tables.
 
 mod check;
 mod distinct;

@@ -1,4 +1,4 @@
-//! Reading what can be read of a damaged table.
+//! Recovers the readable rows of a corrupted table.
 
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::key::{KeyRange, RowNumber};

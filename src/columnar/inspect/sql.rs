@@ -1,4 +1,4 @@
-//! SQL functions that look into columnar tables. They are for a table's owner: bounds and errors tell of its contents.
+//! SQL functions that inspect columnar tables. They require ownership, because bounds and errors reveal table contents.
 
 use super::check::{self, Finding};
 use super::{distinct, for_each_stripe, open_owned, salvage};

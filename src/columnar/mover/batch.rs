@@ -1,4 +1,4 @@
-//! Rows of the row store on their way into a stripe.
+//! A batch of row store rows to be moved into a stripe.
 
 use super::builder;
 use crate::columnar::settings;

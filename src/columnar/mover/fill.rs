@@ -1,5 +1,5 @@
-//! Filling stripes by several processes at the same time, each with rows of its own. They are of one lock group, so that the table's lock keeps only
-//! others away.
+//! Builds stripes in parallel from disjoint sets of rows. The processes form a lock group, so the table lock excludes
+//! only other sessions.
 
 use super::{Effort, go_on, open, progress, set_progress};
 use crate::columnar::store::metapage;

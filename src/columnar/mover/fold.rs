@@ -1,4 +1,4 @@
-//! Putting the tombstones on a stripe's rows into its delete bitmap.
+//! Folds a stripe's tombstones into its delete bitmap.
 
 use super::passed::Passed;
 use super::rewrite::{command, describe_anew};

@@ -1,6 +1,7 @@
-//! Moving the vectors of stripes into the user's bucket, and back.
+//! Offloads the vectors of stripes to the object store, and restores them.
 //!
-//! Rows, their numbers and tombstones stay as they are: a stripe gets a new description, as when the mover folds tombstones. So writers and readers go on.
+//! Rows, row numbers and tombstones are unchanged. Only the stripe's descriptor is replaced, as when tombstones are
+//! folded, so readers and writers are not blocked.
 
 use super::rewrite::{command, fresh_snapshot, remove};
 use super::stripes;

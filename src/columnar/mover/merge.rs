@@ -1,4 +1,4 @@
-//! Making one stripe out of several small ones, or anew out of one that has lost many rows.
+//! Merges small stripes, and rewrites stripes with many deleted rows.
 
 use super::fold::fold_loaded;
 use super::passed::Passed;

@@ -1,4 +1,4 @@
-//! When to look again at something that takes the longer the more there is.
+//! Rate limiting for periodic checks whose cost grows with the data.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! Moving what lies at the end of the storage relation into room before it, so that VACUUM can cut the file.
+//! Moves tuples from the end of the storage relation into earlier free space, so that VACUUM can truncate the file.
 //!
-//! What the mover writes anew leaves pages behind that VACUUM hands to others, wherever they are, and only the last ones can be cut off. Pieces of
-//! streams and descriptions of stripes keep their keys when they are moved: a snapshot sees one of two tuples that say the same. Tombstones are read
-//! without such a snapshot, which could meet neither of the two, so they go into delete bitmaps.
+//! Rewrites leave free pages throughout the file, but only trailing pages can be truncated. Blob pieces and stripe
+//! descriptors keep their keys when moved, and a snapshot sees one of two identical tuples. Tombstones are read without
+//! such a snapshot and both copies could be missed, so they are folded into delete bitmaps instead.
 
 use super::Effort;
 use super::fold::fold;

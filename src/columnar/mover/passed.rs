@@ -1,4 +1,4 @@
-//! Tombstones that every snapshot sees, and which of them are not needed any more when rows leave their stripes.
+//! Finds tombstones visible to all snapshots, and those that become obsolete when rows leave their stripes.
 
 use super::rewrite::remove;
 use crate::columnar::store::Store;

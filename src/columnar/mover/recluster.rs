@@ -1,9 +1,8 @@
-//! Sorting neighbouring stripes together, for tables that ask for it (option `recluster_stripes`).
+//! Reclustering: sorts adjacent stripes together (option `recluster_stripes`).
 //!
-//! Each stripe of an ordered table is sorted by itself. Of stripes that were loaded one after the other each has some rows of every segment,
-//! so that whoever looks for one segment finds little of it in each of them. Sorted together and cut anew, they have most segments in one
-//! stripe. Rows keep their numbers, so that the new stripes' intervals of row numbers overlap where those of the old ones did not. That
-//! tells which stripes have been sorted together, and none is a second time: a row is written at most once more.
+//! Each stripe of an ordered table is sorted on its own, so consecutively loaded stripes each hold a few rows of every
+//! segment. After reclustering, most segments are in a single stripe. Rows keep their numbers, so the new stripes have
+//! overlapping row number ranges. The overlap identifies reclustered stripes, so a row is reclustered at most once.
 
 use super::rewrite::{command, for_each_row, fresh_snapshot, remove_old};
 use super::{Effort, merge, stripes};

@@ -1,4 +1,4 @@
-//! Writing the rows of some stripes anew, without those that nobody can see any more.
+//! Rewrites stripes without their dead rows.
 
 use super::builder;
 use super::passed::Passed;

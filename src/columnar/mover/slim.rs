@@ -1,4 +1,5 @@
-//! Building the storage relation's index anew once the rows for which it grew have left: VACUUM empties its pages, but never gives them back.
+//! Rebuilds a bloated storage index after the row store has drained. VACUUM empties index pages but never shrinks the
+//! file.
 
 use crate::monitor::counters::{self, Counter};
 use crate::pg::commands::reindex;

@@ -1,4 +1,4 @@
-//! Moving on demand.
+//! SQL functions for manual compaction.
 
 use super::{Effort, begin, compactor, step};
 use crate::columnar::am;

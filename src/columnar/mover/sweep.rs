@@ -1,4 +1,4 @@
-//! Removing lock tuples that nobody holds, and reservations whose transactions are over.
+//! Removes unused lock tuples and the reservations of finished transactions.
 
 use super::Effort;
 use super::rewrite::{command, fresh_snapshot};

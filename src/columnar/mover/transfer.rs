@@ -1,8 +1,9 @@
-//! Filling whole stripes on demand: rows leave the row store in several transactions, but are sorted and encoded once.
+//! Builds full stripes on demand. Rows leave the row store over several transactions but are sorted and encoded once.
 //!
-//! The stripe is written with a delete bitmap that has all of its rows. Then each transaction takes some of them out of the row store and out of the
-//! bitmap, so that every snapshot sees each row once, and none is locked for long. Rows that somebody is at, or has changed or deleted meanwhile, stay
-//! where they are. A transfer that does not come to its end leaves a stripe that has lost many rows, which is written anew like any other.
+//! The stripe is written with every row set in its delete bitmap. Each transaction then deletes some rows from the row
+//! store and clears their bits, so every snapshot sees each row exactly once and locks are short. Rows that are locked,
+//! or were updated or deleted concurrently, are skipped. An interrupted transfer leaves a stripe with many deleted
+//! rows, which is rewritten like any other.
 
 use super::batch::{self, Batch, Taken, TakenOut};
 use super::rewrite::{all_missing, command, describe, describe_anew, fresh_snapshot};

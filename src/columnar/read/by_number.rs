@@ -1,4 +1,4 @@
-//! Rows by their numbers, in slots.
+//! Fetches rows into slots by row number.
 
 use super::last_found;
 use super::lookup::{self, Found};

@@ -1,4 +1,4 @@
-//! Reading all rows that a snapshot sees, stripes and pieces of the row store in turn. Works in both directions.
+//! A bidirectional cursor over the stripes and row store ranges visible to a snapshot.
 
 mod gap;
 mod parts;

@@ -1,4 +1,4 @@
-//! Finding many rows in the stripes that there are now, whether they have tombstones or not.
+//! Bulk row lookup in the current stripes, ignoring tombstones.
 
 use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;

@@ -1,6 +1,7 @@
-//! The stripe row that an index scan has found last. UPDATE, DELETE and row locks come back to it several times.
+//! Caches the stripe row last returned by an index scan, which UPDATE, DELETE and row locks revisit several times.
 //!
-//! It is forgotten before the scan ends. Until then the scan's snapshot keeps the stripe, and any tombstone that the row gets.
+//! The entry is cleared before the scan ends. Until then the scan's snapshot protects the stripe and any tombstone on
+//! the row.
 
 use super::lookup::Found;
 use crate::columnar::store::Store;

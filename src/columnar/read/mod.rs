@@ -1,4 +1,4 @@
-//! What a snapshot sees of a table: scans, and rows by their numbers (docs/internals/storage.md, "Visibility").
+//! The read path: scans and row lookups under a snapshot (docs/internals/storage.md, "Visibility").
 
 pub mod block;
 pub mod by_number;

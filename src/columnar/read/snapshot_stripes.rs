@@ -1,7 +1,7 @@
-//! The stripes that one snapshot sees, for a scan that looks up many rows by their numbers.
+//! Caches the stripes visible to a snapshot, for scans that look up many rows by number.
 //!
-//! Who looks up one row asks the storage relation's index for the descriptions around it, and meets there those of the stripes that the mover has
-//! replaced and that old snapshots still keep. A snapshot sees the same stripes as long as it lives, so an index scan lists them once.
+//! A single lookup searches the storage index for nearby descriptors, and also visits replaced ones that old snapshots
+//! retain. The set of stripes visible to a snapshot never changes, so an index scan lists it once.
 
 use super::lookup::{self, Expected};
 use crate::columnar::store::key::{KeyRange, RowNumber};

@@ -1,6 +1,7 @@
-//! Versions in the row store that this session has found replaced by newer ones.
+//! Session cache of row store versions known to be superseded.
 //!
-//! Each version of a row that is updated again and again keeps its index entries for as long as some snapshot may see it, and every statement meets them all.
+//! Every version of a frequently updated row keeps its index entries while any snapshot may see it, and each statement
+//! visits them all.
 
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::{Probe, Store, Stored};

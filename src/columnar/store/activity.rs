@@ -1,4 +1,4 @@
-//! What the transaction has done to columnar tables, for those who have to know of it at its end.
+//! Records the transaction's activity on columnar tables for end-of-transaction processing.
 
 use crate::pg::error::OrochiError;
 use crate::pg::server::process;

@@ -1,4 +1,5 @@
-//! What a bulk tombstone holds: a bit for each row of its span that one command has deleted or updated, and the new versions (docs/format.md).
+//! The bulk tombstone format: a bitmap of the rows in a span that one command deleted or updated, and their new
+//! versions (docs/format.md).
 
 use super::key::{RowNumber, SPAN_ROWS, Span};
 

@@ -1,7 +1,7 @@
-//! The metapage: block 0 of the main fork, which hands out row numbers, stripe ids and blob ids.
+//! The metapage: block 0 of the main fork, which allocates row numbers, stripe IDs and blob IDs.
 //!
-//! It is made when the first number is asked for, so a new, truncated or reset unlogged table has none.
-//! Numbers are never handed out twice, whatever becomes of the transaction that took them.
+//! It is created on first allocation, so a new, truncated or reset unlogged table has none. Allocation is
+//! non-transactional: numbers are never reused.
 
 use super::key::MAX_BLOCKS;
 use crate::pg::access::page::Page;

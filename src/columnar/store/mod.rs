@@ -1,4 +1,4 @@
-//! The relation in which PostgreSQL's storage keeps what a columnar table has (docs/internals/storage.md).
+//! The storage relation, which holds all data of a columnar table (docs/internals/storage.md).
 
 pub mod activity;
 pub mod bulk_tombstone;

@@ -1,4 +1,4 @@
-//! Reading the few tuples that there are of one row or some neighbours. To begin an index scan would take longer than all the rest.
+//! Fast lookup of the tuples for one row or a few adjacent rows, avoiding the startup cost of an index scan.
 
 use super::key::KeyRange;
 use super::{Store, Stored, metapage};

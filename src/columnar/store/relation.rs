@@ -1,4 +1,4 @@
-//! A table's storage relation, opened: insertion and range reading of its tuples.
+//! An open storage relation: tuple insertion and range scans.
 
 use super::key::{Item, Key, KeyRange, RowNumber};
 use super::probe::Probe;

@@ -1,4 +1,4 @@
-//! Rows of the row store: images cut into parts.
+//! Row store rows: tuple images split into fragments.
 
 use super::key::{Item, KeyRange, MAX_PARTS, RowNumber};
 use super::tombstones::TombstoneSet;

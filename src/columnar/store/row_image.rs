@@ -1,4 +1,4 @@
-//! Values of rows of the row store, taken out of their images where these lie. An image is a heap tuple from `t_infomask2` on.
+//! Deforms row store images in place. An image is a heap tuple from `t_infomask2` onward.
 
 use crate::encoding::{Physical, next_value};
 use crate::pg::access::tuple::IMAGE_SKIP;

@@ -1,4 +1,4 @@
-//! Sets of row numbers that mostly lie close together.
+//! Sets of row numbers, optimized for dense ranges.
 
 use super::key::RowNumber;
 use crate::encoding::{DeleteBitmap, EncodingError};

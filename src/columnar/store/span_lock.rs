@@ -1,4 +1,4 @@
-//! Who gives a stripe row its first lock tuple or a tombstone looks at its state and changes it while nobody else can.
+//! Locks that make checking a stripe row's state atomic with creating its first lock tuple or a tombstone.
 
 use super::Store;
 use super::key::{RowNumber, Span};

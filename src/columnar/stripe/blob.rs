@@ -1,4 +1,4 @@
-//! Byte streams in the storage relation, a page-filling piece at a time.
+//! Blobs: byte streams stored as page-sized pieces in the storage relation.
 
 use super::pieces::Pieces;
 use crate::columnar::store::key::{Item, KeyRange};

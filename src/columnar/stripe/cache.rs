@@ -1,5 +1,5 @@
-//! What this backend has read of stripes lately: footers, directories, vectors. Stripes never change, so an entry is
-//! right for as long as its blob exists, and blob ids are never reused.
+//! Backend-local cache of stripe footers, directories and vectors. Stripes are immutable and blob IDs are never reused,
+//! so entries need no invalidation.
 
 use super::codes::Codes;
 use super::known_tombstones::Known;

@@ -1,8 +1,8 @@
-//! Tombstones of stripes that this backend has read, used again for as long as no others have come.
+//! Backend-local cache of each stripe's tombstones.
 //!
-//! A tombstone that has committed counts for every later snapshot, and a stripe gets none without somebody counting it in shared memory, after the tombstone has been
-//! made and before it commits. So a set that was read while no transaction in progress had a part in it holds until the count changes. A standby
-//! counts nothing, and remembers nothing.
+//! A committed tombstone is visible to every later snapshot, and writers increment a shared counter between creating a
+//! tombstone and committing. A set that involved no in-progress transaction therefore stays valid until the counter
+//! changes. Standbys have no counts and do not cache.
 
 use super::cache::{self, Entry, Part};
 use crate::columnar::store::Store;

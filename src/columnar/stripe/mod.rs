@@ -1,4 +1,4 @@
-//! The stripes of a table: their descriptions, and reading parts of them through the cache.
+//! Stripe descriptors and cached reads of stripe data.
 
 pub mod blob;
 mod cache;

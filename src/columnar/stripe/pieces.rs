@@ -1,4 +1,4 @@
-//! Where the pieces of a byte stream lie.
+//! Locates the pieces of a blob.
 
 use super::blob;
 use crate::columnar::store::key::{Item, KeyRange};

@@ -1,4 +1,4 @@
-//! Asking for the bytes of vectors that a scan is going to read.
+//! Prefetches the vectors that a scan will read.
 
 use super::{OpenStripe, far};
 use crate::columnar::store::Store;

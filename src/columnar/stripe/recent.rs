@@ -1,5 +1,5 @@
-//! Stripes in which this backend has found rows lately, so that the next row of one is found without looking for it among the
-//! descriptions. What is remembered is only a hint: a snapshot has to see the description before it counts.
+//! Backend-local cache of recently used stripes, which saves descriptor searches in row lookups. Entries are hints: the
+//! descriptor must still be visible to the snapshot.
 
 use super::cache::Located;
 use super::{Described, OpenStripe};

@@ -1,6 +1,7 @@
-//! Entries in a fixed run of words, of which new ones overwrite the oldest.
+//! A ring buffer of keyed entries in a fixed array of words. New entries overwrite the oldest.
 //!
-//! The first word counts the words that were ever taken. Buckets of such counts follow, which say where entries begin, and then the entries: key, length, bytes.
+//! The first word counts all words ever allocated. It is followed by buckets of entry positions, then by the entries:
+//! key, length, bytes.
 
 pub type Key = [u64; 4];
 

@@ -1,7 +1,8 @@
-//! Decoded vectors in shared memory, for statements that want a few rows: to decode 1,024 values of each column takes as long as all the rest of them.
+//! Shared-memory cache of decoded vectors for point queries, where decoding 1,024 values per column costs as much as
+//! the rest of the statement.
 //!
-//! Nothing is ever taken out. A key has the checksum of the column's directory, which has those of its vectors, so a file number that is used again finds no other
-//! table's values.
+//! Entries are never invalidated. A key includes the column directory's checksum, which covers the vector checksums, so
+//! a reused file number cannot return another table's values.
 
 use super::OpenStripe;
 use super::ring::{self, Key};

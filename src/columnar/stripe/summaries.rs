@@ -1,7 +1,7 @@
-//! What planning finds out about the columns of a table, for as long as its stripes are much the same.
+//! Caches column summaries for the planner until a table's stripes change significantly.
 //!
-//! Each time a table is planned for, the list of its stripes is at hand anyway: what they are then decides whether what was found out before
-//! still holds. So a relation that was never noted is no columnar table with stripes, and asking about it costs next to nothing.
+//! Planning lists the stripes anyway, and that list validates the entry. A relation without an entry is not a columnar
+//! table with stripes, so lookups for other relations are nearly free.
 
 use super::Described;
 use super::cache::{self, Entry, Part};

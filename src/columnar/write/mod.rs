@@ -1,4 +1,4 @@
-//! Rows on their way into the row store and into stripes (docs/internals/storage.md, "Writing").
+//! The write path into the row store and stripes (docs/internals/storage.md, "Writing").
 
 pub mod insert;
 pub mod options;

@@ -1,4 +1,4 @@
-//! What a table asks of its stripes.
+//! Table-level options for writing stripes.
 
 use crate::columnar::settings;
 use crate::encoding::Compression;

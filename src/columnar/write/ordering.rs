@@ -1,7 +1,7 @@
-//! What columns are for in a table's stripes: some segment it, by some each segment is sorted, some have Bloom filters.
+//! The column options segment_by, order_by and bloom_filter.
 //!
-//! Each of these columns has a security label of its own, `segment_by=1` or `order_by=2 DESC NULLS LAST, bloom_filter=1`, so that core
-//! renames, drops and dumps it with the column. The number says which place the column has among its like.
+//! Each such column has its own security label, such as `segment_by=1` or `order_by=2 DESC NULLS LAST, bloom_filter=1`,
+//! which follows the column through renames, drops and dumps. The number is the column's position in that option.
 
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::PROVIDER;

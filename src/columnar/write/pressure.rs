@@ -1,9 +1,9 @@
-//! Back-pressure: statements that write to a row store which grows faster than the mover empties it are slowed down
+//! Back-pressure: throttles writers when a row store grows faster than the mover drains it
 //! (docs/internals/storage.md, "Back-pressure").
 //!
-//! A table in shared memory counts the rows that wait in each row store. Sessions add what they write, the mover takes off
-//! what it has moved, and at the end of a pass also what turned out not to be there any more, because it was rolled
-//! back or deleted. So a count is an estimate that mends itself; nothing but delays depends on it.
+//! Shared memory holds each row store's backlog. Sessions add the rows they write. The mover subtracts the rows it
+//! moves and, after a pass, those that were rolled back or deleted. The count is a self-correcting estimate that
+//! affects only throttling.
 
 use crate::columnar::settings;
 use crate::columnar::store::activity;

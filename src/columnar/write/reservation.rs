@@ -1,4 +1,4 @@
-//! Row numbers for stripes, reserved by intervals.
+//! Reserves row number ranges for stripes.
 
 use crate::columnar::store::key::{ROWS_PER_BLOCK, block_start};
 use crate::columnar::store::{Store, metapage};

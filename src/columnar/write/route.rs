@@ -1,4 +1,4 @@
-//! Where the rows of a statement go: the first to the row store, the others through a write buffer into stripes.
+//! Routes a statement's first rows to the row store, and the rest through a write buffer into stripes.
 
 use super::write_buffer::FIRST_STRIPES;
 use crate::columnar::settings;

@@ -1,4 +1,4 @@
-//! The values of a slot on their way into a stripe.
+//! Converts a slot's datums to values for the stripe writer.
 
 use crate::encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
 use crate::pg::executor::values;

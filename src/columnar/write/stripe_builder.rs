@@ -1,4 +1,4 @@
-//! Rows of a table on their way into a stripe: straight into the writer, or through a sort if the table has an order.
+//! Feeds rows to the stripe writer, sorting them first if the table has a sort order.
 
 use super::ordering;
 use super::row_values::{Row, RowValues};

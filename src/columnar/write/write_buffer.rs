@@ -1,9 +1,8 @@
-//! Rows of large statements on their way into stripes (docs/internals/storage.md, "Writing").
+//! Buffers the rows of bulk writes until they are flushed as a stripe (docs/internals/storage.md, "Writing").
 //!
-//! A buffer belongs to one table, one subtransaction and one command. Its rows have numbers out of an interval that a
-//! reservation in the storage relation announces to others before the first number is used. When somebody in a nested
-//! subtransaction has to read the rows, the stripe is written there, under the nested transaction's id, and kept in memory
-//! as well: if that one aborts, the stripe is written again later.
+//! A buffer belongs to one table, subtransaction and command. Its row number range is published as a reservation in the
+//! storage relation before first use. If a nested subtransaction reads the rows, the stripe is flushed under that
+//! subtransaction's ID and also kept in memory, so that it can be written again if the subtransaction aborts.
 
 use super::options::Options;
 use super::reservation::{self, Interval};

@@ -1,4 +1,4 @@
-//! Each encoding by itself: what goes in comes out, and it is chosen where it should be.
+//! Round trips and selection of each encoding.
 
 use super::super::alp;
 use super::super::alp_rd;

@@ -1,4 +1,4 @@
-//! Bad bytes lead to an error or to the truth, never to a panic and never to other values.
+//! Corrupted input must yield an error or the original values, never a panic or wrong values.
 
 use super::super::bytes::{checksum, seal};
 use super::super::compress::Method;

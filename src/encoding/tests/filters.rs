@@ -1,4 +1,4 @@
-//! Bloom filters: no value that is there is denied, and few that are not are taken to be.
+//! Bloom filters have no false negatives and few false positives.
 
 use super::super::bloom::{CHUNK_BLOCKS, build, chunk_range, filter_len, hash_in, may_have};
 use super::codecs::numeric;

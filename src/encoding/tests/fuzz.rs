@@ -1,4 +1,4 @@
-//! Damaged parts whose checksums fit: what is behind the checksum must hold by itself.
+//! Fuzzes the decoders with corrupted blocks that have valid checksums.
 //!
 //! `OROCHI_FUZZ` is the number of inputs (a few thousand by default), `OROCHI_SEED` the seed.
 

@@ -1,4 +1,4 @@
-//! What the writer refuses, and what it tells about itself.
+//! Input validation and accounting of the stripe writer.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The parts that stand by themselves: order keys, metadata, delete bitmaps, buffers.
+//! Unit tests of order keys, metadata, delete bitmaps and buffers.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! What is written is what is read.
+//! Round trips of whole stripes.
 
 use super::*;
 

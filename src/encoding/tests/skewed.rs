@@ -1,4 +1,4 @@
-//! Columns as tables have them: stretches of few frequent values among rare ones. Frames with patches are chosen only for these.
+//! Skewed columns: runs of frequent values among rare ones. Only these select patched frame-of-reference encoding.
 
 use super::super::directory::Encoding;
 use super::codecs::{numeric, stored_with};

@@ -1,4 +1,4 @@
-//! Texts with symbols: what goes in comes out whatever its headers, and what does not fit together is refused.
+//! FSST round trips with every varlena header type, and rejection of inconsistent input.
 
 use super::super::bytes::Cursor;
 use super::super::directory::Encoding;

@@ -1,4 +1,4 @@
-//! Where the keys of rows change, told from the columns themselves: only the rows where they do have to be asked for their groups.
+//! Detects runs of equal keys, so that only the first row of each run needs a group lookup.
 
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, MAX_ROWS, Values};

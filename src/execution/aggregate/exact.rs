@@ -1,4 +1,4 @@
-//! Sums that are exact: of integers and of numerics.
+//! Exact sums of integers and numerics.
 
 use super::members::{Members, side_by_side};
 use super::wire::{Reader, put};

@@ -1,4 +1,4 @@
-//! Least and greatest values.
+//! The `min` and `max` aggregates.
 
 use super::exact::{Server, wide_numeric};
 use super::members::{Members, each_run, side_by_side};

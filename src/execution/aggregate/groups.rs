@@ -1,4 +1,4 @@
-//! Which group each row of a batch belongs to.
+//! Maps the rows of a batch to groups.
 
 use super::OutOfMemory;
 use super::changes::Changes;

@@ -1,4 +1,4 @@
-//! Where the number of a group is found: by a hash of its words, or, where there is one key whose words lie close together, at the word itself.
+//! Group lookup: a hash table, or a direct-mapped array for a single key with a dense range.
 
 use super::OutOfMemory;
 

@@ -1,4 +1,4 @@
-//! Values of variable length, each different one with a number.
+//! Interns variable-length values as integer IDs.
 
 use super::OutOfMemory;
 use crate::encoding::{Physical, canonical_numeric};

@@ -1,4 +1,4 @@
-//! A key column: its values as words.
+//! Encodes a key column as machine words.
 
 use super::OutOfMemory;
 use super::interner::{Equality, Interner};

@@ -1,4 +1,4 @@
-//! To which groups rows belong.
+//! The assignment of rows to groups.
 
 use crate::encoding::Selection;
 use crate::execution::batch::{MAX_ROWS, Operand};

@@ -1,4 +1,4 @@
-//! Aggregation of batches: groups, and what is known of each. Free of PostgreSQL.
+//! Vectorized aggregation: groups and their transition states. Independent of PostgreSQL.
 
 mod changes;
 mod exact;

@@ -1,4 +1,4 @@
-//! A server for tests whose values need none.
+//! A stub server for tests that need no PostgreSQL callbacks.
 
 use super::Server;
 use std::cmp::Ordering;

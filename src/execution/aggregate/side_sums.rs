@@ -1,6 +1,7 @@
-//! Sums of several columns of floats at once.
+//! Interleaved sums of several float columns.
 //!
-//! Values of a column are added one after the other, as PostgreSQL does, and each addition waits for the one before it. Those of other columns do not have to.
+//! Each column is summed in row order to match PostgreSQL, which makes a dependency chain. Interleaving columns
+//! restores instruction-level parallelism.
 
 use super::floats::are_moderate;
 use super::members::{Members, side_by_side};

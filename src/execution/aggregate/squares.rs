@@ -1,4 +1,4 @@
-//! Exact sums of values and of their squares, from which variances of integers and numerics come.
+//! Exact sums and sums of squares, for the variance of integers and numerics.
 
 use super::OutOfMemory;
 use super::exact::{Server, Sums};

@@ -1,4 +1,4 @@
-//! Aggregates: what each group's rows have added up to.
+//! Per-group transition states of aggregates.
 
 use super::exact::{Server, Sums};
 use super::extreme::Extremes;

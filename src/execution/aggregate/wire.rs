@@ -1,4 +1,4 @@
-//! Values one after the other in bytes: what goes to temporary files and to other processes.
+//! Serialization of values for spill files and parallel workers.
 
 /// Reads what [`put`] and its kin wrote.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Arithmetic of decimals: exact, or not at all.
+//! Decimal arithmetic for the cases that can be computed exactly.
 
 use super::column::{Column, Decimals, Operand, Values};
 use super::integers::zip;

@@ -1,4 +1,4 @@
-//! Arithmetic of floats that raises what PostgreSQL raises.
+//! Float arithmetic with PostgreSQL's errors.
 
 use super::column::Operand;
 use super::integers::zip;

@@ -1,4 +1,4 @@
-//! Arithmetic of integers that raises what PostgreSQL raises, for the rows that count.
+//! Integer arithmetic with PostgreSQL's errors, raised only for selected rows.
 
 use super::column::Operand;
 use crate::encoding::Selection;

@@ -1,4 +1,4 @@
-//! Rows of a column in another order.
+//! Gathers the rows of a column by index.
 
 use super::{Bytes, Column, Decimals, Values};
 use crate::encoding::Selection;

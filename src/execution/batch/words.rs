@@ -1,4 +1,4 @@
-//! The words of a column: made for it, or as they lie in a vector.
+//! A column's machine words, either owned or borrowed from a vector.
 
 use crate::encoding::Vector;
 use std::ops::Deref;

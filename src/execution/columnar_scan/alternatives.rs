@@ -1,8 +1,8 @@
-//! The choice between two ways to plan EXISTS below OR: a subquery that runs for each row, or one that runs once and whose rows are hashed.
+//! Chooses between a per-row and a hashed subplan for EXISTS under OR.
 //!
-//! Core plans both, takes the first for granted when it compares paths, and chooses at last by the rows that it expects of the scan: of
-//! the inner side of a nested loop, those of a single turn. A scan of a columnar table then runs for each customer. So the choice is made before, by
-//! the rows of the table that the other conditions leave.
+//! PostgreSQL plans both, assumes the first when comparing paths, and decides late from the scan's row estimate. On the
+//! inner side of a nested loop that estimate covers one iteration, which can lead to a columnar scan per row. This
+//! module decides earlier, from the number of table rows that pass the other quals.
 
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;

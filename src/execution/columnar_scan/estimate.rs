@@ -1,4 +1,4 @@
-//! What a scan would read of a table: the stripes say it, by their metadata.
+//! Estimates from stripe metadata how much a scan will read.
 
 use super::predicate::{Finder, Predicate};
 use super::zone_filter::{Condition, all_can_have, all_can_pass, vectors_that_can_pass};

@@ -1,4 +1,4 @@
-//! What EXPLAIN says of a columnar scan.
+//! EXPLAIN output of ColumnarScan.
 
 use super::node;
 use crate::columnar::stripe::far::usage::Usage;

@@ -1,4 +1,4 @@
-//! PostgreSQL's nodes that fetch rows of columnar tables by their TIDs: what they have to know before they begin.
+//! Prepares PostgreSQL's nodes that fetch columnar rows by TID.
 
 use super::{chunk_prefetch, explain::show_s3_usage};
 use crate::columnar::store::slot;

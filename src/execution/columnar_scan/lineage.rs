@@ -1,4 +1,4 @@
-//! Where a column that a node reads comes from, so that it can tell the scan which values it has no use for.
+//! Column lineage: traces a node's input column to its scan, so that filters can be pushed down.
 
 pub use super::batches::nearest::{NearestSearch, SharedSearch};
 use super::node;

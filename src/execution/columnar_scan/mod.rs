@@ -1,10 +1,10 @@
-//! ColumnarScan: reads the columns that a query needs, and leaves out what zone maps rule out.
+//! ColumnarScan: column projection and zone map pruning.
 //!
-//! - [`planning`], [`estimate`], [`alternatives`]: its paths. [`node`], [`parallel`], [`explain`]: its life.
-//! - [`predicate`], [`zone_filter`]: what is read. [`summary`]: what metadata answers alone.
+//! - [`planning`], [`estimate`], [`alternatives`]: planner paths. [`node`], [`parallel`], [`explain`]: executor callbacks.
+//! - [`predicate`], [`zone_filter`]: predicate pushdown. [`summary`]: metadata-only results.
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
-//! - [`batches`]: its rows for nodes of ours.
-//! - [`lineage`], [`runtime_filter`]: what nodes above tell it to leave out.
+//! - [`batches`]: output to vectorized nodes.
+//! - [`lineage`], [`runtime_filter`]: runtime filters from parent nodes.
 
 mod alternatives;
 mod batches;

@@ -1,6 +1,7 @@
-//! The node ColumnarScan: reads the columns that a query needs and skips what zone maps rule out.
+//! Executor callbacks of ColumnarScan.
 //!
-//! The scan itself is the access method's, with a filter. To PostgreSQL's nodes rows are given one by one, to ours in [batches](super::batches).
+//! It wraps the access method's scan with a filter, and returns rows to PostgreSQL's nodes or [batches](super::batches)
+//! to vectorized ones.
 
 use super::batches::{self, Batches};
 use super::chunk_prefetch::Sibling;

@@ -1,4 +1,4 @@
-//! Sharing a scan among workers: who takes which part, and what all of them have read.
+//! Parallel ColumnarScan: work distribution and shared instrumentation.
 
 use super::node;
 use super::zone_filter::Counts;

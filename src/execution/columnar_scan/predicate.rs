@@ -1,4 +1,4 @@
-//! Clauses of a scan's condition that zone maps can decide.
+//! Scan quals that can be evaluated against zone maps.
 
 use super::zone_filter::Condition;
 use crate::columnar::stripe::columns;

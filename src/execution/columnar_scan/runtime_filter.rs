@@ -1,8 +1,9 @@
-//! Leaving out rows of a scan that a join above it would not find a match for.
+//! Runtime join filters: a scan skips rows that cannot match a join above it.
 //!
-//! When a [join](crate::execution::vector_join) has read its build side, it hands a [filter](crate::execution::join::KeyFilter) of each key down to the scans that the key's column on the probe side comes
-//! from: through joins and Appends, and through aggregations that group by it. What is left out there is not decoded, joined or aggregated on the way up. Stripes and vectors without a value between the least and the greatest key are not read
-//! at all.
+//! After reading its build side, a [join](crate::execution::vector_join) pushes a
+//! [filter](crate::execution::join::KeyFilter) for each key down to the probe-side scans, through joins, Appends and
+//! aggregations that group by the key. Filtered rows are not decoded, joined or aggregated. Stripes and vectors outside
+//! the key range are not read.
 
 use super::lineage;
 use super::node;

@@ -1,4 +1,5 @@
-//! Answers from metadata: of a stripe that has lost no row its footer says how many rows there are, and between which values each column lies.
+//! Metadata-only results: the footer of a stripe without deleted rows gives its row count and each column's minimum and
+//! maximum.
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, known_tombstones};

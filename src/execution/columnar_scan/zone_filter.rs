@@ -1,4 +1,4 @@
-//! Skipping stripes and vectors by what their metadata says of their values.
+//! Prunes stripes and vectors by their metadata.
 
 use super::summary::Summary;
 use crate::columnar::read::cursor::Filter;

@@ -1,4 +1,4 @@
-//! date_bin for whole batches: timestamps rounded down to multiples of a length, counted from an origin.
+//! Vectorized `date_bin`.
 
 use crate::execution::batch::{Column, Operand, bounds, multiples_below};
 use pgrx::pg_sys::{self, Oid};

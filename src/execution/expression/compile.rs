@@ -1,4 +1,4 @@
-//! From PostgreSQL's expressions to nodes.
+//! Compiles PostgreSQL expressions into vectorized expression nodes.
 
 use super::call::Call;
 use super::logic::Connective;

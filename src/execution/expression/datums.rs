@@ -1,4 +1,4 @@
-//! Columns from PostgreSQL's values and back.
+//! Conversion between datums and batch columns.
 
 use super::decimal_list::DecimalList;
 use crate::columnar::stripe::columns;

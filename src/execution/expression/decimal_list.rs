@@ -1,4 +1,4 @@
-//! Numerics that are small, on their way into a column.
+//! Builds a column from small numerics.
 
 use super::datums::align_scales;
 use crate::encoding::Decimal;

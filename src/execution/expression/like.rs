@@ -1,4 +1,4 @@
-//! LIKE by searching for what stands between the per cent signs.
+//! LIKE as a substring search for the literals between `%` wildcards.
 
 use memchr::memmem::Finder;
 

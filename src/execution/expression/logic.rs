@@ -1,4 +1,4 @@
-//! AND, OR, CASE and COALESCE: what decides which rows are looked at.
+//! AND, OR, CASE and COALESCE, with short-circuit evaluation through row selections.
 
 use super::datums::align_scales;
 use super::{Input, Program};

@@ -1,11 +1,11 @@
-//! Expressions over batches.
+//! Vectorized expression evaluation.
 //!
-//! An expression of PostgreSQL becomes nodes that are evaluated a batch at a time: natively where the operation and the values allow it,
-//! otherwise by calling PostgreSQL's function for each row, or once for each entry of a dictionary, and where there is no such function, by
-//! PostgreSQL's own evaluation of the expression, row by row.
+//! An expression is compiled into nodes that process one batch at a time. A node uses a native kernel if the operation
+//! and values allow it. Otherwise it calls PostgreSQL's function per row or per dictionary entry, or falls back to
+//! PostgreSQL's expression evaluator.
 //!
-//! Nodes are evaluated for no more rows than ask for them, wherever an evaluation may raise an error: the second condition of an AND for the rows
-//! that pass the first, a branch of a CASE for the rows that take it.
+//! A node that can raise an error is evaluated only for the rows that reach it: the second operand of AND for rows that
+//! pass the first, and a CASE branch for rows that take it.
 
 mod bins;
 mod call;

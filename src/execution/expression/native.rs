@@ -1,4 +1,4 @@
-//! Functions that are done here rather than by PostgreSQL's functions, with the same results.
+//! Native kernels that replace PostgreSQL functions with identical results.
 
 use super::like::Pattern;
 use super::substring::{substrings, unfilled};

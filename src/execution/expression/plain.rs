@@ -1,4 +1,4 @@
-//! Values that PostgreSQL has compressed, as plain bytes: whatever compares, hashes or measures the bytes of a column takes them for the value.
+//! Decompresses inline-compressed varlenas, because comparison, hashing and length kernels work on raw bytes.
 
 use super::datums::too_large;
 use crate::encoding::{AlignedBuf, EncodingError, Selection};

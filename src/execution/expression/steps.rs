@@ -1,5 +1,5 @@
-//! date_trunc: of units that always have the same length it is computed here, where clocks are not changed in between. Otherwise its result is the same over a stretch of
-//! its argument, so that PostgreSQL's function is called a few times for each stretch, not for each row.
+//! Vectorized `date_trunc`. Fixed-length units are computed natively where the UTC offset does not change. Otherwise it
+//! is treated as a step function, so PostgreSQL's function is called a few times per step instead of per row.
 
 use crate::execution::batch::{bounds, multiples_below};
 use crate::pg::error::OrochiError;

@@ -1,4 +1,4 @@
-//! Parts of texts: by the numbers of their characters, and without blanks at the end.
+//! Substrings by character position, and trimming of trailing spaces.
 
 use super::datums::Gatherer;
 use crate::encoding::{Physical, Selection};

@@ -1,4 +1,4 @@
-//! Lists of values that may lie in memory which other processes see, too.
+//! Arrays in local or shared memory.
 
 use std::ops::Deref;
 

@@ -1,4 +1,4 @@
-//! Which keys a build side has, so that rows of the probe side which have none of them are left out where they are read.
+//! A filter over the build-side keys that lets probe-side scans skip rows without a match.
 
 use crate::encoding::Selection;
 use crate::execution::aggregate::{OutOfMemory, mix};

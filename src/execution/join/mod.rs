@@ -1,4 +1,4 @@
-//! What a join of batches keeps of its build side: rows by their keys, and their columns. Free of PostgreSQL.
+//! The build side of a vectorized hash join: hash table and columns. Independent of PostgreSQL.
 
 mod cells;
 mod key_filter;

@@ -1,4 +1,4 @@
-//! A column of the build side, with all of its rows.
+//! A materialized build-side column.
 
 mod common;
 

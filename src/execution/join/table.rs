@@ -1,7 +1,7 @@
-//! Rows of the build side by their keys.
+//! The join hash table.
 //!
-//! Keys are words (see [`Key`]). Rows whose keys have the same hash are chained; where there is one key, whose words lie close together, the
-//! word itself is the place of the chain, and nothing has to be compared.
+//! Keys are machine words (see [`Key`]), and collisions are chained. A single key with a dense range indexes the
+//! buckets directly and needs no comparison.
 
 mod common;
 

@@ -1,7 +1,8 @@
-//! A build side of which several processes have read a share each, and which all of them search.
+//! Assembles the shared build side of a parallel join.
 //!
-//! Each says what it has ([`describe`]); from that all of them find out, each for itself, where which rows are to lie in a [`Block`] that all see
-//! ([`Whole::arrange`]). Then each copies its rows there ([`Whole::copy`]), and chains them ([`Whole::link`]). Between these steps they have to meet.
+//! Each participant publishes a summary of its rows ([`describe`]), computes the same layout of a shared [`Block`]
+//! ([`Whole::arrange`]), copies its rows there ([`Whole::copy`]) and links them into the hash chains ([`Whole::link`]).
+//! A barrier separates these steps.
 
 use super::stored::CommonColumn;
 use super::table::CommonTable;

@@ -1,4 +1,4 @@
-//! The first rows of many.
+//! Top-N selection.
 
 use super::key::Key;
 use std::cmp::Ordering;

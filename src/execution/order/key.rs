@@ -1,4 +1,4 @@
-//! Values that rows are sorted by.
+//! Sort keys.
 
 use crate::encoding::{Decimal, Order, Physical, Selection, Test, Zone, order_keys};
 use crate::execution::aggregate::Server;

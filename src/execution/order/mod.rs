@@ -1,4 +1,4 @@
-//! Order of rows: keys that compare as PostgreSQL compares the values, and the first rows by them. Free of PostgreSQL.
+//! Sort keys that compare as PostgreSQL does, and top-N selection. Independent of PostgreSQL.
 
 mod best;
 mod key;

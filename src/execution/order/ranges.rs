@@ -1,4 +1,4 @@
-//! Dividing the values of a sort key into ranges, so that those that come first can be read first.
+//! Splits a sort key's domain into ranges that can be scanned in sort order.
 
 use super::SortKey;
 use crate::encoding::Zone;

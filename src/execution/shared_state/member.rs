@@ -1,4 +1,4 @@
-//! The callbacks of a node that several processes can run together.
+//! Custom scan callbacks of parallel-aware nodes.
 
 use super::{Common, SharedState, size};
 use crate::execution::custom_node::state;

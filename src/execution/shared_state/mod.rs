@@ -1,8 +1,8 @@
-//! What the processes of a parallel plan share that do the work of one node together.
+//! Shared state of a parallel-aware node.
 //!
-//! They meet at a barrier, whose phases say how far they have come; each can tell the others something, and write files that they read. Processes that
-//! come late find out by the phase what is left to do. Nobody waits who has given rows to the node above: another one might wait for room for its rows,
-//! and so for him.
+//! Participants synchronize on a barrier and exchange data through shared memory and files. Late participants use the
+//! barrier phase to find the remaining work. A participant that has emitted rows never waits at the barrier: another
+//! may be blocked on a full tuple queue, which would deadlock.
 
 mod member;
 

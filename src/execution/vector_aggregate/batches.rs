@@ -1,4 +1,4 @@
-//! Groups in batches, for a node of ours above.
+//! Emits groups as batches for a vectorized parent.
 
 use super::output::datum;
 use super::state::State;

@@ -1,8 +1,8 @@
-//! Columns that an aggregation gives without being grouped by them.
+//! Handles ungrouped columns in an aggregation's output.
 //!
-//! Where a query names such a column, it depends on those that are grouped by, and may be one more key. But some are named by nobody: an expression that costs much is left
-//! until the rows are sorted and limited, and then the planner asks for all columns in it, though what is needed is the part of it that is grouped by. These would
-//! make further groups.
+//! If the query names such a column, it is functionally dependent on the grouping keys and can be an extra key. But
+//! when the planner postpones an expensive expression until after ORDER BY and LIMIT, it requests all of its columns,
+//! although only the grouped subexpression is needed. Using those as keys would split groups.
 
 use super::grouping_sets::as_below;
 use crate::pg::compat::{list, pointers};

@@ -1,5 +1,5 @@
-//! DISTINCT in aggregates: the different arguments of each group are groups themselves, of the keys and the argument, in a table of their own,
-//! which may be spread over files like any other. When all rows have been seen, each of them is added to the aggregate once.
+//! DISTINCT aggregates. A separate hash table, which can spill, deduplicates (keys, argument) pairs. At the end of
+//! input, each pair is aggregated once.
 
 use super::plan::Mode;
 use super::server::Server;

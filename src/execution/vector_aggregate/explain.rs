@@ -1,4 +1,4 @@
-//! What EXPLAIN says of an aggregation of batches.
+//! EXPLAIN output of VectorAggregate.
 
 use super::node;
 use crate::execution::explain_fallback;

@@ -1,4 +1,4 @@
-//! Why an aggregation of PostgreSQL's is in a plan and not one of batches.
+//! Explains why a plan uses PostgreSQL's aggregation instead of VectorAggregate.
 
 use super::functions::{equality_of, function_of};
 use crate::execution::explain_fallback::DEARER;

@@ -1,4 +1,5 @@
-//! How many groups there are. Core takes a timestamp that is rounded to the hour to have as many values as the timestamp itself.
+//! Estimates the number of groups. PostgreSQL assumes that a truncated timestamp has as many distinct values as the
+//! original.
 
 use crate::execution::expression::{interval_length, is_date_bin};
 use crate::execution::ranks::span;

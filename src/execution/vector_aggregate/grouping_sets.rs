@@ -1,7 +1,7 @@
 //! GROUPING SETS, ROLLUP and CUBE.
 //!
-//! Rows are grouped by all keys first, and the states of these groups are then put together for each set, whose number is a key as well: a NULL that
-//! stands for a key that the set leaves out is no NULL of the data.
+//! Rows are first grouped by all keys, and those states are then combined for each set. The set number is an extra key,
+//! which distinguishes an omitted key from a NULL in the data.
 
 use super::plan::Grouping;
 use super::spill::merge_states;

@@ -1,4 +1,4 @@
-//! Numbers of rows, least and greatest values of whole tables from the metadata of their stripes.
+//! Computes whole-table `count`, `min` and `max` from stripe metadata.
 
 use super::shape::Shape;
 use super::state::{State, short, trouble};

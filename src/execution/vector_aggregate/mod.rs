@@ -1,8 +1,8 @@
-//! VectorAggregate: groups and aggregates batches of a columnar scan.
+//! VectorAggregate: vectorized hash aggregation.
 //!
-//! Groups are kept in a hash table whose keys are words (see [`Groups`](super::aggregate::Groups)); what each aggregate has come to is in lists, one
-//! element for each group. The node's slots have the child's columns, of which those that are keys are filled, and the aggregates behind them;
-//! HAVING and the target list are PostgreSQL's business.
+//! The hash table is keyed by machine words (see [`Groups`](super::aggregate::Groups)), and transition states are
+//! arrays indexed by group. The node's slots have the child's columns, with only the keys filled in, followed by the
+//! aggregates. PostgreSQL evaluates HAVING and the target list.
 
 mod approximate;
 mod batches;

@@ -1,4 +1,4 @@
-//! The node's life.
+//! Executor callbacks of VectorAggregate.
 
 use super::batches::Output;
 use super::compile::compile;

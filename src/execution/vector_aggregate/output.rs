@@ -1,4 +1,4 @@
-//! From groups to slots.
+//! Emits groups as tuple slots.
 
 use super::plan::Mode;
 use super::server::copied;

@@ -1,4 +1,4 @@
-//! What the planner hands to the executor: which columns are keys, and what is aggregated.
+//! The plan representation of VectorAggregate: grouping keys and aggregates.
 //!
 //! The plan's `custom_scan_tlist` is the child's output followed by the aggregates, so that setrefs.c turns what the node puts out into references
 //! to these places. `custom_exprs` holds the arguments of the aggregates and the conditions of their FILTER clauses, which setrefs.c turns into

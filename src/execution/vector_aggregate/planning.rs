@@ -1,4 +1,4 @@
-//! Paths that aggregate batches.
+//! Planner paths for VectorAggregate.
 
 use super::dependence::all_depend;
 use super::group_count::group_count;

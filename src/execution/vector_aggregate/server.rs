@@ -1,4 +1,4 @@
-//! What aggregation asks PostgreSQL for.
+//! Callbacks from the aggregation kernels into PostgreSQL.
 
 use crate::execution::aggregate;
 use crate::pg::executor::values::pointed_bytes;

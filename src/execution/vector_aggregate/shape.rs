@@ -1,4 +1,4 @@
-//! What the planner tells the executor in numbers.
+//! Plan parameters encoded as integers in `custom_private`.
 
 use super::plan::Mode;
 use crate::pg::compat::{int_list, list_of_ints, pointers};

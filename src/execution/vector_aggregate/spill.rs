@@ -1,5 +1,5 @@
-//! What to do with more groups than memory may hold: what they have come to so far is written to temporary files, by a hash of their keys, and
-//! the table starts over. At the end one file after the other is read back and its groups are put together.
+//! Spilling: when the groups exceed the memory limit, their partial states are hash-partitioned into temporary files
+//! and the table is reset. At the end, each partition is read back and its states are combined.
 
 use super::server::Server;
 use super::state::{State, short, trouble};

@@ -1,4 +1,4 @@
-//! Variances and standard deviations of integers and numerics, from exact sums, with the digits that PostgreSQL gives them.
+//! Variance and standard deviation of integers and numerics, computed from exact sums with PostgreSQL's result scale.
 
 use super::server::copied;
 use crate::execution::aggregate::Spread;

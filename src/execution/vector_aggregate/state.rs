@@ -1,4 +1,4 @@
-//! What the node knows: groups, and what each aggregate has come to.
+//! Executor state of VectorAggregate: groups and transition states.
 
 use super::approximate::Approximate;
 use super::batches::Output;

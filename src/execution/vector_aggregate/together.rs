@@ -1,8 +1,9 @@
-//! Grouping with other processes, so that each gives a part of the groups.
+//! Parallel aggregation in which each participant emits a share of the groups.
 //!
-//! Each aggregates a part of the rows. Where rows with the same keys lie together, most groups have been met by one process only, which gives them as they
-//! are; the others are put together, a part after the other, by whoever comes first. To tell them apart, each process leaves its mark on a place that a hash of a
-//! group's keys says: where two have left theirs, the group may have been met by both.
+//! Each participant aggregates part of the input. If the input is clustered by key, most groups are seen by only one
+//! participant, which emits them directly. The rest are combined one partition at a time by whichever participant
+//! claims it. To tell them apart, participants mark a shared array at each group's hash position: a position marked by
+//! two may hold a shared group.
 
 use super::state::{State, short};
 use crate::execution::aggregate::{KeyValue, OutOfMemory, Reader};

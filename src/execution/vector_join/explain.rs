@@ -1,4 +1,4 @@
-//! What EXPLAIN says of a join of batches.
+//! EXPLAIN output of VectorJoin.
 
 use super::node;
 use crate::execution::explain_fallback;

@@ -1,4 +1,4 @@
-//! Why a join of PostgreSQL's is in a plan and not one of batches.
+//! Explains why a plan uses one of PostgreSQL's joins instead of VectorJoin.
 
 use super::planning::alike;
 use crate::execution::explain_fallback::DEARER;

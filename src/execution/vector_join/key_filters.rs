@@ -1,4 +1,4 @@
-//! Telling the scans below the probe side which keys the build side has.
+//! Pushes runtime filters on the build-side keys down to the probe-side scans.
 
 use super::plan::Way;
 use super::state::{State, short};

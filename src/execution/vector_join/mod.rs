@@ -1,8 +1,8 @@
-//! VectorJoin: a hash join of batches.
+//! VectorJoin: a vectorized hash join.
 //!
-//! One child, the build side, is read whole and kept in memory as columns, with its rows chained by their keys (see [`Table`](super::join::Table));
-//! the other, the probe side, is read a batch at a time. Which rows come out is said by [`Way`](plan::Way). If the build side takes more memory than
-//! it may, both sides are spread over temporary files by a hash of their keys, and joined file by file.
+//! The build side is materialized as columns with a chained hash table (see [`Table`](super::join::Table)), and the
+//! probe side is streamed in batches. [`Way`](plan::Way) is the join type. If the build side exceeds the memory limit,
+//! both sides are hash-partitioned into temporary files and joined one partition at a time.
 //!
 //! L. D. Shapiro: Join Processing in Database Systems with Large Main Memories. TODS 11 (3), 1986 (the hybrid and Grace hash joins).
 

@@ -1,4 +1,4 @@
-//! The node's life.
+//! Executor callbacks of VectorJoin.
 
 use super::build::Contexts;
 use super::compile::compile;

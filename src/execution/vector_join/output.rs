@@ -1,4 +1,4 @@
-//! From pairs to batches and to slots.
+//! Emits matched pairs as batches or tuple slots.
 
 use super::build::Contexts;
 use super::state::{Joined, State};

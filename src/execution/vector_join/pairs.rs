@@ -1,4 +1,4 @@
-//! Pairs of rows as columns, each made when it is first asked for.
+//! Lazily materialized columns of matched row pairs.
 
 use super::plan::Shape;
 use crate::execution::batch::{Column, Kind};

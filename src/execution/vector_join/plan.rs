@@ -1,7 +1,7 @@
-//! What the planner hands to the executor: which rows come out, and how the sides' rows are compared.
+//! The plan representation of VectorJoin: join type, keys and join quals.
 //!
-//! The plan's `custom_scan_tlist` is the output of the probe side, then that of the build side. `custom_exprs` holds the probe side's keys, the build side's, and the conditions that
-//! pairs have to meet besides; `custom_private` holds numbers.
+//! `custom_scan_tlist` is the probe side's output followed by the build side's. `custom_exprs` holds the probe keys,
+//! the build keys and the remaining join quals. `custom_private` holds integers.
 
 use crate::pg::compat::{self, int_list};
 use pgrx::pg_guard;

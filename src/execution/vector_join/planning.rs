@@ -1,4 +1,4 @@
-//! Paths that join batches.
+//! Planner paths for VectorJoin.
 
 use super::node;
 use super::plan::{self, Columns, Shape, Way};

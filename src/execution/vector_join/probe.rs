@@ -1,4 +1,4 @@
-//! Looking for the rows of the probe side in the table.
+//! Probes the hash table.
 
 use super::build::Contexts;
 use super::pairs::{Lefts, Pairs, Rights};

@@ -1,5 +1,5 @@
-//! What to do with a build side that takes more memory than it may: the rows of both sides are written to temporary files, by a hash of their
-//! keys, and joined file by file. A file that is still too large is spread again.
+//! Spilling: when the build side exceeds the memory limit, both sides are hash-partitioned into temporary files and
+//! joined one partition at a time. Oversized partitions are repartitioned.
 
 use super::build::Contexts;
 use super::state::{Phase, State};

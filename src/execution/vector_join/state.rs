@@ -1,4 +1,4 @@
-//! What the node knows.
+//! Executor state of VectorJoin.
 
 use super::key_filters::KeyFilters;
 use super::pairs::Pairs;

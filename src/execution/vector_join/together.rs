@@ -1,7 +1,8 @@
-//! Building a table with other processes.
+//! Parallel hash table build.
 //!
-//! Each reads a part of the build side, and says what it has. When all have done so, the rows are put together in memory that all see, from
-//! which each serves its part of the probe side. The last one that has no more rows of the probe side gives the rows of the build side that come out at the end.
+//! Each participant reads part of the build side and publishes a summary. The rows are then assembled in shared memory,
+//! and each participant probes with its share of the probe side. The last to finish probing emits the build-side rows
+//! that the join type requires at the end.
 
 use super::build::Contexts;
 use super::state::{Phase, State, short};

@@ -1,4 +1,4 @@
-//! From a plan to the node's state.
+//! Builds the executor state from the plan.
 
 use super::passes::Pass;
 use super::plan::{self, SortColumn, Wanted};

@@ -1,4 +1,4 @@
-//! What EXPLAIN says of the first rows of batches.
+//! EXPLAIN output of VectorTopN.
 
 use super::{node, plan};
 use crate::pg::compat::{explains_tables, pointers};

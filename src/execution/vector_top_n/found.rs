@@ -1,4 +1,4 @@
-//! The rows in their order, on their way out.
+//! Emits the result rows in sort order.
 
 use super::sorter::Sorter;
 use super::state::{Goal, State};

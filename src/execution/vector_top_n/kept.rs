@@ -1,4 +1,4 @@
-//! The rows that are among the first so far.
+//! The current top-N candidates.
 
 use super::rows::forget;
 use crate::encoding::{Selection, Test};

@@ -1,7 +1,7 @@
-//! VectorTopN: the first rows of batches, in order, for ORDER BY ... LIMIT.
+//! VectorTopN: vectorized ORDER BY ... LIMIT.
 //!
-//! Of each batch the sort keys are looked at; the other columns are made only for rows that get in. Once there are as many rows as are asked for, the last of
-//! them bounds what the scan below needs to read.
+//! Only the sort keys of each batch are evaluated. Other columns are materialized late, for rows that enter the top N.
+//! Once N rows are held, the last one is pushed down to the scan as a bound.
 
 mod compile;
 mod explain;

@@ -1,4 +1,4 @@
-//! The node's life.
+//! Executor callbacks of VectorTopN.
 
 use super::compile::compile;
 use super::state::State;

@@ -1,7 +1,7 @@
-//! Reading what comes first first: the scan is read several times, each time other values of the first key, until there are as many rows as are asked for.
+//! Multi-pass top-N: scans successive ranges of the first sort key until enough rows are found.
 //!
-//! Stripes come in the order of their rows, which may be the opposite of the one asked for; then each would have rows that get in. Zone maps say from which
-//! value on there are as many rows.
+//! Stripes are scanned in row order. If that is the reverse of the sort order, every stripe would displace the
+//! candidates. Zone maps give a key range that holds enough rows.
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe;

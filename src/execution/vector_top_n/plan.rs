@@ -1,4 +1,4 @@
-//! What the planner hands to the executor: how many rows, and by which columns they are sorted.
+//! The plan representation of VectorTopN: row limit and sort keys.
 //!
 //! The plan's `custom_scan_tlist` is the child's output; `custom_private` holds numbers.
 

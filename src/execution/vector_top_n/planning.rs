@@ -1,4 +1,4 @@
-//! Paths that find the first rows of batches.
+//! Planner paths for VectorTopN.
 
 use super::node;
 use super::plan::{self, SortColumn, Wanted};

@@ -1,4 +1,4 @@
-//! Rows that are kept while others are looked at.
+//! Storage for candidate rows.
 
 use crate::encoding::Selection;
 use crate::execution::batch_node::Batch;

@@ -1,4 +1,4 @@
-//! PostgreSQL's sort, for rows that take more memory than they may.
+//! Falls back to PostgreSQL's tuplesort when the candidates exceed the memory limit.
 
 use crate::pg::sort::{self, SortKey};
 use pgrx::pg_sys::{self, MemoryContext, MinimalTuple, TupleDesc, TupleTableSlot};

@@ -1,4 +1,4 @@
-//! What the node knows, and how it finds the first rows.
+//! Executor state and main loop of VectorTopN.
 
 use super::found::Found;
 use super::kept::Kept;

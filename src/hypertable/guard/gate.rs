@@ -1,4 +1,4 @@
-//! Sees to it that there is a chunk for each row that a running statement sends to a hypertable.
+//! Ensures that a chunk exists for each row that a statement writes to a hypertable.
 
 use crate::hypertable::definition::{Definition, TimeColumn};
 use crate::hypertable::span::{Place, Span};

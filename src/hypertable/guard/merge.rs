@@ -1,7 +1,7 @@
-//! The times of rows that a MERGE writes.
+//! Chunk creation for MERGE.
 //!
-//! What the guard hands on is what was found; the rows are made of that by the statement's actions, right before PostgreSQL looks for their chunks. So the
-//! guard stands where an action makes its row: it has that made, and looks at the time then.
+//! The guard node sees only the join result. MERGE actions project the new row just before tuple routing, so the guard
+//! wraps each action's projection and checks the time of its result.
 
 use super::node;
 use crate::pg::compat::{self, pointers};

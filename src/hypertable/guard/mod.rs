@@ -1,5 +1,5 @@
-//! The guard of a statement that writes to a hypertable: a plan node below ModifyTable, which looks at the time of each row before PostgreSQL
-//! looks for its chunk, and has the chunk made if there is none.
+//! The chunk guard: a plan node below ModifyTable that checks each row's time before tuple routing and has missing
+//! chunks created.
 
 pub mod gate;
 mod merge;

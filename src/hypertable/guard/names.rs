@@ -1,7 +1,6 @@
-//! The names in what is said of a row that is there already.
+//! Constraint names in unique violations.
 //!
-//! PostgreSQL names the index that has met the other row, which is that of a chunk. Who has declared a constraint, and handles its violation, knows it by the name
-//! that it has on the hypertable.
+//! PostgreSQL reports the chunk's index, but applications handle the error by the name of the hypertable's constraint.
 
 use crate::cluster::map;
 use crate::cluster::tables::error_names;

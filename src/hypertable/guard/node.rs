@@ -1,4 +1,4 @@
-//! The guard at work.
+//! Executor callbacks of the chunk guard.
 
 use super::gate::Gate;
 use super::merge::Actions;

@@ -1,6 +1,7 @@
-//! The times of rows that triggers change while they are updated.
+//! Chunk creation for rows whose time is changed by a BEFORE UPDATE trigger.
 //!
-//! PostgreSQL looks for the chunk of such a row after the last trigger before it is stored. So the guard stands around each of them, and looks at what it returns.
+//! PostgreSQL routes the row after the last such trigger, so the guard wraps each trigger and checks the row that it
+//! returns.
 
 use super::node;
 use pgrx::pg_sys::*;

@@ -1,4 +1,4 @@
-//! Rows without a time: what a table that is not partitioned would say about them, with all that it says.
+//! Raises the same error for a NULL time value as an unpartitioned table would, with all its fields.
 
 use crate::pg::compat::{int_list, pointers};
 use crate::pg::copy::ExecComputeStoredGenerated;

@@ -1,9 +1,9 @@
-//! Unique indexes of several columns, for the planner's estimates of joins.
+//! Join selectivity for multicolumn unique keys.
 //!
-//! A join by all columns of such an index meets one row of its table at most. Core multiplies what each column selects, as if they were independent, unless
-//! there is a foreign key: 6,001,215 line items joined with the 800,000 rows of TPC-H's partsupp by the two columns of its key were
-//! expected to be 2,400 rows. A key that a query joins by is therefore described to core as if it were referenced by a foreign key, in queries with
-//! columnar tables. Core takes the columns' conditions together then, and one of `n` rows to match.
+//! A join on all columns of a unique index matches at most one row. Without a foreign key, PostgreSQL multiplies the
+//! per-column selectivities: it estimates 2,400 rows for TPC-H's 6,001,215 line items joined to the 800,000 rows of
+//! partsupp. In queries with columnar tables, such a key is presented to the planner as a foreign key, which gives a
+//! combined selectivity of `1/n`.
 
 use crate::columnar::am;
 use crate::pg::OpenRel;

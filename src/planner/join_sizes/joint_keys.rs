@@ -1,9 +1,9 @@
-//! Joins by several columns, which together have fewer different values than each has times the others'.
+//! Join selectivity for correlated columns.
 //!
-//! Core multiplies what each column selects. But there cannot be more combinations of values than rows: taken together the columns of the larger table
-//! select one of its rows at the least. Where the product is less, the columns are described to core as if they were a foreign key, for
-//! which it expects just that. A thousand brands, a hundred classes and ten categories are then no million combinations in a table of
-//! 18,000 items.
+//! PostgreSQL multiplies the per-column selectivities, but a table cannot have more distinct combinations than rows:
+//! 1,000 brands, 100 classes and 10 categories do not form a million combinations among 18,000 items. If the product
+//! selects less than one row of the larger table, the columns are presented to the planner as a foreign key, which
+//! gives exactly that selectivity.
 
 use crate::pg::catalog::statistic::different_values;
 use crate::pg::compat::{list, pointers};

@@ -1,9 +1,9 @@
-//! Joins with a table of which the other one has a part only: a calendar of two centuries, and the sales of five years.
+//! Join estimates for partly overlapping key ranges, such as a 200-year date dimension and five years of sales.
 //!
-//! Core takes the rows that a condition leaves of the calendar to be spread over all of it: of the sales of one year it expects a hundredth or less, plans
-//! for a few rows, and goes through all pairs of them where there are many. But where the condition's column rises or falls with the key, as the year does with the
-//! day, histograms say which keys are left, and how many rows of the other table have these. The calendar's rows are then taken to be as many more as make
-//! core's estimate of the join that one. Nothing is done in queries of heaps alone, nor where core expects more than that.
+//! PostgreSQL assumes that filtered dimension rows are spread uniformly, estimates one year at 1% of the sales or less,
+//! and chooses nested loops. If the filter column is correlated with the key, histograms give the surviving key range
+//! and the number of fact rows in it. The dimension's row estimate is scaled up to produce that join size. Estimates
+//! are never lowered, and heap-only queries are unaffected.
 
 use crate::encoding::{Order, Test};
 use crate::execution::columnar_scan::estimate::known_conditions;

@@ -1,7 +1,7 @@
-//! How many rows joins have, where core's estimate is known to be far off, in queries with columnar tables.
+//! Corrects join cardinality estimates in queries with columnar tables.
 //!
-//! Core takes columns to be independent of each other. Of a join it then expects too few rows, seldom too many, and plans to go through all
-//! pairs of them, or to look each up by an index: where there are a thousand times more that takes hours.
+//! PostgreSQL assumes that columns are independent, so it tends to underestimate joins and choose nested loops. With a
+//! thousand times more rows than estimated, those take hours.
 
 pub mod composite_keys;
 mod joint_keys;

@@ -1,4 +1,4 @@
-//! How many rows a join with the groups of a subquery has.
+//! Estimates the cardinality of a join with a grouped subquery.
 
 use super::Form;
 use super::rewrite::GROUPED;

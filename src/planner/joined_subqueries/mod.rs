@@ -1,10 +1,9 @@
-//! Correlated aggregates as joins.
+//! Decorrelation of aggregate subqueries.
 //!
-//! `x < (SELECT avg(y) FROM t WHERE t.k = o.k)` is computed by PostgreSQL for each row for which the condition is evaluated. It is the same as a left
-//! join of `o` with `SELECT k, avg(y) FROM t GROUP BY k`, whose groups are computed once (Kim, On Optimizing an SQL-like Nested Query, 1982; the
-//! left join and the count of nothing are Ganski and Wong's, 1987); and as a join with a lateral subquery, which may come before other joins and may
-//! remember results. Which is cheaper depends on how many rows `o` has and on indexes, so that such a query is planned in all
-//! ways and the cheapest plan is taken.
+//! PostgreSQL evaluates `x < (SELECT avg(y) FROM t WHERE t.k = o.k)` once per outer row. It is equivalent to a left
+//! join of `o` with `SELECT k, avg(y) FROM t GROUP BY k` (Kim, On Optimizing an SQL-like Nested Query, 1982; Ganski and
+//! Wong, 1987, for the outer join and the COUNT bug), and to a lateral join, which can be reordered and memoized. The
+//! best form depends on the size of `o` and on indexes, so all are planned and the cheapest is used.
 
 mod estimate;
 mod nodes;

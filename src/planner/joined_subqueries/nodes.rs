@@ -1,4 +1,4 @@
-//! Making nodes of a query.
+//! Constructors for query tree nodes.
 
 use pgrx::pg_sys::{self, Node, NodeTag, RangeTblRef};
 

@@ -1,4 +1,4 @@
-//! Leaving out groups that the query around a subquery has no use for.
+//! Magic-set restriction of a decorrelated subquery to the groups that the outer query needs.
 //!
 //! `SELECT ... FROM part p WHERE p.size = 15 AND x < (SELECT avg(y) FROM t WHERE t.k = p.k)` asks for the keys of some parts only. The grouped subquery gets a
 //! further condition, `t.k IN (SELECT k FROM part WHERE size = 15)`: the magic set of Mumick, Finkelstein, Pirahesh and Ramakrishnan (Magic is Relevant, 1990), as

@@ -1,4 +1,4 @@
-//! Finds such subqueries in a query at any depth, and makes joins of them.
+//! Finds correlated aggregate subqueries at any depth and rewrites them as joins.
 
 use super::Form;
 use super::nodes::{node, reference};

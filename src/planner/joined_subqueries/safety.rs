@@ -1,4 +1,4 @@
-//! What may be computed for rows and groups that nobody has asked for: what raises no error, whatever the values.
+//! Decides which expressions can never raise an error, and so are safe to evaluate for extra rows and groups.
 
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Aggref, Node, NodeTag, Oid, OpExpr, ScalarArrayOpExpr};

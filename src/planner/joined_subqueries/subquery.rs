@@ -1,4 +1,4 @@
-//! A subquery that can be computed for all its keys at once.
+//! Recognizes subqueries that can be decorrelated.
 
 use super::safety::{cannot_fail, cannot_fail_in_groups};
 use crate::pg::catalog::collation::equal_by_bytes;

@@ -1,4 +1,5 @@
-//! From sorted sampled values to what pg_statistic has of them: common values, a histogram, a correlation. Knows nothing of PostgreSQL.
+//! Derives most common values, a histogram and the correlation from a sorted sample, as in pg_statistic. Independent of
+//! PostgreSQL.
 
 /// Most common values, and bounds of the histogram less one.
 const TARGET: usize = 100;

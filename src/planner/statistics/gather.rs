@@ -1,4 +1,4 @@
-//! What the stripes of a table know of a column, put together.
+//! Merges the per-stripe statistics of a column.
 
 use super::growth::Distinct;
 use crate::columnar::store::Store;

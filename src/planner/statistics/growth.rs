@@ -1,4 +1,4 @@
-//! How many values are different in all of a table, by sketches of parts of it.
+//! Extrapolates a table's distinct count from sketches of its parts.
 
 use crate::encoding::Sketch;
 

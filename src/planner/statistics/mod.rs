@@ -1,5 +1,5 @@
-//! Statistics of columns for the planner, from what the stripes know of themselves: a table that was never analyzed plans as if it had been.
-//! What ANALYZE has found goes before it.
+//! Column statistics derived from stripe metadata, so that an unanalyzed table is planned like an analyzed one.
+//! Statistics from ANALYZE take precedence.
 
 mod distribution;
 mod gather;

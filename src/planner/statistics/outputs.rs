@@ -1,7 +1,7 @@
-//! How many different values the columns of subqueries and common table expressions have.
+//! Distinct-count estimates for the output columns of subqueries and CTEs.
 //!
-//! Core knows that of a subquery's column only where it is one of a table's, and not grouped; before PostgreSQL 17 it knows nothing of common
-//! table expressions. It takes a condition such as `kind = 'store'` to leave one of 200 rows then, though a UNION ALL has put out two kinds.
+//! PostgreSQL has them only for ungrouped table columns and, before version 17, not for CTEs. It then assumes a
+//! selectivity of 1/200 for `kind = 'store'`, even if a UNION ALL produces only two kinds.
 
 use crate::pg::catalog::statistic::{Scalars, Subject, Summary, different_values, free};
 use crate::pg::compat::{int_list, pointers};

@@ -1,4 +1,4 @@
-//! What a scan knows of where the row store has nothing.
+//! Tracks row number ranges known to be empty in the row store.
 
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};

@@ -1,4 +1,4 @@
-//! Reading a scan in parts, for operators that work on many rows at once: vectors of stripes column by column, and rows of the row store.
+//! Cursor access for vectorized operators: stripe vectors by column, and row store rows.
 
 use super::{Cursor, Filter, Open, StripeCursor, Units};
 use crate::columnar::read::reader::RowReader;

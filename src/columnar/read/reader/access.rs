@@ -1,4 +1,4 @@
-//! Datums of the values of a vector.
+//! Converts the values of a vector to datums.
 
 use crate::encoding::{Nulls, Vector};
 use pgrx::pg_sys::Datum;

@@ -1,4 +1,4 @@
-//! Decoded vectors by column: those of the vector that is read, and those whose memory the next ones get.
+//! Decoded vectors per column: the current ones, and spare buffers for reuse.
 
 use crate::encoding::Vector;
 use std::rc::Rc;

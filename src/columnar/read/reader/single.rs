@@ -1,4 +1,4 @@
-//! Single rows, out of the cache that sessions share.
+//! Single-row reads from the shared cache.
 
 use super::RowReader;
 use crate::columnar::store::{Store, slot};

@@ -1,4 +1,4 @@
-//! A column of the build side of which several processes have rows.
+//! A build-side column shared by parallel workers.
 
 use super::{ALIGN, Cells, Held, Interner, MAX_ENTRIES, Sealed, Stored, Texts};
 use crate::encoding::{Decimal, Physical};

@@ -1,4 +1,4 @@
-//! The rows of several processes by their keys.
+//! The shared hash table of a parallel join.
 
 use super::{Cells, Index, NONE, Table, UNCHAINED, hashed_places, span};
 use crate::execution::aggregate::{Equality, Key, OutOfMemory, Reader, mix};
