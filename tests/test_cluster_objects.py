@@ -73,7 +73,7 @@ def test_all_kinds(nodes):
     late.query("CREATE EXTENSION orochi")
     sessions[0].notices.clear()
     ok(sessions[0], f"SELECT orochi.add_node('127.0.0.1', {late.port})")
-    assert not [notice for notice in sessions[0].notices if "does without" in notice]
+    assert not [notice for notice in sessions[0].notices if "skipping objects" in notice]
     joined = late.connect()
     for _, question in [*DEFINITIONS, ("", "TABLE app.gladder"), ("", "SELECT relacl::text, reloptions::text FROM pg_class WHERE relname = 'glad'")]:
         assert ok(sessions[0], question) == ok(joined, question), question
@@ -94,7 +94,7 @@ def test_what_stays(nodes):
                             ("CREATE TYPE held AS (m mine)", "held")):
         session.notices.clear()
         ok(session, statement)
-        assert any("this node" in notice for notice in session.notices), (statement, session.notices)
+        assert any("is not propagated" in notice for notice in session.notices), (statement, session.notices)
         found = f"SELECT EXISTS (SELECT FROM pg_class WHERE relname = '{name}') OR EXISTS (SELECT FROM pg_proc WHERE proname = '{name}')"
         assert [cluster.scalar(found, node=node) for node in (1, 2)] == ["t", "f"]
     session.notices.clear()

@@ -89,9 +89,9 @@ def test_what_cannot_join(make_server):
         return outcome.error[0], f"{outcome.error[2]} {outcome.detail}"
 
     assert add("127.0.0.1", other.port) == (
-        "55000", f"could not add the server at 127.0.0.1:{other.port} Its database \"postgres\" does not have the extension.")
+        "55000", f"could not add the server at 127.0.0.1:{other.port} Extension \"orochi\" is not installed in its database \"postgres\".")
     code, text = add("127.0.0.1", first.port)
-    assert code == "55000" and "It is this server" in text
+    assert code == "55000" and "The address refers to this server" in text
     assert add("127.0.0.1", process.free_port())[0] == "08006"
     assert add("a,b", 5432)[0] == add("127.0.0.1", 0)[0] == "22023"
     perform(session, "CREATE ROLE plain")
@@ -232,13 +232,13 @@ def test_who_cannot_take_part(cluster, copies):
     copy = first.backup("copy")
     copies.append(copy)
     copy.start()
-    assert "copy of that of member 1" in health(copy)[0][2]
+    assert "copied from Raft member 1" in health(copy)[0][2]
     assert perform(copy.connect(), "SELECT * FROM orochi.nodes").error[0] == "55000"
     copy.stop()
     third.stop()
     (third.data / "orochi_cluster" / "raft.redb").unlink()
     third.start()
-    assert "the log of the cluster is lost" in health(third)[0][2]
+    assert "could not access the Raft log" in health(third)[0][2]
     agree([first, second])
     assert place(first, "without_the_third")
     first.query("SELECT orochi.remove_node(4)")

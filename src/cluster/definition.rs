@@ -1,4 +1,4 @@
-//! What a table says of itself: that it is distributed, and with which others, or that it is whole on every node.
+//! Distribution metadata: whether a table is distributed, and in which co-location group, or is a reference table.
 //!
 //! It is a security label of the provider `orochi_cluster`, because pg_dump keeps those: `shards=32, group=integer_ops:32` or `reference`. The column
 //! is that of the partition key, which is a constant for a single-shard table.
@@ -48,8 +48,9 @@ impl Distribution {
         match found {
             Some((shards, group)) if !group.is_empty() => Ok(Self::Hash { shards, group: group.into() }),
             _ => Err(OrochiError::InvalidOption {
-                what: format!("invalid distribution: \"{text}\""),
-                hint: "orochi.create_distributed_table() and orochi.create_reference_table() write it.".into(),
+                what: format!("invalid distribution label: \"{text}\""),
+                hint: "Use orochi.create_distributed_table() or orochi.create_reference_table(), which set the label."
+                    .into(),
             }),
         }
     }
@@ -115,7 +116,7 @@ pub fn register() {
 fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let is_column = object.objectSubId != 0;
     if object.classId != pg_sys::RelationRelationId || is_column && text.is_some_and(|text| text != KEY) {
-        OrochiError::WrongObject { what: "a distribution belongs to a table".into() }.raise();
+        OrochiError::WrongObject { what: "a distribution label can only be set on a table".into() }.raise();
     }
     let Some(text) = text else { return };
     let distribution = (!is_column).then(|| Distribution::parse(text).or_raise());
@@ -135,7 +136,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
         }
     };
     if !fits {
-        let what = format!("table \"{}\" is not partitioned as the distribution says", table.rel().name());
+        let what = format!("partitioning of table \"{}\" does not match its distribution label", table.rel().name());
         OrochiError::WrongObject { what }.raise();
     }
 }

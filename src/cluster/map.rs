@@ -1,6 +1,6 @@
-//! The map of the cluster: which nodes there are, and which of them holds which shards.
+//! The cluster map: nodes and shard placements.
 //!
-//! Every node has it in a file, which is replaced as a whole whenever the cluster agrees on a new one.
+//! Every node stores it in a file, which is replaced atomically when Raft commits a change.
 
 mod file;
 pub mod moves;
@@ -74,13 +74,13 @@ impl ClusterMap {
 
     fn stale(&self, asked: u64) -> OrochiError {
         OrochiError::NotDone {
-            what: "could not use a table while the cluster map changes".into(),
+            what: "could not execute the statement due to a concurrent change of the cluster map".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: format!(
-                "The statement was made for version {asked} of the cluster's map; this node has version {}.",
+                "The statement was routed with version {asked} of the cluster map, but this node has version {}.",
                 self.version
             ),
-            hint: Some("Try the statement again."),
+            hint: Some("Retry the statement."),
         }
     }
 

@@ -1,21 +1,21 @@
-//! Several servers that are one database.
+//! Sharding: several servers that form one distributed database.
 //!
-//! A distributed table is one that is partitioned by hash, and a shard is a partition, which is attached only on the node that holds it; every
-//! node has the table itself. So a statement for a part of the table is the same SQL text on every node.
+//! A distributed table is hash-partitioned. A shard is a partition, attached only on the node that holds it. Every node
+//! has the parent table, so the same SQL addresses the local shards of any node.
 //!
-//! - [`map`]: nodes, and which of them holds which shards. [`definition`]: what a table says of itself.
-//! - [`part`]: how a statement says that it asks for what a node has, not for the whole table.
-//! - [`shippable`]: what other nodes can evaluate. [`deparse`]: its SQL. [`shard_pruning`]: which nodes get it.
-//! - [`parameters`], [`codec`]: values between nodes.
-//! - [`read`]: what a distributed table is to a query.
-//! - [`tables`]: making tables distributed, and what is known of them.
+//! - [`map`]: nodes and shard placements. [`definition`]: distribution metadata of tables.
+//! - [`part`]: aliases that restrict a table reference to the local shards.
+//! - [`shippable`]: which expressions can be pushed down. [`deparse`]: their SQL. [`shard_pruning`]: which nodes
+//!   receive it.
+//! - [`parameters`], [`codec`]: serialization of values.
+//! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
+//! - [`tables`]: table distribution and DDL propagation.
 //! - [`placement`]: checks that a statement sees all of the shards that it should.
 //! - [`moves`]: online shard moves and the rebalancer.
-//! - [`write`]: statements that write.
-//! - [`connection`]: connections to other nodes, in the session's transaction. [`transaction`]: how that is committed on all of them.
-//! - [`snapshot`]: how queries see all of such a transaction, or nothing of it.
-//! - [`raft`]: how the nodes agree on the map, and who may ask for a change. [`fence`]: stops a superseded primary.
-//! - [`deadlock`], [`waits`]: sessions that wait for each other on different nodes.
+//! - [`connection`]: connections to other nodes. [`transaction`]: two-phase commit. [`snapshot`]: consistent reads
+//!   across nodes.
+//! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
+//! - [`deadlock`], [`waits`]: distributed deadlock detection.
 
 mod codec;
 pub mod connection;

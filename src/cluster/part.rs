@@ -1,8 +1,9 @@
-//! How a statement says that it asks for what a node has of a table, and not for the whole table.
+//! Part aliases, which restrict a table reference to the executing node's shards.
 //!
-//! To users a name means the whole table. What nodes ask of each other gives the table an alias that says otherwise. An alias belongs to one
-//! mention of one table: whatever planning does to the statement, it does not get to tables that functions, views or policies mention; and INSERT,
-//! UPDATE and DELETE can have one, too. It has the version of the map by which the asking node knows who holds what.
+//! In a user's statement a table name means the whole table. Statements between nodes give the table a special alias
+//! instead. An alias applies to one range table entry, so planning cannot spread it to references in functions, views
+//! or policies. INSERT, UPDATE and DELETE accept aliases too. The alias carries the version of the cluster map that the
+//! coordinator used for routing.
 
 use super::map;
 use crate::pg::compat::pointers;

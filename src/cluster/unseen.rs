@@ -1,7 +1,9 @@
-//! Writes of a transaction that a session cannot see, so that it fails rather than read without them.
+//! Tracks writes of a transaction that are invisible to one of its backends, so that reads fail instead of missing
+//! them.
 //!
-//! A trigger that runs on another node reaches further nodes by connections of that node, in transactions of their own. Neither they nor those of the node that was asked see
-//! what the others have written. So both tell each other which tables they have written where, before and after each statement with triggers.
+//! A trigger on a participant reaches further nodes through that participant's connections, in separate transactions.
+//! These and the coordinator's remote transactions cannot see each other's writes. So both sides exchange the tables
+//! and nodes that they have written, before and after each statement with triggers.
 
 use super::map::{self, NodeId};
 use crate::pg::compat::pointers;
@@ -68,11 +70,11 @@ pub fn require_seen(table: Oid, node: NodeId) -> Result<(), OrochiError> {
         false => Ok(()),
         true => Err(OrochiError::Unsupported {
             what: format!(
-                "table {} cannot be used on node {node} both by a trigger of another node and by the rest of its transaction",
+                "cannot access table {} on node {node} from both a remote trigger and the rest of its transaction",
                 hidden.0
             ),
             hint: Some(
-                "Have triggers for each row use rows with the same value of the distribution column, or use a trigger for statements.",
+                "In row-level triggers, access only rows with the same distribution key, or use a statement-level trigger.",
             ),
         }),
     }
@@ -121,7 +123,7 @@ pub fn for_node(node: NodeId) -> String {
 pub fn learn(source: Option<NodeId>, text: &str) -> Result<(), OrochiError> {
     let told: Vec<Told> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
         what: "invalid list of writes".into(),
-        hint: "Nodes write it for each other.".into(),
+        hint: "This function is reserved for internal use between nodes.".into(),
     })?;
     change(|writes| writes.others.extend(told.into_iter().map(|told| (told, source))));
     Ok(())

@@ -1,4 +1,4 @@
-//! Sessions that wait for other nodes: what they tell the maintenance worker, and it them, in shared memory.
+//! Shared memory through which sessions publish their remote waits, and the deadlock detector notifies its victims.
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
@@ -119,8 +119,8 @@ pub fn check() {
         OrochiError::NotDone {
             what: "deadlock detected".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_DEADLOCK_DETECTED,
-            detail: "Sessions have waited for each other on different nodes.".into(),
-            hint: Some("Repeat the transaction."),
+            detail: "The wait cycle spans multiple nodes.".into(),
+            hint: Some("Retry the transaction."),
         }
         .raise();
     }

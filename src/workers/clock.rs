@@ -1,4 +1,4 @@
-//! Time as the registry keeps it.
+//! Timestamps in the worker registry.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,7 @@
-//! Stopping the worker of a database and keeping it away for a while.
+//! Stops a database's worker and temporarily prevents its restart.
 //!
-//! DROP DATABASE, CREATE DATABASE (of its template) and renaming or moving a database demand that nobody is
-//! connected to it; DROP EXTENSION should not meet a worker that uses what it drops.
+//! A database must have no connections when it is dropped, renamed, moved or used as a template. DROP EXTENSION must
+//! not drop objects that a worker is using.
 
 use super::registry::{self, Registry};
 use super::slot::View;

@@ -1,4 +1,4 @@
-//! The maintenance worker of one database: runs the registered jobs, one at a time, and gives its process back when there is nothing to do.
+//! The maintenance worker of one database: runs the registered jobs one at a time, and exits when idle.
 
 use super::jobs::{self, JobContext, JobSpec};
 use super::process::{self, PERIOD};
@@ -155,7 +155,7 @@ impl Maintenance {
     /// Time until the database needs a worker again though nobody asks.
     fn next_need(&mut self) -> Duration {
         let next = self.memory.guarded(|| server::transaction(needs::next)).unwrap_or_else(|failure| {
-            process::record(self.registry, self.index, "looking for what is to be done next", failure);
+            process::record(self.registry, self.index, "scheduling the next run", failure);
             SECOND_LOOK
         });
         let Some(asked) = self.asked_at else { return next };
@@ -183,7 +183,7 @@ impl Maintenance {
         match self.memory.guarded(|| worker::in_transaction(|| database::has_extension(EXTENSION))) {
             Ok(found) => found,
             Err(failure) => {
-                process::record(self.registry, self.index, "looking for the extension", failure);
+                process::record(self.registry, self.index, "checking whether the extension is installed", failure);
                 true
             }
         }

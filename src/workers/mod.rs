@@ -78,7 +78,7 @@ pub enum WorkerError {
     #[error("background worker of database with OID {database} did not stop")]
     NotStopped { database: u32, pid: i32 },
     /// No room for one more session that keeps workers away.
-    #[error("too many sessions keep background workers away")]
+    #[error("too many sessions are suspending background workers")]
     TooManyHolds,
 }
 
@@ -88,12 +88,12 @@ impl WorkerError {
         let report = match &self {
             Self::NotStopped { pid, .. } => {
                 ErrorReport::new(PgSqlErrorCode::ERRCODE_OBJECT_IN_USE, self.to_string(), "orochi")
-                    .set_detail(format!("The process with PID {pid} does not react."))
-                    .set_hint("Look at orochi.workers(), then try again.")
+                    .set_detail(format!("The process with PID {pid} is not responding."))
+                    .set_hint("Check orochi.workers(), then retry.")
             }
             Self::TooManyHolds => {
                 ErrorReport::new(PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED, self.to_string(), "orochi")
-                    .set_hint("Try again when other commands on databases have finished.")
+                    .set_hint("Retry when concurrent database commands have finished.")
             }
         };
         report.report(PgLogLevel::ERROR);

@@ -1,7 +1,7 @@
-//! Which running transactions are the mover's.
+//! Transaction IDs of the mover, in shared memory.
 //!
-//! Whoever finds a row deleted by an unfinished transaction has to know whether a user deletes it, or the mover is
-//! moving it. The mover publishes each transaction id before it deletes the first row with it.
+//! A backend that finds a row deleted by an in-progress transaction must know whether a user is deleting it or the
+//! mover is moving it. The mover publishes each transaction ID before its first deletion.
 
 use crate::pg::server::shmem::Area;
 use pgrx::pg_sys::TransactionId;
@@ -28,7 +28,7 @@ impl Default for MoverXids {
 
 /// All slots are taken, or there is no shared memory.
 #[derive(Debug, thiserror::Error)]
-#[error("no room to publish a transaction of the mover")]
+#[error("no shared memory slot is available for a mover transaction")]
 pub struct NoRoom;
 
 /// Slots of this process, as a bit set: they are cleared at exit even if a guard was never dropped, for a FATAL

@@ -1,6 +1,6 @@
-//! When a database needs a maintenance worker although nobody has changed anything in it.
+//! Schedules the next start of a maintenance worker in an idle database.
 //!
-//! Subsystems register in `_PG_init` what they know of; a worker asks them before it gives its process back.
+//! Subsystems register callbacks in `_PG_init`, and a worker calls them before it exits.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

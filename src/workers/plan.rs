@@ -1,4 +1,5 @@
-//! Which workers the launcher starts, which slots it frees, and how many workers have to make room. Free of PostgreSQL.
+//! Launcher scheduling: which workers to start, which slots to free, and how many workers must yield. Free of
+//! PostgreSQL.
 
 use super::clock;
 use super::registry::{Kicks, LAUNCHER, Waiting};

@@ -1,4 +1,4 @@
-//! What the launcher and the maintenance workers have in common as processes.
+//! Process setup and error handling shared by the launcher and the maintenance workers.
 
 use super::clock;
 use super::registry::{self, Registry};

@@ -109,9 +109,9 @@ fn start_workers() -> bool {
 extension_sql!(
     r#"
 COMMENT ON FUNCTION @extschema@.workers() IS
-    'background workers of Orochi in all databases; error texts are shown to members of pg_monitor';
+    'background workers of Orochi in all databases; error messages are shown to members of pg_monitor';
 COMMENT ON FUNCTION @extschema@.start_workers() IS
-    'ends silent workers and has the worker of this database started at commit; CREATE EXTENSION calls it';
+    'terminates unresponsive workers and starts the worker of this database at commit; CREATE EXTENSION calls it';
 REVOKE EXECUTE ON FUNCTION @extschema@.start_workers() FROM PUBLIC;
 "#,
     name = "workers_comments",

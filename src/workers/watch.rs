@@ -1,4 +1,4 @@
-//! How a worker is doing, judged by its slot alone. Free of PostgreSQL.
+//! Judges a worker's liveness from its slot. Free of PostgreSQL.
 
 use super::clock;
 use super::slot::{State, View};

@@ -1,4 +1,4 @@
-//! Ends workers that give no sign of life, so that they are started anew.
+//! Watchdog: terminates unresponsive workers so that they are restarted.
 //!
 //! The launcher watches the maintenance workers, and they watch the launcher.
 
@@ -51,7 +51,7 @@ fn report(view: &View, verdict: Verdict) {
     let who = describe(view);
     match verdict {
         Verdict::Stalled(time) => {
-            let job = view.job.and_then(jobs::name).unwrap_or("its loop");
+            let job = view.job.and_then(jobs::name).unwrap_or("its main loop");
             pgrx::log!(
                 "{who} (PID {}) has made no progress in {job} for {} s; terminating it",
                 view.pid,
@@ -59,7 +59,7 @@ fn report(view: &View, verdict: Verdict) {
             );
         }
         Verdict::Silent(time) => {
-            pgrx::log!("{who} (PID {}) has given no sign of life for {} s; terminating it", view.pid, time.as_secs());
+            pgrx::log!("{who} (PID {}) has sent no heartbeat for {} s; terminating it", view.pid, time.as_secs());
         }
         _ => {}
     }

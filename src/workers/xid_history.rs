@@ -1,5 +1,5 @@
-//! Which transaction id was the next one at earlier times. So an age in transactions, which is all that a replication slot has, can be compared
-//! with one in hours.
+//! Samples of the next transaction ID over time. They relate a replication slot's age in transactions to an age in
+//! hours.
 
 use super::clock;
 use crate::pg::server::shmem::Area;

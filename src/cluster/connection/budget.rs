@@ -1,10 +1,10 @@
-//! How many connections this server's sessions have to another node at a time: `orochi.max_node_connections`.
+//! Enforces `orochi.max_node_connections`, the limit on this server's concurrent connections to each other node.
 //!
-//! Who uses other nodes has a share, which is good for one connection to each of them. So nobody waits for a connection to one node while others wait for
-//! his to another. Who finds no share free waits in line. Shares are given up between transactions, when somebody waits: those of idle sessions, too, which
-//! are woken for it.
+//! A session first acquires a *share*, which allows one connection to every node, so sessions cannot deadlock over
+//! connections to different nodes. If no share is free, the session queues. While sessions are queued, shares are
+//! released between transactions, and idle sessions are woken to release theirs.
 //!
-//! What remains is a session that waits while others, who have shares, wait for its locks. It gives up after [`LIMIT`].
+//! A queued session may still hold locks that share holders wait for. It times out after [`LIMIT`].
 
 use crate::cluster::map;
 use crate::cluster::settings;
@@ -219,16 +219,16 @@ impl Line {
                 return Err(OrochiError::NotDone {
                     what: "canceling statement due to lock timeout".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
-                    detail: "It has waited for a connection to another node.".into(),
+                    detail: "The statement was waiting for a connection to another node.".into(),
                     hint: None,
                 });
             }
             if self.seat.gives_up.load(Relaxed) || is_limited && began.elapsed() > LIMIT {
                 return Err(OrochiError::NotDone {
-                    what: "no connection to another node has become free".into(),
+                    what: "no connection to another node is available".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_TOO_MANY_CONNECTIONS,
-                    detail: "Those who have them may wait for this transaction.".into(),
-                    hint: Some("Repeat the transaction. Raise orochi.max_node_connections if that happens often."),
+                    detail: "All connections are held by sessions that may be waiting for this transaction.".into(),
+                    hint: Some("Retry the transaction. If this happens often, raise orochi.max_node_connections."),
                 });
             }
         }
@@ -269,7 +269,7 @@ fn check(rows: &mut Vec<HealthRow>) {
         return rows.push(HealthRow::new(
             CHECK,
             Status::Ok,
-            format!("Up to {} to each node; nobody waits for long.", budget()),
+            format!("Up to {} connections per node; no session has a long wait.", budget()),
         ));
     }
     let detail = format!(
@@ -277,7 +277,7 @@ fn check(rows: &mut Vec<HealthRow>) {
         LONG.as_secs(),
         budget()
     );
-    let hint = "Raise orochi.max_node_connections, and max_connections of the other nodes; or have clients use fewer sessions.";
+    let hint = "Raise orochi.max_node_connections here and max_connections on the other nodes, or reduce the number of client sessions.";
     rows.push(HealthRow::new(CHECK, Status::Warn, detail).hint(hint));
 }
 

@@ -1,4 +1,4 @@
-//! SET CONSTRAINTS holds on all nodes, also on those that the transaction comes to later.
+//! Propagates SET CONSTRAINTS to all participants, including those that join the transaction later.
 
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;

@@ -1,4 +1,4 @@
-//! Statements that are ours: those that begin, follow and end transactions.
+//! Transaction control statements on a connection to another node.
 
 use super::failover::Request;
 use super::link::Link;

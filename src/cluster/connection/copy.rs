@@ -1,4 +1,4 @@
-//! COPY FROM on another node, which stores rows while further ones are made here.
+//! Streams COPY FROM data to another node, which inserts rows while the coordinator produces more.
 
 use super::link::Link;
 use super::reply::Statement;

@@ -1,4 +1,4 @@
-//! A connection to a node, in a transaction that follows the session's.
+//! A connection to a node, whose remote transaction mirrors the session's.
 
 use super::context::SessionState;
 use super::failover::{Replay, Request};
@@ -170,7 +170,8 @@ impl Link {
         statement: &str,
         parameters: &[Option<CString>],
     ) -> Result<Rc<Statement>, OrochiError> {
-        let text = CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))?;
+        let text =
+            CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))?;
         self.make_free()?;
         let context = self.context(origin);
         self.keep_for_replay(&context, false, || Request::Statement(text.clone(), parameters.to_vec()));
@@ -244,7 +245,9 @@ impl Link {
     /// The next of what comes of the statement that runs.
     fn receive(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
         if !self.is_running(statement) {
-            return Err(OrochiError::Internal("the transaction of a statement on another node has ended".into()));
+            return Err(OrochiError::Internal(
+                "cannot fetch the result of a remote statement after its transaction has ended".into(),
+            ));
         }
         self.first_result(|| self.receive_once(statement))
     }
@@ -268,7 +271,7 @@ impl Link {
                     if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
                         self.connection.close();
                         return Err(OrochiError::Unsupported {
-                            what: "a statement for another node must not end its transaction".into(),
+                            what: "a remote statement must not end its transaction".into(),
                             hint: None,
                         });
                     }
@@ -358,7 +361,7 @@ impl Link {
         let Node { id, host, port, .. } = &*self.node();
         let detail = match stopped {
             Stopped::Lost => self.connection.message(),
-            Stopped::Late => "It did not answer in time.".into(),
+            Stopped::Late => "The request timed out.".into(),
             Stopped::Superseded => "Another server has taken over the node.".into(),
         };
         self.connection.close();

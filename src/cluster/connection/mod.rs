@@ -76,7 +76,7 @@ pub fn to(id: NodeId) -> Result<Rc<Link>, OrochiError> {
 pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     // SAFETY: a variable of this process.
     if unsafe { pg_sys::ParallelWorkerNumber } >= 0 {
-        return Err(OrochiError::Internal("a parallel worker has no connections to other nodes".into()));
+        return Err(OrochiError::Internal("cannot connect to other nodes from a parallel worker".into()));
     }
     if let Some(link) = LINKS.with_borrow(|links| links.get(&id).cloned()) {
         if link.level.get() > 0 {
@@ -120,10 +120,10 @@ fn check_new(id: NodeId) -> Result<(), OrochiError> {
         return Ok(());
     }
     Err(OrochiError::NotDone {
-        what: format!("cannot read node {id} as of the moment that the transaction sees"),
+        what: format!("could not extend the transaction snapshot to node {id}"),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-        detail: "The node could not be reached when the transaction began.".into(),
-        hint: Some("Repeat the transaction, beginning with this query; or use READ COMMITTED."),
+        detail: "The node was unreachable when the transaction began.".into(),
+        hint: Some("Retry the transaction with this query first, or use READ COMMITTED."),
     })
 }
 

@@ -1,4 +1,4 @@
-//! What comes of a statement, for a reader who may be overtaken by others.
+//! Results of a remote statement, buffered when another statement needs the connection first.
 
 use super::link::Link;
 use crate::pg::client::libpq::{Answer, Status};
@@ -70,7 +70,7 @@ impl Statement {
         self.size.set(size);
         if size > MOST {
             return Err(OrochiError::TooMuch {
-                what: "a query on another node has more rows left than can be kept while its transaction does something else".into(),
+                what: format!("unread rows of a remote query exceed the buffer limit of {} MB", MOST >> 20),
             });
         }
         if after > PIECE {

@@ -23,8 +23,8 @@ fn run_on_nodes(
 
 fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, OrochiError> {
     require_one(statement)?;
-    let map =
-        map::current()?.ok_or_else(|| OrochiError::WrongObject { what: "this server is in no cluster".into() })?;
+    let map = map::current()?
+        .ok_or_else(|| OrochiError::WrongObject { what: "this server is not part of a cluster".into() })?;
     let nodes: Vec<NodeId> = match node_ids {
         Some(ids) => ids.into_iter().flatten().map(|id| id as NodeId).collect(),
         None => map.others().map(|node| node.id).collect(),
@@ -32,7 +32,7 @@ fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, 
     if nodes.contains(&map.me) {
         return Err(OrochiError::InvalidOption {
             what: format!("node {} is this server", map.me),
-            hint: "Execute the statement here by itself.".into(),
+            hint: "Execute the statement directly, or omit this node from node_ids.".into(),
         });
     }
     let send = |id: NodeId| super::to(id)?.query_user_text(statement);
@@ -46,7 +46,7 @@ fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, 
             has_columns |= answer.columns() > 0;
             if answer.status() == Status::CopyIn || answer.status() == Status::CopyOut {
                 return Err(OrochiError::Unsupported {
-                    what: "COPY has no connection to a client here".into(),
+                    what: "run_on_nodes() does not support COPY to or from the client".into(),
                     hint: None,
                 });
             }
@@ -72,12 +72,12 @@ fn require_one(text: &str) -> Result<(), OrochiError> {
     };
     match tags[..] {
         [pg_sys::NodeTag::T_TransactionStmt] => Err(OrochiError::Unsupported {
-            what: "a statement for other nodes must not end the transaction".into(),
-            hint: Some("It ends there when it ends here."),
+            what: "run_on_nodes() does not support transaction control statements".into(),
+            hint: Some("Remote transactions commit or roll back with the local transaction."),
         }),
         [_] => Ok(()),
         _ => Err(OrochiError::Unsupported {
-            what: "cannot execute several statements at once on other nodes".into(),
+            what: "run_on_nodes() cannot execute multiple statements in one call".into(),
             hint: None,
         }),
     }

@@ -1,4 +1,4 @@
-//! Who waits for whom, and who has to give up.
+//! The wait-for graph: finds cycles and picks a deadlock victim.
 
 use crate::cluster::map::NodeId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
-//! Sessions that wait for each other on different nodes: no server sees that by itself.
+//! Distributed deadlock detection, for wait cycles that no single server can see.
 //!
-//! The maintenance worker of each node asks all others who waits for whom, and cancels those of its own sessions that have to give up. All come to
-//! the same result, for all go by the same rule ([`graph`]).
+//! Each node's maintenance worker collects the wait-for edges of all nodes and cancels the victims among its own
+//! sessions. Victim selection ([`graph`]) is deterministic, so all nodes agree.
 
 mod graph;
 
@@ -49,7 +49,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let Some(map) = map::current().ok().flatten().filter(|_| !server::in_recovery()) else {
         return Ok(JobReport::default());
     };
-    context.attempt("looking for sessions that keep others from finishing", || {
+    context.attempt("detecting deadlocks on node connections", || {
         budget::end_deadlocks().map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
     });
     // Who has to give up waits for another node, or for a lock of this one.
@@ -65,7 +65,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let certain: Vec<_> = victims.intersection(&before).filter(|(node, _)| *node == map.me).collect();
     for (_, session) in &certain {
         waits::mark(*session);
-        context.attempt("ending a deadlock", || {
+        context.attempt("resolving a distributed deadlock", || {
             Spi::run_with_args("SELECT pg_catalog.pg_cancel_backend($1)", &[(*session).into()])
                 .map_err(|error| OrochiError::Internal(error.to_string()))
                 .or_raise();
@@ -82,7 +82,9 @@ fn collect(context: &JobContext, map: &ClusterMap) -> Report {
     for node in &map.nodes {
         let began = Instant::now();
         if skipped.iter().all(|(other, _)| other != node)
-            && context.attempt("looking for deadlocks", || ask(map, node.id, &mut report).or_raise()).is_none()
+            && context
+                .attempt("detecting distributed deadlocks", || ask(map, node.id, &mut report).or_raise())
+                .is_none()
         {
             skipped.push((node.clone(), Instant::now() + PAUSE + 3 * began.elapsed()));
         }

@@ -20,7 +20,7 @@ pub const FILE: &str = "orochi_cluster/map.json";
 /// Backup tools skip this file, and remove it when they restore over a data directory.
 pub const MARKER: &str = "orochi_cluster/pgsql_tmp.original";
 
-pub const RESUME_HINT: &str = "If this server is to be the node from now on, call orochi.resume_node() on it.";
+pub const RESUME_HINT: &str = "To make this server the node, call orochi.resume_node() on it.";
 
 /// So long a statement waits for a map that another node has already.
 const CATCHING_UP: Duration = Duration::from_secs(2);

@@ -55,8 +55,9 @@ pub fn send(
 /// Whether this node has the source's column layout and bucket.
 pub fn can_import(relation: Oid, source_layout: Option<&str>, object: &str) -> Result<bool, OrochiError> {
     let found = if settings::are_complete() { Objects::default().list(object, None) } else { Err(Fault::NotSet) };
-    let found = found
-        .map_err(|fault| fault.at(format!("the target node could not take cold chunk {}", catalog::name(relation))))?;
+    let found = found.map_err(|fault| {
+        fault.at(format!("could not import cold chunk {} on the target node", catalog::name(relation)))
+    })?;
     Ok(!found.is_empty() && source_layout.is_some() && source_layout == layout(relation).as_deref())
 }
 

@@ -112,7 +112,7 @@ pub fn begin(version: u64) -> Result<(), OrochiError> {
     map::awaited(version)?
         .filter(|map| map.version >= version)
         .map(drop)
-        .ok_or_else(|| restart("A node has an old cluster map."))
+        .ok_or_else(|| restart("A node has a stale cluster map."))
 }
 
 pub fn await_transactions(group: &str) {

@@ -1,4 +1,4 @@
-//! What nodes ask of each other for shard moves. OIDs are those of the node that is asked.
+//! Requests between nodes during shard moves. OIDs are those of the receiving node.
 
 use super::capture::Change;
 use super::catalog::Definition;

@@ -28,11 +28,11 @@ COMMENT ON FUNCTION orochi.rebalance_shards IS 'moves shards until the nodes are
 
 CREATE FUNCTION orochi.drain_node(node int, wait boolean DEFAULT true) RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'drain_node_wrapper';
-COMMENT ON FUNCTION orochi.drain_node IS 'moves all shards off a node, keeps new ones away, and returns the number of moves';
+COMMENT ON FUNCTION orochi.drain_node IS 'moves all shards off a node, excludes it from new placements, and returns the number of moves';
 
 CREATE FUNCTION orochi.undrain_node(node int) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'undrain_node_wrapper';
-COMMENT ON FUNCTION orochi.undrain_node IS 'lets a drained node take shards again';
+COMMENT ON FUNCTION orochi.undrain_node IS 'allows shards to be placed on a drained node again';
 
 CREATE FUNCTION orochi.cancel_shard_moves() RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'cancel_shard_moves_wrapper';

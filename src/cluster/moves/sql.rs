@@ -91,7 +91,7 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
             what,
             sqlstate,
             detail,
-            hint: Some("The shard stays where it was. See orochi.shard_moves()."),
+            hint: Some("The shard remains on its source node. See orochi.shard_moves()."),
         });
     }
     // Only cancelling a long queue displaces the history this quickly.

@@ -33,10 +33,8 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
         .map(|column| table.column_name(column.attnum))
         .eq(definition.columns.iter().cloned())
     {
-        let what = format!(
-            "cannot move a partition of {} whose columns are in another order than the table's",
-            table.sql_name()
-        );
+        let what =
+            format!("cannot move a partition of {} whose column order differs from the table's", table.sql_name());
         return Err(OrochiError::Unsupported { what, hint: None });
     }
     let stem = open(shard.unwrap_or(table.oid())).rel().c_name();

@@ -1,4 +1,4 @@
-//! How sessions ask the cluster's worker of their server.
+//! The client through which backends send requests to the local Raft worker.
 
 use super::directory::Directory;
 use super::message::{LIMIT, Message, Reply, Request, Status, frame};
@@ -17,7 +17,7 @@ fn not_done(what: &str, detail: String) -> OrochiError {
         what: what.into(),
         sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
         detail,
-        hint: Some("Look at orochi.cluster_health(), then try again."),
+        hint: Some("Check orochi.cluster_health(), then retry."),
     }
 }
 
@@ -72,11 +72,11 @@ pub fn exchange(framed: &[u8], within: Duration) -> Result<Vec<u8>, OrochiError>
         read(&mut stream, &mut answer, until)?;
         Ok(answer)
     };
-    ask().map_err(|error: io::Error| not_done("the cluster's worker does not answer", format!("{error}.")))
+    ask().map_err(|error: io::Error| not_done("could not communicate with the Raft worker", format!("{error}.")))
 }
 
 pub fn ask(request: Request, within: Duration) -> Result<Reply, OrochiError> {
-    let wrong = |error: serde_json::Error| OrochiError::Internal(format!("strange message: {error}"));
+    let wrong = |error: serde_json::Error| OrochiError::Internal(format!("invalid Raft message: {error}"));
     let message = Message { cluster: String::new(), from: 0, to: 0, request };
     let answer = exchange(&frame(&message).map_err(wrong)?, within)?;
     serde_json::from_slice(&answer).map_err(wrong)
@@ -104,8 +104,8 @@ pub fn step_down(within: Duration) -> Result<Status, OrochiError> {
     match ask(Request::StepDown, within)? {
         Reply::Status(status) if status.beat.leader.is_some_and(|leader| leader != status.member) => Ok(*status),
         Reply::Status(_) => Err(not_done(
-            "no other node leads",
-            "Most nodes have to answer, and one of them to have all of the log.".into(),
+            "could not transfer Raft leadership to another node",
+            "A majority of the voters must be reachable, and another voter's log must be up to date.".into(),
         )),
         reply => Err(unexpected(&reply)),
     }
@@ -116,9 +116,7 @@ pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiErro
     let milliseconds = within.as_millis() as u64;
     match ask(Request::Propose { command, within: milliseconds }, within + Duration::from_secs(1))? {
         Reply::Applied { outcome, .. } => Ok(outcome),
-        Reply::Unknown(why) => {
-            Err(not_done("the cluster could not agree in time", format!("The last trouble: {why}.")))
-        }
+        Reply::Unknown(why) => Err(not_done("timed out waiting for Raft consensus", format!("Last error: {why}."))),
         reply => Err(unexpected(&reply)),
     }
 }

@@ -1,4 +1,4 @@
-//! What a member of the cluster keeps in its data directory, and how it tells that the directory is its own.
+//! A Raft member's files in the data directory, and detection of copied directories.
 //!
 //! A member that has lost its log must not vote as if it had never voted, and a copy of a data directory must not act beside its original. Two things
 //! give a copy away. Its log is another file, by inode and birth time. And tools that overwrite files in place, such as pg_rewind and pgBackRest, remove the
@@ -96,7 +96,7 @@ impl Directory {
     /// Makes this server a member, with an empty log. What an attempt has left that did not get to the end is removed.
     pub fn create(&self, identity: Identity) -> io::Result<()> {
         if self.is_member() {
-            return Err(io::Error::new(ErrorKind::AlreadyExists, "this server belongs to a cluster"));
+            return Err(io::Error::new(ErrorKind::AlreadyExists, "this server already belongs to a cluster"));
         }
         self.remove()?;
         self.start_log(identity)
@@ -109,9 +109,9 @@ impl Directory {
             return Err(io::Error::other(format!("member {} has been replaced or removed", note.identity.member)));
         }
         let found = Mark::of(&self.0.join(LOG))
-            .map_err(|error| io::Error::new(error.kind(), format!("the log of the cluster is lost: {error}")))?;
+            .map_err(|error| io::Error::new(error.kind(), format!("could not access the Raft log: {error}")))?;
         if found != note.log || note.has_marker && !self.path(map::MARKER).exists() {
-            let what = format!("this data directory is a copy of that of member {}", note.identity.member);
+            let what = format!("this data directory was copied from Raft member {}", note.identity.member);
             return Err(io::Error::other(what));
         }
         Ok(note.identity)
@@ -309,9 +309,9 @@ mod unit {
         for name in [IDENTITY, LOG] {
             fs::copy(directory.0.join(name), copy.0.join(name)).unwrap();
         }
-        assert!(copy.identity().unwrap_err().to_string().contains("copy of that of member 3"));
+        assert!(copy.identity().unwrap_err().to_string().contains("copied from Raft member 3"));
         fs::remove_file(directory.0.join(LOG)).unwrap();
-        assert!(directory.identity().unwrap_err().to_string().contains("is lost"));
+        assert!(directory.identity().unwrap_err().to_string().contains("could not access the Raft log"));
         assert_eq!((directory.lost(), copy.lost()), (Some(identity()), None));
         assert!(directory.log().is_err());
         directory.remove().unwrap();

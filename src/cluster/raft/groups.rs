@@ -1,4 +1,4 @@
-//! Colocation groups: which node holds which shards.
+//! Co-location groups and their shard placements.
 
 use super::client;
 use super::membership::refused;
@@ -26,7 +26,7 @@ pub fn ensure_group(name: &str, shards: u32) -> Result<Rc<ClusterMap>, OrochiErr
         return Ok(map);
     }
     match client::propose(Command::CreateShards { group: name.into(), shards }, PATIENCE)? {
-        Outcome::Done => map::current()?.ok_or_else(|| OrochiError::Internal("the map of the cluster is gone".into())),
+        Outcome::Done => map::current()?.ok_or_else(|| OrochiError::Internal("the cluster map is missing".into())),
         outcome => Err(refused(outcome)),
     }
 }

@@ -1,4 +1,4 @@
-//! A member's connection to another: PostgreSQL's own, so that pg_hba.conf, TLS and password files guard it.
+//! Raft transport over PostgreSQL connections, so that pg_hba.conf, TLS and password files apply.
 
 use super::directory::Identity;
 use super::types::Address;
@@ -75,7 +75,7 @@ impl Link {
         let rows = tokio::task::spawn_blocking(exchange).await.map_err(io::Error::other)?;
         let rows = rows.map_err(|failure| io::Error::other(failure.message))?;
         let answer = rows.first().and_then(|row| row.first()?.as_deref()).and_then(from_hex);
-        answer.ok_or_else(|| io::Error::other("the answer is none"))
+        answer.ok_or_else(|| io::Error::other("empty or malformed Raft reply"))
     }
 
     fn connect(&self, until: Instant) -> Result<Remote, Failure> {

@@ -1,4 +1,4 @@
-//! The log of the consensus on disk. Each call is one transaction, which is synced before it returns.
+//! The persistent Raft log. Each call is one transaction, which is synced before it returns.
 
 use super::runtime::{Instant, sleep};
 use super::state::MemberId;

@@ -1,4 +1,4 @@
-//! Applies what was agreed on, and gives it to the server's backends.
+//! The Raft state machine: applies committed commands and publishes the result to backends.
 
 use super::log::{APPLIED, Store, failed};
 use super::state::{MemberId, Outcome, State};
@@ -147,7 +147,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership, snapshot_id };
         let build = || {
             self.store.set_value(SNAPSHOT, &StoredSnapshot { meta, state })?;
-            self.snapshot()?.ok_or_else(|| io::Error::other("a snapshot was lost"))
+            self.snapshot()?.ok_or_else(|| io::Error::other("Raft snapshot is missing after it was written"))
         };
         build().map_err(|error| failed(ErrorVerb::Write, error))
     }

@@ -187,7 +187,7 @@ impl<C: Channels> Member<C> {
                 break Ok(departure);
             }
             if tasks.iter().any(|task| task.0.is_finished()) {
-                break Err(io::Error::other("a task of the cluster's worker has ended"));
+                break Err(io::Error::other("a task of the Raft worker exited unexpectedly"));
             }
             sleep(self.pace.look).await;
         };
@@ -200,7 +200,9 @@ impl<C: Channels> Member<C> {
         let Identity { cluster, member, .. } = &*self.identity;
         let is_session = message.from == 0;
         if !is_session && (message.cluster != *cluster || message.to != *member) {
-            return Reply::Misdirected(format!("member {member} of another cluster, or another member, is here"));
+            return Reply::Misdirected(format!(
+                "the request is for another cluster or member, but reached member {member}"
+            ));
         }
         if !is_session && self.has_left(message.from) {
             let is_retired = self.machine.read(|state| state.replicas.retired.contains(&message.from));
@@ -231,7 +233,7 @@ impl<C: Channels> Member<C> {
                 Reply::Done
             }
             Request::Switchover { primary, epoch, within } => self.request_switchover(primary, epoch, within).await,
-            _ if !is_session => Reply::Misdirected("only a session of the same server can request that".into()),
+            _ if !is_session => Reply::Misdirected("this request is only accepted from a local session".into()),
             Request::Leave => {
                 self.depart(Departure::Removed);
                 Reply::Removed
@@ -285,7 +287,7 @@ impl<C: Channels> Member<C> {
         while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
             if self.makes_way.load(Ordering::Relaxed) {
                 if !for_session {
-                    return Reply::Unknown("the leader makes way for another one".into());
+                    return Reply::Unknown("a leadership transfer is in progress".into());
                 }
                 sleep(self.pace.look).await;
                 continue;
@@ -324,7 +326,7 @@ impl<C: Channels> Member<C> {
             match reply {
                 Reply::Applied { entry, outcome } => {
                     if for_session && !self.wait_for(entry, until).await {
-                        trouble = "it was agreed on, but this server has not heard of it yet".into();
+                        trouble = "the command was committed, but this server has not applied it yet".into();
                         break;
                     }
                     return Reply::Applied { entry, outcome };

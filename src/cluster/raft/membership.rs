@@ -1,4 +1,4 @@
-//! Servers come and go: what `add_node` and `remove_node` do in the session that calls them, and what the other server does for it.
+//! Membership changes: `add_node` and `remove_node`, on both the calling server and the remote one.
 
 mod admission;
 pub mod local_objects;
@@ -59,7 +59,7 @@ pub fn set_tables(tables: Tables) {
 }
 
 pub fn tables() -> Result<&'static Tables, OrochiError> {
-    TABLES.get().ok_or_else(|| OrochiError::Internal("the tables of the cluster are not known".into()))
+    TABLES.get().ok_or_else(|| OrochiError::Internal("the distributed table callbacks are not registered".into()))
 }
 
 /// What a server says of itself to one that wants it in its cluster.
@@ -93,8 +93,8 @@ pub fn require_privileges(command: &'static CStr) -> Result<(), OrochiError> {
     require_superuser()?;
     server::forbid_if_read_only(command);
     if let Some(map) = map::of_server().ok().flatten().filter(|map| database::is_other_than(&map.database)) {
-        let detail = format!("The server is a node of a cluster with its database \"{}\".", map.database);
-        let what = "this database is not the distributed one".into();
+        let detail = format!("This server belongs to a cluster whose distributed database is \"{}\".", map.database);
+        let what = "cannot manage the cluster from this database".into();
         return Err(refuse(
             what,
             PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -106,7 +106,7 @@ pub fn require_privileges(command: &'static CStr) -> Result<(), OrochiError> {
 }
 
 pub fn require_superuser() -> Result<(), OrochiError> {
-    let what = "only a superuser may speak for the cluster";
+    let what = "must be superuser to manage the cluster";
     if server::is_superuser() { Ok(()) } else { Err(OrochiError::Forbidden { what: what.into() }) }
 }
 
@@ -133,7 +133,10 @@ pub fn connect_to_node(node: &map::Node) -> Result<Remote, OrochiError> {
 fn instance() -> Result<String, OrochiError> {
     let query = "SELECT system_identifier || ' ' || pg_postmaster_start_time() FROM pg_control_system()";
     let found = server::with_system_names(|| Spi::get_one::<String>(query));
-    found.ok().flatten().ok_or_else(|| OrochiError::Internal("this server does not say who it is".into()))
+    found
+        .ok()
+        .flatten()
+        .ok_or_else(|| OrochiError::Internal("could not read the system identifier of this server".into()))
 }
 
 /// Distributed tables and reference tables of this database.
@@ -156,7 +159,7 @@ pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
                 Err(failure) => Err(format!("{address}: {}", failure.message)),
             }
         }
-        _ => Err("it was not asked through a network".into()),
+        _ => Err("an unknown address: the connection does not use TCP/IP".into()),
     };
     let directory = Directory::default();
     let known =
@@ -187,7 +190,7 @@ pub fn join(identity: Identity) -> Result<(), OrochiError> {
 }
 
 pub fn not_written(error: std::io::Error) -> OrochiError {
-    let what = "could not write what a member of a cluster needs".into();
+    let what = "could not write the cluster membership files".into();
     refuse(what, PgSqlErrorCode::ERRCODE_IO_ERROR, format!("{error}."), None)
 }
 
@@ -206,31 +209,32 @@ pub fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiEr
     let what = || format!("could not add the server at {address}");
     let refuse = |detail: String, hint| refuse(what(), ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint);
     let until = Instant::now() + RPC_TIMEOUT;
-    let failed = |failure: Failure| refuse(format!("It says: {}.", failure.message), None);
+    let failed = |failure: Failure| refuse(format!("The remote server reported: {}.", failure.message), None);
     let query = c"SELECT extversion FROM pg_catalog.pg_extension WHERE extname = 'orochi'";
     let database = database::name(database::current()).unwrap_or_default();
     let rows = remote.query(query, &[], until).map_err(failed)?;
     if rows.is_empty() {
-        let hint = Some("CREATE EXTENSION orochi in the database of the same name there.");
-        return Err(refuse(format!("Its database \"{database}\" does not have the extension."), hint));
+        let hint = Some("Run CREATE EXTENSION orochi in that database on the remote server.");
+        return Err(refuse(format!("Extension \"orochi\" is not installed in its database \"{database}\"."), hint));
     }
     let port = server::port().to_string();
     let query = c"SELECT orochi_internal.cluster_candidate($1::int)";
     let rows = remote.query(query, &[&port], until).map_err(failed)?;
     let answer = rows.first().and_then(|row| row.first()?.as_deref()).unwrap_or_default();
     let candidate: Candidate = serde_json::from_str(answer).map_err(|_| {
-        refuse("It has another version of Orochi.".into(), Some("Install the same version on all servers."))
+        refuse("It has a different version of Orochi.".into(), Some("Install the same version on all servers."))
     })?;
     if candidate.instance == instance()? {
-        return Err(refuse("It is this server.".into(), None));
+        return Err(refuse("The address refers to this server.".into(), None));
     }
     if candidate.version != env!("CARGO_PKG_VERSION") {
-        let detail = format!("It has Orochi {}, this one {}.", candidate.version, env!("CARGO_PKG_VERSION"));
+        let detail = format!("It has Orochi {}, but this server has {}.", candidate.version, env!("CARGO_PKG_VERSION"));
         return Err(refuse(detail, Some("Install the same version on all servers.")));
     }
     if let Err(trouble) = &candidate.way {
-        let hint =
-            Some("Nodes connect to each other: look at listen_addresses, pg_hba.conf and the password file there.");
+        let hint = Some(
+            "Nodes connect in both directions. Check listen_addresses and pg_hba.conf on this server, and the password file on the remote server.",
+        );
         return Err(refuse(format!("It cannot connect to this server at {trouble}."), hint));
     }
     Ok(candidate)
@@ -301,7 +305,7 @@ pub fn adopt_groups() -> Result<(), OrochiError> {
 
 pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
     directory.identity().map_err(|error| {
-        let what = "this server cannot take part in its cluster".into();
+        let what = "could not load the cluster identity of this server".into();
         refuse(what, PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{error}."), None)
     })
 }
@@ -310,7 +314,7 @@ pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
 pub fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
     let mut name = [0; 16];
     let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut name));
-    read.map_err(|error| OrochiError::Internal(format!("no random numbers: {error}")))?;
+    read.map_err(|error| OrochiError::Internal(format!("could not generate random values: {error}")))?;
     let identity = Identity {
         cluster: name.iter().map(|byte| format!("{byte:02x}")).collect(),
         member: 1,
@@ -324,8 +328,10 @@ pub fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
 }
 
 pub fn valid_address(host: &str, port: i32) -> Result<Address, OrochiError> {
-    let wrong =
-        |what: String| OrochiError::InvalidOption { what, hint: "Name one host, and the port of its server.".into() };
+    let wrong = |what: String| OrochiError::InvalidOption {
+        what,
+        hint: "Specify a single host name or address, and the server's TCP port.".into(),
+    };
     if host.is_empty() || host.contains(|c: char| c.is_whitespace() || matches!(c, ',' | '/' | '\0')) {
         return Err(wrong(format!("invalid host: \"{host}\"")));
     }
@@ -340,8 +346,10 @@ pub fn wait_for<T>(until: Instant, look: impl Fn() -> Result<Option<T>, OrochiEr
         match look()? {
             Some(found) => return Ok(found),
             None if Instant::now() > until => {
-                let what = "the cluster did not finish in time".into();
-                let hint = Some("It goes on. Look at orochi.cluster_health(), and call the function again.");
+                let what = "timed out waiting for a cluster change to complete".into();
+                let hint = Some(
+                    "The change continues in the background. Check orochi.cluster_health(), then call the function again.",
+                );
                 return Err(refuse(what, PgSqlErrorCode::ERRCODE_QUERY_CANCELED, "", hint));
             }
             None => server::process::wait(POLL_INTERVAL),
@@ -352,8 +360,10 @@ pub fn wait_for<T>(until: Instant, look: impl Fn() -> Result<Option<T>, OrochiEr
 /// Lets a node go that holds no shards.
 pub fn remove(node: i32) -> Result<(), OrochiError> {
     require_privileges(c"remove_node()")?;
-    let missing =
-        || OrochiError::NoSuchObject { what: format!("there is no node {node}"), hint: "orochi.nodes has all." };
+    let missing = || OrochiError::NoSuchObject {
+        what: format!("node {node} does not exist"),
+        hint: "orochi.nodes lists all nodes.",
+    };
     if !Directory::default().is_member() {
         return Err(missing());
     }
@@ -404,16 +414,17 @@ fn drop_unused_groups() -> Result<(), OrochiError> {
 pub fn refused(outcome: Outcome) -> OrochiError {
     use PgSqlErrorCode::*;
     let Outcome::Refused(refusal) = outcome else {
-        return OrochiError::Internal("the cluster gives a strange answer".into());
+        return OrochiError::Internal(format!("unexpected outcome of a Raft command: {outcome:?}"));
     };
     match refusal {
-        Refusal::NotFounded => OrochiError::Internal("the cluster has no node yet".into()),
+        Refusal::NotFounded => OrochiError::Internal("the cluster is not initialized".into()),
         Refusal::AlreadyMember { node } => {
-            OrochiError::AlreadyThere { what: format!("the server is node {node} of this cluster already") }
+            OrochiError::AlreadyThere { what: format!("the server is already node {node} of this cluster") }
         }
-        Refusal::NoSuchNode { node } => {
-            OrochiError::NoSuchObject { what: format!("there is no node {node}"), hint: "orochi.nodes has all." }
-        }
+        Refusal::NoSuchNode { node } => OrochiError::NoSuchObject {
+            what: format!("node {node} does not exist"),
+            hint: "orochi.nodes lists all nodes.",
+        },
         Refusal::HoldsShards { node, shards } => refuse(
             format!("could not remove node {node}"),
             ERRCODE_OBJECT_IN_USE,
@@ -421,10 +432,10 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             Some("Move them with orochi.drain_node()."),
         ),
         Refusal::TooLate => refuse(
-            "the cluster does not know whether it has done this".into(),
+            "the outcome of the cluster change is unknown".into(),
             ERRCODE_CONNECTION_FAILURE,
-            "This server has not heard of the others for long.",
-            Some("Look at orochi.cluster_health(), then try again."),
+            "This server has been out of contact with the other nodes for too long.",
+            Some("Check orochi.cluster_health(), then retry."),
         ),
         Refusal::Conflict { detail } => refuse(
             "could not change the cluster".into(),
@@ -432,13 +443,16 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             detail,
             Some("Check orochi.health(), then retry."),
         ),
-        Refusal::LastNode => {
-            refuse("could not remove the last node".into(), ERRCODE_OBJECT_IN_USE, "A cluster has at least one.", None)
-        }
+        Refusal::LastNode => refuse(
+            "could not remove the last node".into(),
+            ERRCODE_OBJECT_IN_USE,
+            "A cluster must have at least one node.",
+            None,
+        ),
         Refusal::OtherShardCount { group, shards } => refuse(
-            format!("colocation group \"{group}\" has {shards} shards"),
+            format!("co-location group \"{group}\" has {shards} shards"),
             ERRCODE_INVALID_PARAMETER_VALUE,
-            "All tables of a group have the same number.",
+            "All tables in a co-location group must have the same shard count.",
             None,
         ),
         Refusal::TooMany { what } => OrochiError::TooMuch { what },

@@ -1,4 +1,4 @@
-//! What members ask of each other, and sessions of the worker of their server. A message is JSON behind its length.
+//! Messages between Raft members, and between backends and their Raft worker. The format is length-prefixed JSON.
 
 use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};

@@ -1,4 +1,4 @@
-//! How the consensus reaches other members.
+//! openraft's network layer: RPCs to other members.
 
 use super::message::{Message, Reply, Request};
 use super::runtime::{JoinHandle, lock, spawn};
@@ -162,7 +162,7 @@ fn unreachable(error: &io::Error) -> Unreachable {
 
 /// The member was removed, or has an older version. Asking again at once would not help.
 fn strange() -> Unreachable {
-    unreachable(&io::Error::other("the answer is to another question"))
+    unreachable(&io::Error::other("Raft reply does not match the request"))
 }
 
 impl<C: Channels> RaftNetwork<Types> for Client<C> {

@@ -1,4 +1,4 @@
-//! What the tasks of a member run on: tokio, or, in unit tests, a simulation of time and of processes that die.
+//! A member's async runtime: tokio, or in unit tests a simulation of time and process crashes.
 
 #[cfg(not(test))]
 pub use openraft::TokioRuntime as Runtime;

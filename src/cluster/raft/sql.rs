@@ -44,7 +44,7 @@ fn cluster_join(invitation: &str) {
 }
 
 fn strange(error: serde_json::Error) -> OrochiError {
-    OrochiError::InvalidData { what: format!("invalid message of the cluster: {error}") }
+    OrochiError::InvalidData { what: format!("invalid Raft message: {error}") }
 }
 
 /// Makes another server a node of this server's cluster.
@@ -67,9 +67,9 @@ fn raft_step_down() -> Option<i32> {
     membership::require_superuser().or_raise();
     if map().nodes.len() == 1 {
         OrochiError::NotDone {
-            what: "no other node can lead".into(),
+            what: "cannot transfer Raft leadership to another node".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: "This server is alone.".into(),
+            detail: "This is a standalone server.".into(),
             hint: None,
         }
         .raise();
@@ -176,12 +176,12 @@ REVOKE EXECUTE ON FUNCTION orochi_internal.cluster_message(bytea), orochi_intern
 REVOKE EXECUTE ON FUNCTION @extschema@.add_node(text, int), @extschema@.remove_node(int), @extschema@.raft_step_down() FROM PUBLIC;
 CREATE VIEW @extschema@.nodes AS SELECT node, host, port, is_here, shards FROM orochi_internal.nodes();
 GRANT SELECT ON @extschema@.nodes TO PUBLIC;
-COMMENT ON VIEW @extschema@.nodes IS 'the servers of this cluster, and how many shards each holds; a server alone is the only one';
-COMMENT ON FUNCTION @extschema@.add_node(text, int) IS 'makes the server at an address a node of this cluster, which begins with the first';
-COMMENT ON FUNCTION @extschema@.remove_node(int) IS 'lets a node go that holds no shards';
-COMMENT ON FUNCTION @extschema@.cluster_health() IS 'who leads, which nodes can be reached, and whether most of them can';
-COMMENT ON FUNCTION @extschema@.raft_node_status() IS 'the consensus as this node sees it';
-COMMENT ON FUNCTION @extschema@.raft_step_down() IS 'has another node lead if this one does';
+COMMENT ON VIEW @extschema@.nodes IS 'nodes of the cluster and their shard counts; a standalone server lists only itself';
+COMMENT ON FUNCTION @extschema@.add_node(text, int) IS 'adds a server to the cluster as a node; the first call creates the cluster';
+COMMENT ON FUNCTION @extschema@.remove_node(int) IS 'removes a node that holds no shards from the cluster';
+COMMENT ON FUNCTION @extschema@.cluster_health() IS 'Raft leader, quorum and reachability of each node';
+COMMENT ON FUNCTION @extschema@.raft_node_status() IS 'Raft state of this node';
+COMMENT ON FUNCTION @extschema@.raft_step_down() IS 'transfers Raft leadership to another node if this node is the leader';
 "#,
     name = "cluster_nodes",
     requires = [

@@ -1,5 +1,5 @@
-//! What the cluster agrees on, and the commands that change it. Free of PostgreSQL and of any input or output: the same commands give the same
-//! state on every node. A command that is repeated, because its answer was lost, changes nothing.
+//! The replicated cluster state and its commands. Deterministic, and free of PostgreSQL and I/O. Commands are
+//! idempotent, so they can be retried after a lost reply.
 
 pub mod moves;
 pub mod replicas;
@@ -252,7 +252,7 @@ impl State {
             return if count == shards { Outcome::Done } else { Outcome::Refused(refusal()) };
         }
         if shards == 0 || shards > MOST_SHARDS {
-            let what = format!("a group can have 1 to {MOST_SHARDS} shards");
+            let what = format!("a co-location group can have 1 to {MOST_SHARDS} shards");
             return Outcome::Refused(Refusal::TooMany { what });
         }
         // What a node has of this group, then of all.

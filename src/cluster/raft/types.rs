@@ -1,4 +1,4 @@
-//! The types of the consensus.
+//! The type configuration for openraft.
 
 use super::runtime::Runtime;
 use super::state::{Command, MemberId, Outcome};

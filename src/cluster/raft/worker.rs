@@ -1,4 +1,4 @@
-//! The cluster's worker: one process on each member. Its main thread obeys the server, another one runs the consensus.
+//! The Raft worker, one process per member. Its main thread interacts with PostgreSQL, and a second thread runs Raft.
 
 use super::directory::{Directory, Identity};
 use super::failover::{Exchange, executor::Executor};
@@ -70,7 +70,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
         Err(error) => {
             let failure =
                 Failure { sqlstate: PgSqlErrorCode::ERRCODE_IO_ERROR, message: error.to_string(), detail: None };
-            seat.record("the cluster's worker", failure);
+            seat.record("Raft worker", failure);
         }
     }
 }
@@ -103,10 +103,10 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
         lock(&exchange).observation = observation;
         let is_busy = instructions.map_or(started.elapsed() < LOG_INTERVAL, |it| !it.standbys.is_empty());
         if !seat.turn(if is_busy { TICK } else { POLL_INTERVAL }) {
-            return Err(io::Error::other("it was told to stop"));
+            return Err(io::Error::other("shutdown was requested"));
         }
     }
-    match thread.join().unwrap_or_else(|_| Err(io::Error::other("it has panicked")))? {
+    match thread.join().unwrap_or_else(|_| Err(io::Error::other("the Raft thread panicked")))? {
         Departure::Retired => directory.retire(),
         Departure::Removed => {
             attempt(&mut || executor.release());

@@ -1,7 +1,8 @@
-//! REPEATABLE READ: the transaction sees one moment of all nodes, that of its first query.
+//! REPEATABLE READ across nodes: one distributed snapshot, taken at the transaction's first query.
 //!
-//! PostgreSQL has taken the snapshot when the query comes here, but nobody has read by it yet, so it can be renewed. A transaction of several statements has all
-//! nodes take theirs at once. A statement by itself may turn out later to read other nodes, in a function: then nothing may have been marked here since.
+//! PostgreSQL has already taken the local snapshot by then, but it is still unused and can be replaced. A
+//! multi-statement transaction takes snapshots on all nodes immediately. A single statement may reach other nodes
+//! later, from a function. That succeeds only if no distributed transaction has been marked on this node in between.
 
 use super::{gate, take};
 use crate::cluster::connection;
@@ -83,9 +84,9 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
         }
         match known {
             Fixed::Here(marks) if marks == gate::marks() => Ok(()),
-            _ => Err(late(
-                "The transaction has read this node, where a distributed transaction was committed since.".into(),
-            )),
+            _ => {
+                Err(late("A distributed transaction committed on this node after the local snapshot was taken.".into()))
+            }
         }
     };
     take(&links, 0, here, |()| ())?;
@@ -100,9 +101,9 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
 
 fn late(detail: String) -> OrochiError {
     OrochiError::NotDone {
-        what: "cannot read all nodes as of the moment that the transaction sees".into(),
+        what: "could not extend the transaction snapshot to all nodes".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail,
-        hint: Some("Repeat the transaction, beginning with this query; or use READ COMMITTED."),
+        hint: Some("Retry the transaction with this query first, or use READ COMMITTED."),
     }
 }

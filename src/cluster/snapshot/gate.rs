@@ -1,8 +1,8 @@
-//! Which distributed transactions may be committed on one node and not yet on another.
+//! Tracks distributed transactions that may be committed on some nodes but not yet on others.
 //!
-//! From before a node prepares its part of a transaction until it has committed it, that part holds a lock, the mark. It is one that prepared transactions
-//! keep, also when the server is killed and starts again. Nobody waits for the lock: who takes a snapshot looks whether anybody holds it. How often it has been
-//! taken is counted, so that it can be told afterwards whether anybody has meanwhile.
+//! A participant holds a lock, the *mark*, from before PREPARE until it has committed. Prepared transactions keep this
+//! lock across a crash. No one waits on the lock itself: a reader only checks whether it is held. A counter of
+//! acquisitions shows whether it was taken while the reader took its snapshot.
 
 use crate::cluster::fence;
 use crate::pg::compat::locks;
@@ -88,11 +88,11 @@ pub fn deadline() -> Instant {
 
 pub fn in_doubt() -> OrochiError {
     OrochiError::NotDone {
-        what: "could not read a distributed transaction as a whole".into(),
+        what: "could not take a consistent snapshot due to an in-doubt distributed transaction".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-        detail: "The transaction is in doubt, because a node or its synchronous standby does not answer.".into(),
+        detail: "The transaction is in doubt because a node or its synchronous standby is unreachable.".into(),
         hint: Some(
-            "orochi.health() names the node. Retry the query when it is back, or turn off orochi.consistent_reads.",
+            "Find the node with orochi.health() and retry when it is reachable, or turn off orochi.consistent_reads.",
         ),
     }
 }

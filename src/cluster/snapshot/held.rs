@@ -1,4 +1,4 @@
-//! What a node does for a session of another one that reads several: it takes a snapshot, and reads its part of tables by it later.
+//! The participant's side of a distributed snapshot: takes a snapshot and holds it for the coordinator's later reads.
 
 use super::gate;
 use crate::cluster::part;
@@ -95,7 +95,8 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
             return Ok(false);
         }
         let found = HELD.with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == held.used).copied());
-        let (_, snapshot) = found.ok_or_else(|| OrochiError::Internal("the snapshot of a query is gone".into()))?;
+        let (_, snapshot) =
+            found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
         if !query_snapshot::is_replaceable(query) {
             return Err(OrochiError::Internal("a query has no snapshot".into()));
         }

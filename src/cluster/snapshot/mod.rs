@@ -1,18 +1,18 @@
-//! Queries that read several nodes see all of a distributed transaction, or nothing of it.
+//! Consistent reads: a multi-node query sees a distributed transaction atomically.
 //!
-//! Each node takes a snapshot of its own, so these have to be taken when no transaction is committed on one node and not on another. A node knows which may
-//! be: those that are marked ([`gate`]), from before it prepares its part until it has committed that. The asking node has all nodes
+//! Each node takes its own snapshot, so no transaction may be partially committed at that time. A transaction is marked
+//! on a node ([`gate`]) from before it prepares there until it has committed there. The coordinator asks all nodes to
 //!
-//! 1. wait until nothing is marked, and take a snapshot;
-//! 2. say whether anything was marked since the end of that wait. If so, it starts again.
+//! 1. wait until no transaction is marked, and take a snapshot;
+//! 2. report whether any was marked since that wait ended. If so, the coordinator retries.
 //!
-//! Why that is enough: let a transaction be seen by the snapshot of node A and not by that of B. It was committed on A, so it had been decided, and before that
-//! marked on B, both before step 2. So it was marked on B before the wait there ended, or step 2 would have failed. Then the wait has lasted until it was committed
-//! on B, and the snapshot of B sees it.
+//! Proof: suppose a transaction is visible in the snapshot of node A but not in that of B. It committed on A, so it was
+//! decided, and earlier still marked on B, both before step 2. Since step 2 succeeded, it was marked on B before B's
+//! wait ended. That wait lasted until it committed on B, so B's snapshot sees it.
 //!
-//! A crash changes nothing in this: marks are locks of prepared transactions, which come back with them.
+//! This holds across crashes, because marks are locks of prepared transactions and are recovered with them.
 //!
-//! - [`held`]: what the other nodes do. [`fixed`]: transactions that have one snapshot for all their queries. [`orphans`]: reads of one node.
+//! - [`held`]: the participant's side. [`fixed`]: transaction-level snapshots. [`orphans`]: single-node reads.
 
 mod fixed;
 mod gate;
@@ -315,10 +315,10 @@ fn take<T>(
         forget(snapshot);
         if Instant::now() > deadline {
             return Err(OrochiError::NotDone {
-                what: "could not read several nodes at one moment".into(),
+                what: "timed out taking a consistent snapshot across nodes".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                detail: "Distributed transactions were being committed all the time.".into(),
-                hint: Some("Repeat the query, or turn off orochi.consistent_reads."),
+                detail: "Distributed transactions committed during every attempt.".into(),
+                hint: Some("Retry the query, or turn off orochi.consistent_reads."),
             });
         }
     }

@@ -1,4 +1,4 @@
-//! A statement of a user on another node, as this one is to execute it: what only the other one has is not for this one.
+//! Adapts propagated DDL on the receiving node, leaving out objects that are local to the coordinator.
 
 use super::added;
 use super::named::{self, Kind};
@@ -25,7 +25,7 @@ pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
     let after = own();
     if let Some(lost) = before.iter().find(|table| !after.contains(table)) {
         OrochiError::NotDone {
-            what: "the statement would drop what another node has for itself".into(),
+            what: "cannot cascade the drop to a local object of another node".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: format!("That node has table {lost}."),
             hint: Some("Drop it there first."),

@@ -1,6 +1,7 @@
-//! Columns that are added with a default such as `now()`: the rows that are there get the same value on all nodes.
+//! ADD COLUMN with a default such as `now()`: existing rows get the same value on all nodes.
 //!
-//! The node that was asked computes it. The others add the column with that value as its default, and set the real one in the same statement.
+//! The coordinator evaluates the default. The other nodes add the column with that constant, and set the real default
+//! in the same statement.
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::parameters;
@@ -52,11 +53,11 @@ fn value(table: Rel, column: &str) -> Result<Option<Option<String>>, OrochiError
         if is_volatile || !attributes(table.desc())[usize::from(number.unsigned_abs()) - 1].atthasdef {
             return Err(OrochiError::Unsupported {
                 what: format!(
-                    "cannot add column \"{column}\" to table {}, because nodes would fill it with other values",
+                    "cannot add column \"{column}\" to table {}, because its default could differ between nodes",
                     table.name()
                 ),
                 hint: Some(
-                    "Add the column with DEFAULT NULL, set the default with ALTER COLUMN, and UPDATE the rows that are there.",
+                    "Add the column with DEFAULT NULL, set the default with ALTER COLUMN, and UPDATE the existing rows.",
                 ),
             });
         }

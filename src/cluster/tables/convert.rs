@@ -1,4 +1,4 @@
-//! Making a table a distributed one, in place.
+//! Converts a local table to a distributed table in place.
 
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
@@ -47,7 +47,7 @@ const NOT_STANDALONE: Obstacle = Obstacle {
     query: "SELECT relname::text FROM pg_class c WHERE oid = $1 AND $2 >= 0 AND (reloftype <> 0
         OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid OR inhparent = c.oid AND c.relkind <> 'p'))",
     problem: "is a partition, a typed table, or takes part in inheritance",
-    hint: "Distribute the partitioned table, or choose a table of its own.",
+    hint: "Distribute the partitioned parent, or use a plain table.",
 };
 
 /// What a partitioned table must not be, at any level.
@@ -70,7 +70,7 @@ const PARTITIONED: [Obstacle; 2] = [
 pub fn lock_local(table: Oid) {
     let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
     if Distribution::of(table).is_some() {
-        OrochiError::AlreadyThere { what: format!("table \"{}\" is distributed already", open.rel().name()) }.raise();
+        OrochiError::AlreadyThere { what: format!("table \"{}\" is already distributed", open.rel().name()) }.raise();
     }
 }
 

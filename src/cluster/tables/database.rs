@@ -1,4 +1,5 @@
-//! The distributed database is known by its name. Under another one it would be that of a server alone, and a part of each table would pass for the whole.
+//! Refuses to rename or copy the distributed database. It is identified by name, so under another name one node's
+//! shards would be mistaken for whole tables.
 
 use crate::cluster::map;
 use crate::pg::compat::pointers;
@@ -33,8 +34,8 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
     let Some(name) = name.map(CStr::to_string_lossy) else { return Ok(()) };
     match map::of_server() {
         Ok(Some(map)) if map.database == name => Err(OrochiError::Unsupported {
-            what: format!("cannot {verb} database \"{name}\", of which this node has only a part"),
-            hint: Some("Make another database, and copy the tables with COPY."),
+            what: format!("cannot {verb} distributed database \"{name}\""),
+            hint: Some("Create a new database, and copy the tables with COPY."),
         }),
         _ => Ok(()),
     }

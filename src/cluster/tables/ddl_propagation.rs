@@ -155,7 +155,7 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
     participant::require_coordinator("function run_statement").or_raise();
     let invalid = |_| OrochiError::InvalidOption {
         what: "invalid values of added columns".into(),
-        hint: "They are an object of texts.".into(),
+        hint: "Pass a JSON object with string values.".into(),
     };
     added::give(serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise());
     error_fields::keep(|| {

@@ -1,4 +1,4 @@
-//! What a node that joins has to have besides tables: what those use, and who may use them.
+//! The objects other than tables that a joining node needs: dependencies of tables, and roles.
 
 use super::SYSTEM;
 use super::ddl_propagation::run_on;
@@ -67,7 +67,7 @@ impl Definitions {
         if !names.is_empty() {
             let more = if self.0.len() > NAMES { ", and others" } else { "" };
             pgrx::notice!(
-                "node {node} does without what needs tables or software that it does not have: {}{more}",
+                "skipping objects whose required tables or software are missing on node {node}: {}{more}",
                 names.join(", ")
             );
         }

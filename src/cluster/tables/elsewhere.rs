@@ -1,4 +1,4 @@
-//! Making a table of this node on the others.
+//! Creates a local table's definition on the other nodes.
 
 use super::convert::Layout;
 use super::ddl_propagation::{AllNodes, ask};

@@ -1,4 +1,4 @@
-//! Which tables lie together: equal keys of tables in one group are on the same node.
+//! Co-location groups: rows with equal distribution keys in the tables of one group are on the same node.
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map;
@@ -7,6 +7,7 @@ use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, partition};
+use pgrx::PgSqlErrorCode::{ERRCODE_FEATURE_NOT_SUPPORTED, ERRCODE_INVALID_PARAMETER_VALUE};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
@@ -40,13 +41,13 @@ impl<'a> GroupRequest<'a> {
             let what = format!("table \"{with}\" does not exist");
             OrochiError::NoSuchObject {
                 what,
-                hint: "colocate_with is default, none, or the name of a distributed table.",
+                hint: "Set colocate_with to 'default', 'none' or the name of a distributed table.",
             }
             .raise();
         }
         if let Some(count) = shards.filter(|count| !settings::SHARD_COUNTS.contains(count)) {
             let (least, most) = settings::SHARD_COUNTS.into_inner();
-            let hint = format!("A table has {least} to {most} shards.");
+            let hint = format!("shard_count must be between {least} and {most}.");
             OrochiError::InvalidOption { what: format!("invalid number of shards: {count}"), hint }.raise();
         }
         Ok(Self { shards, with, table })
@@ -59,7 +60,7 @@ impl<'a> GroupRequest<'a> {
             OrochiError::InvalidOption { what, hint: "Omit shard_count, or name a column.".into() }.raise();
         }
         if let Some(other) = self.table {
-            return Ok(self.like(other, family).or_raise());
+            return Ok(self.colocated_with(table, other, family).or_raise());
         }
         let shards = family.map_or(1, |_| self.shards.unwrap_or_else(settings::default_shard_count).unsigned_abs());
         let stem = match (self.with, family) {
@@ -70,28 +71,32 @@ impl<'a> GroupRequest<'a> {
         Ok((shards, choose_name(&stem.unwrap_or_default(), shards, self.with != NONE).or_raise()))
     }
 
-    /// That of another table.
-    fn like(&self, other: Oid, family: Option<Oid>) -> Result<(u32, String), OrochiError> {
+    /// The shard count and group of `other`, if `table` can be co-located with it.
+    fn colocated_with(&self, table: Oid, other: Oid, family: Option<Oid>) -> Result<(u32, String), OrochiError> {
         let open = OpenRel::table(other, pg_sys::AccessShareLock);
         let name = open.rel().sql_name();
         let (Some(Distribution::Hash { shards, group }), Some(key)) =
             (Distribution::of(other), partition::HashKey::of(open.rel()))
         else {
-            return Err(OrochiError::WrongObject { what: format!("table {name} is not distributed by hash") });
+            return Err(OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") });
         };
-        let hint = "Leave colocate_with out, or choose another table.";
+        let mismatch = |sqlstate, detail, hint| {
+            let own = super::maintenance::name_of(table).unwrap_or_default();
+            let what = format!("cannot co-locate table {own} with {name}");
+            Err(OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) })
+        };
+        let hint = "Omit colocate_with, or choose another table.";
         if family.is_none() != (key.column() == 0) {
-            let what =
-                format!("cannot co-locate the table with {name}, because only one of them has a distribution column");
-            return Err(OrochiError::Unsupported { what, hint: Some(hint) });
+            let detail = "Only one of them has a distribution column.".to_owned();
+            return mismatch(ERRCODE_FEATURE_NOT_SUPPORTED, detail, hint);
         }
         if family.is_some_and(|family| family != key.family()) {
-            let what = format!("cannot lie with table {name}, whose keys have other hashes");
-            return Err(OrochiError::Unsupported { what, hint: Some(hint) });
+            let detail = "The types of their distribution columns use different hash operator families.".to_owned();
+            return mismatch(ERRCODE_FEATURE_NOT_SUPPORTED, detail, hint);
         }
-        if self.shards.is_some_and(|count| count.unsigned_abs() != shards) {
-            let what = format!("cannot lie with table {name}, which has {shards} shards");
-            return Err(OrochiError::InvalidOption { what, hint: "Leave shard_count out.".into() });
+        if let Some(count) = self.shards.filter(|count| count.unsigned_abs() != shards) {
+            let detail = format!("{name} has {shards} shards, but shard_count is {count}.");
+            return mismatch(ERRCODE_INVALID_PARAMETER_VALUE, detail, "Omit shard_count to use the same number.");
         }
         Ok((shards, group))
     }

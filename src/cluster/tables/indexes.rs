@@ -72,8 +72,10 @@ unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: 
     // SAFETY: the caller's promise.
     unsafe {
         if !(*(*statement).utilityStmt.cast::<IndexStmt>()).tableSpace.is_null() {
-            let what = "indexes of reference tables cannot be in a tablespace, which other nodes may not have".into();
-            return Err(OrochiError::Unsupported { what, hint: Some("Leave TABLESPACE out.") });
+            let what =
+                "cannot specify a tablespace for an index of a reference table, because other nodes may not have it"
+                    .into();
+            return Err(OrochiError::Unsupported { what, hint: Some("Omit TABLESPACE.") });
         }
         // Fails if a node is away, before anything is made.
         AllNodes::connect()?;

@@ -1,4 +1,4 @@
-//! The column by whose hash rows are told apart.
+//! The distribution column and its hash operator family.
 
 use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
@@ -37,14 +37,14 @@ pub fn family(table: Rel, name: &str) -> Result<Oid, spi::Error> {
     let column = table.column_number(name);
     let refuse = |why: String| -> ! {
         let what = format!("column \"{name}\" cannot be the distribution column, because {why}");
-        OrochiError::Unsupported { what, hint: Some("Choose a column of numbers, texts, UUIDs, dates or times.") }
+        OrochiError::Unsupported { what, hint: Some("Choose a column of a numeric, string, UUID or date/time type.") }
             .raise()
     };
     if let Some(part) = one(DIFFERS, &[table.oid().into(), i32::from(column).into()])? {
-        refuse(format!("the hash of a value differs between servers with {part}"));
+        refuse(format!("hash values of {part} can differ between servers"));
     }
     match partition::hash_family(table.column_type(column)) {
         Some(family) => Ok(family),
-        None => refuse("its type cannot be hashed".into()),
+        None => refuse("its type has no hash function".into()),
     }
 }

@@ -1,4 +1,5 @@
-//! VACUUM, ANALYZE, REINDEX and DROP INDEX CONCURRENTLY of tables of a cluster. They end transactions as they go, so each node executes them by itself, after this one.
+//! Propagates VACUUM, ANALYZE, REINDEX and DROP INDEX CONCURRENTLY. They manage their own transactions, so each node
+//! runs them independently, after the coordinator.
 
 use super::named::{self, Kind};
 use super::schema_sync;

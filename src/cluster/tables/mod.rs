@@ -1,19 +1,27 @@
-//! Tables that are distributed over the nodes, or whole on each.
+//! Distributed and reference tables: creation and DDL propagation.
 //!
-//! - [`key`]: the column by whose hash rows are told apart. [`group`]: with which other tables a table lies together.
-//! - [`convert`]: making a table a distributed one, in place; [`shard`]: its partitions; [`obstacles`]: what it cannot have on a cluster.
-//! - [`single_shard`], [`partitions`], [`hypertable`]: tables without a distribution column, partitioned tables, and existing hypertables. [`new_tables`]: those distributed by CREATE TABLE.
-//! - [`pending_keys`], [`dependents`]: the foreign keys, views and functions of a table that is converted.
-//! - [`sequences`]: interleaved copies of sequences. [`elsewhere`], [`rows`]: making it on the other nodes, by the statements that [`table_ddl`] writes. [`reference`]: tables that are whole on each.
-//! - [`ddl_propagation`]: what all nodes do in one transaction. [`statements`]: what users do to tables of a cluster; [`named`]: which those are.
-//! - [`objects`], [`views`]: what users do to that which tables use, and what uses them. [`adapt`]: users' statements on the other nodes; [`added`]: the columns that they add; [`generated_names`]: the names that they leave out.
-//! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned tables handle differently. [`sequence_statements`], [`setval`]: changes to shared sequences.
+//! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
+//! - [`convert`]: in-place distribution. [`shard`]: shard creation. [`obstacles`]: unsupported features.
+//!   [`undistribute`]: conversion to a local table.
+//! - [`reference`], [`single_shard`], [`partitions`], [`hypertable`]: the other kinds of table. [`new_tables`]:
+//!   distribution at CREATE TABLE.
+//! - [`pending_keys`], [`dependents`]: foreign keys, views and functions of a converted table. [`waiting`]: local
+//!   tables that reference distributed ones.
+//! - [`elsewhere`], [`rows`]: create and load a table on other nodes, with DDL from [`table_ddl`].
+//! - [`sequences`]: interleaved sequences. [`sequence_statements`], [`setval`]: changes to them.
+//! - [`ddl_propagation`]: transactional DDL on all nodes, for tables ([`statements`], [`named`]), [`views`] and other
+//!   [`objects`].
+//! - [`adapt`]: propagated DDL on the receiving node. [`added`]: defaults of new columns. [`generated_names`]: implicit
+//!   names.
+//! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned
+//!   tables handle differently.
 //! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
-//! - [`others`]: what functions of other parts have all nodes do.
-//! - [`maintenance`], [`indexes`]: statements that each node executes in transactions of its own. [`dump`]: what pg_dump is told. [`database`]: its name.
-//! - [`undistribute`]: the way back. [`value`]: where a value lies. [`waiting`]: tables of one node that refer to distributed ones.
-//! - [`schema_sync`], [`definitions`]: what a node learns when it joins. [`sql`], [`status`]: functions. [`health`]: the health check.
+//! - [`others`]: propagation of function calls from other subsystems. [`maintenance`], [`indexes`]: non-transactional
+//!   statements.
+//! - [`dump`]: pg_dump support. [`database`]: protects the database's name.
+//! - [`schema_sync`], [`definitions`]: the schema copy to a joining node. [`sql`], [`status`]: SQL functions.
+//!   [`health`]: the health check.
 
 mod adapt;
 mod added;

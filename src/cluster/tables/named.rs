@@ -1,4 +1,4 @@
-//! Which relations a statement names, and which of them all nodes have.
+//! Resolves the relations that a utility statement names, and classifies them as local or cluster-wide.
 
 use super::{sequences, views};
 use crate::cluster::definition::Distribution;
@@ -147,11 +147,14 @@ impl Named {
     pub fn tables(self, may_mix: bool) -> Vec<(Oid, String)> {
         if let Some(shard) = self.shard {
             let what = format!("\"{shard}\" is a shard of a distributed table");
-            OrochiError::Unsupported { what, hint: Some("Name the distributed table instead.") }.raise();
+            OrochiError::Unsupported { what, hint: Some("Run the statement on the distributed table instead.") }
+                .raise();
         }
         if let Some(other) = self.other.filter(|_| !may_mix) {
-            let what = format!("\"{other}\" is on this node alone, and other tables of the statement are on all nodes");
-            OrochiError::Unsupported { what, hint: Some("Use a statement for each.") }.raise();
+            let what = format!(
+                "cannot combine local relation \"{other}\" with distributed or reference tables in this statement"
+            );
+            OrochiError::Unsupported { what, hint: Some("Use separate statements.") }.raise();
         }
         self.ours
     }

@@ -1,4 +1,4 @@
-//! Statements about what tables use and who may use them: schemas, types, functions, views, roles, rights. All nodes execute them, for the cluster is one database.
+//! DDL propagation for schemas, types, functions, views, roles and privileges.
 
 use super::ddl_propagation::{AllNodes, ask};
 use super::named::{self, Named};
@@ -164,7 +164,9 @@ pub unsafe fn after(definition: &Definition) {
         let reads = Reads::of(view);
         if let Some(own) = reads.own {
             if reads.shared {
-                pgrx::notice!("view \"{name}\" is on this node alone, for it reads {own}, which is");
+                pgrx::notice!(
+                    "view \"{name}\" is not propagated to other nodes, because it depends on local relation {own}"
+                );
             }
             return;
         }
@@ -173,7 +175,7 @@ pub unsafe fn after(definition: &Definition) {
     match run(definition) {
         Ok(()) => {}
         Err(error) if is_missing(&error) => {
-            pgrx::notice!("only this node has executed the statement, for others lack something that it needs: {error}")
+            pgrx::notice!("statement is not propagated to other nodes, because a dependency is missing there: {error}")
         }
         Err(error) => error.raise(),
     }
@@ -189,13 +191,13 @@ fn run(definition: &Definition) -> Result<(), OrochiError> {
         let run = |nodes: AllNodes| nodes.execute(&definition.text, &definition.search_path);
         if let Err(error) = AllNodes::connect().and_then(|nodes| nodes.map_or(Ok(()), run)) {
             trouble = Some(error);
-            OrochiError::Internal("another node has refused a statement".into()).raise();
+            OrochiError::Internal("another node rejected a propagated statement".into()).raise();
         }
     });
     match (tried, trouble) {
         (Ok(()), _) => Ok(()),
         (Err(_), Some(error)) => Err(error),
-        (Err(failure), None) => failure.raise_as("could not have other nodes execute the statement".into()),
+        (Err(failure), None) => failure.raise_as("could not propagate the statement to other nodes".into()),
     }
 }
 
@@ -224,7 +226,7 @@ fn compare(nodes: &AllNodes, (table, name): &(Oid, String)) -> Result<(), Orochi
         match found.iter().all(String::is_empty) {
             true => Ok(()),
             false => Err(OrochiError::Unsupported {
-                what: format!("the statement would drop table {name}, which is on all nodes, on this one alone"),
+                what: format!("cannot drop distributed or reference table {name} on this node only"),
                 hint: Some("Drop that table first."),
             }),
         }

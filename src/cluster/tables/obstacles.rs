@@ -1,4 +1,4 @@
-//! What a table can have on a server alone, and not on a cluster yet. None of it is left out silently.
+//! Table features that a cluster does not support. Each raises an error instead of being dropped silently.
 
 use crate::partitioning::obstacles::{Aim, KINDS, Obstacle, check_all};
 use pgrx::pg_sys::{self, Oid};
@@ -8,26 +8,26 @@ use pgrx::spi;
 const OBSTACLES: [Obstacle; 4] = [
     Obstacle {
         query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a rule, which tables of a cluster cannot have",
+        problem: "is a rule, which distributed and reference tables do not support",
         hint: "Drop the rule first.",
     },
     Obstacle {
         query: "SELECT s.spcname::text FROM pg_catalog.pg_tablespace s WHERE $2 >= 0 AND s.oid IN (SELECT reltablespace FROM pg_catalog.pg_class
             WHERE oid = $1 OR oid IN (SELECT indexrelid FROM pg_catalog.pg_index WHERE indrelid = $1))",
-        problem: "is a tablespace that the table or an index is in, which other nodes may not have",
-        hint: "ALTER TABLE or ALTER INDEX ... SET TABLESPACE pg_default.",
+        problem: "is a tablespace of the table or one of its indexes, and may not exist on other nodes",
+        hint: "Use ALTER TABLE or ALTER INDEX ... SET TABLESPACE pg_default.",
     },
     Obstacle {
         query: "SELECT p.pubname::text FROM pg_catalog.pg_publication_rel r JOIN pg_catalog.pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a publication of the table, which would publish the rows of one node",
-        hint: "Take the table out of the publication.",
+        problem: "is a publication of the table, which would publish only one node's rows",
+        hint: "Remove the table from the publication.",
     },
     Obstacle {
         query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
                 SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
             WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
-        problem: "has granted rights on the table without owning it",
-        hint: "Have the owner grant them instead.",
+        problem: "has granted privileges on the table without owning it",
+        hint: "Grant the privileges as the table owner instead.",
     },
 ];
 
@@ -44,7 +44,7 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
                     AND ($2 = 0 OR k.conkey[i] = $2 AND k.confkey[i] = CASE p.partstrat WHEN 'h' THEN p.partattrs[0] ELSE (SELECT max(c.objsubid)
                         FROM pg_catalog.pg_seclabel c WHERE c.objoid = l.objoid AND c.classoid = l.classoid AND c.provider = l.provider) END)))) ORDER BY 1",
     problem: "is a foreign key to rows that may be on other nodes",
-    hint: "Make the table that it names a reference table, or add the foreign key when both tables are distributed by its columns.",
+    hint: "Convert the referenced table to a reference table, or add the foreign key after distributing both tables by its columns.",
 }];
 
 /// Raises an error if a table has something that other nodes could not have.

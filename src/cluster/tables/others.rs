@@ -1,4 +1,4 @@
-//! What functions that change a table have the other nodes do, if it is a table of a cluster. For all other tables nothing here does anything.
+//! Propagates calls of table-management functions to the other nodes. A no-op for local tables.
 
 use super::SYSTEM;
 use super::ddl_propagation::{self, AllNodes};

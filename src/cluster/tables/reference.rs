@@ -1,4 +1,4 @@
-//! Tables that are whole on every node.
+//! Reference tables, which are replicated to every node.
 
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;

@@ -1,4 +1,4 @@
-//! ALTER COLUMN ... TYPE ... USING: each node computes the new values of its rows, and has to come to what any other would.
+//! ALTER COLUMN ... TYPE ... USING: each node evaluates the expression for its own rows, so it must be immutable.
 
 use crate::pg::OpenRel;
 use crate::pg::compat::{self, pointers};
@@ -30,7 +30,7 @@ pub unsafe fn check(statement: *const pg_sys::AlterTableStmt, table: Oid) -> Res
             if pg_sys::contain_mutable_functions(analysed) {
                 return Err(OrochiError::Unsupported {
                     what: format!(
-                        "columns of table {} cannot be changed USING functions that are not IMMUTABLE",
+                        "cannot alter a column of table {} with a USING expression that is not IMMUTABLE",
                         open.rel().name()
                     ),
                     hint: Some("Add a column, fill it with UPDATE, and drop the old one."),

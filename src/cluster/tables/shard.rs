@@ -1,4 +1,4 @@
-//! Making the shards of a table that is partitioned by hash.
+//! Creates the shards of a hash-partitioned table.
 
 use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::done;
@@ -30,7 +30,7 @@ pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) -> Result<(), sp
 fn owned(table: Oid) -> u32 {
     drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
     let Some(Distribution::Hash { shards, .. }) = Distribution::of(table) else {
-        OrochiError::WrongObject { what: "the table is not distributed by hash".into() }.raise()
+        OrochiError::WrongObject { what: "the table is not hash-distributed".into() }.raise()
     };
     shards
 }
@@ -44,8 +44,8 @@ fn create_shard(table_name: RegClass, access_method: &str, shard: i32) -> RegCla
     server::forbid_if_read_only(c"orochi_internal.create_shard()");
     let number = u32::try_from(shard).ok().filter(|number| *number < owned(table_name.0));
     let wrong = || OrochiError::InvalidOption {
-        what: format!("there is no shard {shard}"),
-        hint: "Shards are counted from 0.".into(),
+        what: format!("shard {shard} does not exist"),
+        hint: "Shards are numbered from 0.".into(),
     };
     RegClass(server::with_system_names(|| create(table_name.0, access_method, number.ok_or_else(wrong).or_raise())))
 }

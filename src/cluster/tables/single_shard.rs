@@ -98,7 +98,7 @@ pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<Oid, spi::Erro
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.distribute_schema(schema_name regnamespace, colocate_with text DEFAULT 'default') RETURNS SETOF regclass
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.distribute_schema(regnamespace, text) IS 'makes all local tables of a schema single-shard tables, and returns them';
+COMMENT ON FUNCTION orochi.distribute_schema(regnamespace, text) IS 'converts all local tables of a schema to single-shard tables, and returns them';
 "#)]
 fn distribute_schema(schema_name: Option<Oid>, colocate_with: NotNull<&str>) -> SetOfIterator<'static, RegClass> {
     server::forbid_if_read_only(c"orochi.distribute_schema()");

@@ -65,9 +65,9 @@ fn undistribute_table(table_name: RegClass) {
 
 extension_sql!(
     r#"
-COMMENT ON FUNCTION orochi.create_distributed_table(regclass, text, int, text) IS 'makes a table one that is partitioned by the hash of a column into shards';
-COMMENT ON FUNCTION orochi.create_reference_table(regclass) IS 'makes a table one that is whole on every node';
-COMMENT ON FUNCTION orochi.undistribute_table(regclass) IS 'makes a table of the cluster an ordinary one of this node, with all its rows';
+COMMENT ON FUNCTION orochi.create_distributed_table(regclass, text, int, text) IS 'shards a table across the nodes by the hash of its distribution column';
+COMMENT ON FUNCTION orochi.create_reference_table(regclass) IS 'converts a table to a reference table, which is replicated to every node';
+COMMENT ON FUNCTION orochi.undistribute_table(regclass) IS 'converts a distributed or reference table to a local table on this node, keeping all rows';
 
 CREATE VIEW orochi.distributed_tables AS
     SELECT c.oid::regclass AS table_name, a.attname AS distribution_column, substring(l.label FROM '^shards=(\d+)')::int AS shard_count,
@@ -77,7 +77,7 @@ CREATE VIEW orochi.distributed_tables AS
     LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid
     LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'h' THEN p.partattrs[0]
         ELSE (SELECT max(k.objsubid) FROM pg_catalog.pg_seclabel k WHERE k.objoid = c.oid AND k.classoid = l.classoid AND k.provider = l.provider) END;
-COMMENT ON VIEW orochi.distributed_tables IS 'tables that are distributed by the hash of a column, and those without one, which are whole on every node';
+COMMENT ON VIEW orochi.distributed_tables IS 'distributed, single-shard and reference tables, with distribution column, shard count and co-location group';
 GRANT SELECT ON orochi.distributed_tables TO PUBLIC;
 "#,
     name = "distributed_tables",

@@ -1,7 +1,7 @@
-//! Statements that change tables of a cluster: every node executes them, in one transaction.
+//! DDL on distributed and reference tables, which all nodes execute in one transaction.
 //!
-//! What comes out must be the same everywhere. So a table is described afterwards on each node, and if one describes it in other words, the transaction fails. What
-//! is not known here to work is refused.
+//! Afterwards each node deparses the table's definition, and the transaction fails if the results differ. Statements
+//! that are not known to work are refused.
 
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
@@ -26,7 +26,7 @@ use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
 
-const AIM: Aim = Aim { table: "what the statement asks for", column: "the distribution column" };
+const AIM: Aim = Aim { table: "match the requested definition", column: "the distribution column" };
 
 /// What is left to do when this node has executed a statement.
 pub struct Pending {
@@ -309,8 +309,8 @@ fn finish(task: &Task) {
 /// Refuses to leave a table behind that is another one than on other nodes.
 fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
     if table_ddl::description(*table) != *before {
-        let what = format!("the statement would change table {name}, which is on all nodes, on this one alone");
-        OrochiError::Unsupported { what, hint: Some("Change or drop that table first.") }.raise();
+        let what = format!("cannot alter distributed or reference table {name} on this node only");
+        OrochiError::Unsupported { what, hint: Some("Alter or drop that table first.") }.raise();
     }
 }
 
@@ -337,7 +337,8 @@ unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> Stri
 unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
     use pg_sys::AlterTableType::*;
     let refuse = |what: &str, hint| -> ! {
-        OrochiError::Unsupported { what: format!("{what} is not supported for tables of a cluster yet"), hint }.raise()
+        OrochiError::Unsupported { what: format!("{what} is not supported on distributed or reference tables"), hint }
+            .raise()
     };
     let mut added = Vec::new();
     // SAFETY: the caller's promise; the tag says which type the node has.
@@ -351,7 +352,7 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             }
             NodeTag::T_RuleStmt => refuse("CREATE RULE", None),
             NodeTag::T_SecLabelStmt => {
-                refuse("SECURITY LABEL", Some("orochi.create_distributed_table() says how a table is distributed."))
+                refuse("SECURITY LABEL", Some("Use orochi.create_distributed_table() to set a table's distribution."))
             }
 
             NodeTag::T_AlterTableStmt => {

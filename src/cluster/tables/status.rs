@@ -1,4 +1,4 @@
-//! Where shards are, and whether they are there.
+//! Shard placement and status: `orochi.shards` and `orochi.shard_status()`.
 
 use super::ddl_propagation::ask_rows;
 use crate::cluster::connection;
@@ -56,7 +56,7 @@ fn shard_status(
     let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
     let name = open.rel().sql_name();
     let Some(Distribution::Hash { shards, group }) = Distribution::of(table_name.0) else {
-        OrochiError::WrongObject { what: format!("table {name} is not distributed by hash") }.raise()
+        OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") }.raise()
     };
     drop(open);
     let me = map::current().or_raise().map_or(ALONE, |map| map.me);
@@ -104,13 +104,13 @@ BEGIN ATOMIC
         orochi.hypertable_size(c.oid::regclass)
     FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = table_name;
 END;
-COMMENT ON FUNCTION orochi.shard_status(regclass) IS 'the shards of a distributed table: their nodes, sizes, and whether they are there';
+COMMENT ON FUNCTION orochi.shard_status(regclass) IS 'node, size and status of each shard of a distributed table';
 
 CREATE VIEW orochi.shards AS
     SELECT d.table_name, s.shard, coalesce(n.node, 1) AS node, d.colocation_group
     FROM orochi.distributed_tables d CROSS JOIN LATERAL generate_series(0, d.shard_count - 1) s(shard)
     LEFT JOIN orochi_internal.shard_nodes() n ON n.colocation_group = d.colocation_group AND n.shard = s.shard;
-COMMENT ON VIEW orochi.shards IS 'the node of each shard of distributed tables; a server alone is node 1';
+COMMENT ON VIEW orochi.shards IS 'shard placements of distributed tables; a standalone server is node 1';
 GRANT SELECT ON orochi.shards TO PUBLIC;
 "#,
     name = "shards",

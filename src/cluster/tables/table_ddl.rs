@@ -109,11 +109,11 @@ pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, O
         let only = |these: &[String], those: &[String]| these.iter().find(|text| !those.contains(text)).cloned();
         let (here, there) = (only(&own, &theirs).unwrap_or_default(), only(&theirs, &own).unwrap_or_default());
         return Ok(Some(OrochiError::NotDone {
-            what: format!("table {name} would not be the same on node {}", link.node().id),
+            what: format!("definition of table {name} would differ on node {}", link.node().id),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: format!("Here it would have: {here}\nThere it would have: {there}"),
+            detail: format!("Local definition: {here}\nRemote definition: {there}"),
             hint: Some(
-                "Give indexes and constraints names of their own, and see that schemas, types and functions are the same on all nodes.",
+                "Name indexes and constraints explicitly, and check that schemas, types and functions are identical on all nodes.",
             ),
         }));
     }

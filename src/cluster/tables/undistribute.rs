@@ -1,4 +1,4 @@
-//! Making a distributed table, or one that is whole on every node, an ordinary table of this node.
+//! Converts a distributed or reference table to a local table.
 
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
@@ -12,7 +12,7 @@ use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
-const AIM: Aim = Aim { table: "one of this node alone", column: "the distribution column" };
+const AIM: Aim = Aim { table: "a local table", column: "the distribution column" };
 
 /// What the table could not keep.
 const OBSTACLES: [Obstacle; 6] = [
@@ -30,7 +30,7 @@ const OBSTACLES: [Obstacle; 6] = [
         query: "SELECT a.attname::text FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_attribute a ON a.attrelid = l.objoid AND a.attnum = l.objsubid
             WHERE l.objoid = $1 AND $2 >= 0 AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.provider = 'orochi_hypertable'",
         problem: "is the time column of a hypertable, whose chunks would be lost",
-        hint: "Make another hypertable, and copy the rows with INSERT ... SELECT.",
+        hint: "Create a new hypertable, and copy the rows with INSERT ... SELECT.",
     },
     Obstacle {
         query: "SELECT k.conname::text FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_catalog.pg_class'::regclass
@@ -46,8 +46,8 @@ const OBSTACLES: [Obstacle; 6] = [
     },
     Obstacle {
         query: "SELECT p.pubname::text FROM pg_catalog.pg_publication_rel r JOIN pg_catalog.pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a publication of the table, which would lose it",
-        hint: "Take the table out of the publication first.",
+        problem: "is a publication that the table would be removed from",
+        hint: "Remove the table from the publication first.",
     },
 ];
 
@@ -55,7 +55,7 @@ const OBSTACLES: [Obstacle; 6] = [
 pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     // SAFETY: a variable of this process.
     if unsafe { pg_sys::XactIsoLevel } >= pg_sys::XACT_REPEATABLE_READ as i32 {
-        let what = "orochi.undistribute_table() needs a snapshot that is newer than the transaction's".into();
+        let what = "orochi.undistribute_table() is not supported at this isolation level".into();
         OrochiError::Unsupported { what, hint: Some("Call it at isolation level READ COMMITTED.") }.raise();
     }
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();

@@ -1,4 +1,4 @@
-//! Where rows with a value in the distribution column lie.
+//! Maps a value of the distribution column to its hash and shard.
 
 use crate::cluster::definition::Distribution;
 use crate::pg::error::OrochiError;
@@ -42,7 +42,7 @@ fn converted(given: Given, to: Oid) -> Option<Datum> {
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.get_shard_for_value(table_name regclass, value "any") RETURNS int
     LANGUAGE c STABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.get_shard_for_value(regclass, "any") IS 'the shard that has the rows with a value in the distribution column';
+COMMENT ON FUNCTION orochi.get_shard_for_value(regclass, "any") IS 'shard number for a value of the distribution column';
 "#)]
 fn get_shard_for_value(info: pg_sys::FunctionCallInfo) -> i32 {
     // SAFETY: the frame of this call.
@@ -55,7 +55,7 @@ fn get_shard_for_value(info: pg_sys::FunctionCallInfo) -> i32 {
             key.remainder(converted(call.given(1), key.value_type()), shards).cast_signed()
         }
         _ => {
-            let what = format!("table {} is not distributed by hash", open.rel().sql_name());
+            let what = format!("table {} is not hash-distributed", open.rel().sql_name());
             OrochiError::WrongObject { what }.raise()
         }
     }
@@ -65,7 +65,7 @@ fn get_shard_for_value(info: pg_sys::FunctionCallInfo) -> i32 {
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.hash_value(value "any") RETURNS numeric
     LANGUAGE c STABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.hash_value("any") IS 'the hash of a value, whose remainder by the number of shards is the shard of rows with the value';
+COMMENT ON FUNCTION orochi.hash_value("any") IS 'distribution hash of a value; the shard number is this hash modulo the shard count';
 "#)]
 fn hash_value(info: pg_sys::FunctionCallInfo) -> AnyNumeric {
     // SAFETY: the frame of this call.
@@ -74,7 +74,7 @@ fn hash_value(info: pg_sys::FunctionCallInfo) -> AnyNumeric {
     match partition::hash_of(kind, converted(given, kind)) {
         Some(hash) => AnyNumeric::from(hash),
         None => {
-            let what = "values of this type cannot be hashed".into();
+            let what = "could not identify a hash function for the value's type".into();
             OrochiError::Unsupported { what, hint: Some("Cast the value to the type of a distribution column.") }
                 .raise()
         }

@@ -1,4 +1,4 @@
-//! Views: all nodes have those that read nothing that one node has for itself.
+//! View propagation: a view exists on all nodes unless it depends on a local relation.
 
 use crate::cluster::map;
 use crate::cluster::settings;

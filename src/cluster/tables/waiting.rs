@@ -1,6 +1,7 @@
-//! Foreign keys of tables that are on one node alone to tables that lie on all: the first have no rows until they are distributed, too.
+//! Foreign keys from local tables to distributed tables, which allow related tables to be distributed one at a time.
 //!
-//! So tables that refer to each other can be distributed one after the other. Other nodes could delete what rows of a local table refer to.
+//! The local table must stay empty until it is distributed too, because other nodes could delete the rows that it
+//! references.
 
 use crate::cluster::map;
 use crate::pg::compat::pointers;
@@ -55,7 +56,7 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
     })?;
     if has_rows == Some(true) {
         OrochiError::Unsupported {
-            what: format!("table {name} has rows on this node alone, and refers to a distributed table"),
+            what: format!("non-empty local table {name} cannot reference a distributed table"),
             hint: Some("Drop the foreign key, and add it again when both tables are distributed."),
         }
         .raise();

@@ -8,8 +8,8 @@ BEGIN
         JOIN pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
         WHERE k.conrelid = TG_RELID AND k.contype = 'f' AND l.label <> 'reference' LIMIT 1;
     IF other IS NOT NULL AND EXISTS (SELECT FROM orochi_internal.nodes() OFFSET 1) THEN
-        RAISE feature_not_supported USING MESSAGE = format('cannot write to table %s, which is on this node alone and refers to distributed table %s', TG_RELID::regclass, other),
-            HINT = 'Distribute it, too, with orochi.create_distributed_table(), or drop the foreign key.';
+        RAISE feature_not_supported USING MESSAGE = format('cannot write to local table %s, because it references distributed table %s', TG_RELID::regclass, other),
+            HINT = 'Distribute the local table with orochi.create_distributed_table(), or drop the foreign key.';
     END IF;
     RETURN NULL;
 END $$;

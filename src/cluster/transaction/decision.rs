@@ -1,4 +1,4 @@
-//! The table in which this node has the decisions about transactions that wrote on others.
+//! The coordinator's table of two-phase commit decisions.
 
 use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
@@ -26,8 +26,8 @@ pub fn await_restore_point() {
 pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
     // SAFETY: the descriptor is valid while the table is open.
     let table = open().filter(|table| unsafe { (*table.rel().desc()).natts } == 4);
-    let table =
-        table.ok_or_else(|| OrochiError::Internal("the table of distributed transactions is not there".into()))?;
+    let table = table
+        .ok_or_else(|| OrochiError::Internal("table orochi_internal.distributed_transaction does not exist".into()))?;
     let participants: Vec<i32> = participants.map(NodeId::cast_signed).collect();
     // Without the executor, which takes twice as long as the row.
     // SAFETY: the values are those of the table's columns, and its only index is a plain one.
@@ -56,7 +56,9 @@ pub fn read(map: &ClusterMap, node: NodeId, name: &str) -> Result<Option<bool>, 
 /// Raises what SQL that was run here says besides errors, which raise by themselves.
 pub fn done<T>(result: Result<T, spi::Error>) -> T {
     result
-        .map_err(|error| OrochiError::Internal(format!("could not read or write distributed transactions: {error}")))
+        .map_err(|error| {
+            OrochiError::Internal(format!("could not access orochi_internal.distributed_transaction: {error}"))
+        })
         .or_raise()
 }
 
@@ -69,7 +71,7 @@ CREATE TABLE orochi_internal.distributed_transaction (
     participants int[] NOT NULL,
     decided_at   timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp()
 );
-COMMENT ON TABLE orochi_internal.distributed_transaction IS 'transactions that wrote on several nodes, until all of them have ended them';
+COMMENT ON TABLE orochi_internal.distributed_transaction IS 'two-phase commit decisions, kept until all participants have applied them';
 "#,
     name = "distributed_transactions",
     requires = ["jobs"]

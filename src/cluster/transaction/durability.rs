@@ -1,4 +1,4 @@
-//! Nobody is told what a crash or a failover could undo.
+//! Commit durability: no outcome is reported that a crash or failover could undo.
 //!
 //! On a cluster member no commit stops waiting for its standby, in any database. The steps of two-phase commit wait whatever `synchronous_commit` says.
 

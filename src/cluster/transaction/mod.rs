@@ -1,13 +1,16 @@
-//! Transactions that write on several nodes are whole or not there.
+//! Two-phase commit, which makes multi-node transactions atomic.
 //!
-//! Who wrote on one node only commits there. Otherwise each other node prepares, and the decision is a row in a table of the node that the session is
-//! connected to, written and committed in the session's own transaction: it is there if and only if the transaction has been committed.
-//! Then the others commit. What one of them has prepared and does not hear about for some seconds it asks about ([`recovery`]).
+//! A transaction that wrote on one node commits there directly. Otherwise every participant prepares. The decision is a
+//! row that the coordinator inserts in the session's own transaction, so it exists if and only if that transaction
+//! committed. The participants then commit. A participant that gets no decision within a few seconds asks for it
+//! ([`recovery`]).
 //!
-//! The row is inserted before anybody prepares. So whoever asks can insert one of the same name: either it has to wait for the transaction and finds
-//! its row, or the transaction is gone and will never commit, for no name is used twice.
+//! The row is inserted before any participant prepares. Recovery can therefore insert a row with the same name. Either
+//! it waits for the transaction and finds its row, or the transaction has aborted and can never commit, because names
+//! are not reused.
 //!
-//! - [`durability`]: commits and standbys. [`supervisor`]: recovery after a failover. [`settle`]: transactions of a lost node.
+//! - [`durability`]: commits and standbys. [`supervisor`]: recovery after a failover. [`settle`]: transactions of a
+//!   lost node.
 //! - [`restore_point`]: consistent physical backups. [`ddl_lock`]: one schema change at a time.
 
 pub mod ddl_lock;
@@ -102,7 +105,7 @@ extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
         }
         XACT_EVENT_PRE_PREPARE if !connection::in_transaction().is_empty() => OrochiError::Unsupported {
             what: "cannot PREPARE a transaction that uses distributed tables".into(),
-            hint: Some("COMMIT is atomic on all nodes."),
+            hint: Some("Use COMMIT, which is atomic across all nodes."),
         }
         .raise(),
         XACT_EVENT_COMMIT => commit_prepared(),
@@ -136,7 +139,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     if links.len() == 1 && !counts_here {
         return commit(&links);
     }
-    let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster is gone".into()))?;
+    let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster map is missing".into()))?;
     // Deferred triggers must have run before certification.
     let is_known = |link: &Rc<Link>| link.has_written_rows.get() && !is_serializable;
     let (mut writers, unsure): (Links, Links) = links.iter().cloned().partition(is_known);
@@ -193,11 +196,11 @@ fn end_reading(mut links: Links) -> Result<(), OrochiError> {
         None => commit(&readers),
         Some(link) => Err(OrochiError::Unsupported {
             what: format!(
-                "a trigger has changed or locked rows on node {}, in a transaction that writes on several nodes",
+                "cannot commit a multi-node transaction in which a remote trigger modified or locked rows on node {}",
                 link.node().id
             ),
             hint: Some(
-                "Have triggers for each row write rows with the same value of the distribution column, or use a trigger for statements.",
+                "In row-level triggers, write only rows with the same distribution key, or use a statement-level trigger.",
             ),
         }),
     }

@@ -1,4 +1,4 @@
-//! Names of distributed transactions, by which every node knows whom to ask.
+//! Global identifiers of distributed transactions, which include the coordinator.
 
 use crate::cluster::map::NodeId;
 use crate::pg::server::random;

@@ -68,11 +68,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     supervisor::supervise();
     let attempt = |ask: &dyn Fn() -> Option<bool>| {
         context.progress();
-        if context.should_stop() {
-            None
-        } else {
-            context.attempt("asking how a distributed transaction has ended", ask)
-        }
+        if context.should_stop() { None } else { context.attempt("resolving an in-doubt transaction", ask) }
     };
     let ended = if supervisor::is_running() { 0 } else { resolve_all(attempt) };
     let forgotten = failover::without_waiting(|| forget_done(context, &map));
@@ -119,7 +115,9 @@ fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<bool> {
     match subtransaction::attempt(|| node_query::run(map, node, ASK, &[name]).or_raise()) {
         Ok(_) => {}
         Err(failure) if subtransaction::is_locked(&failure) => return None,
-        Err(failure) => failure.raise_as(format!("could not ask node {node} about transaction \"{name}\"")),
+        Err(failure) => {
+            failure.raise_as(format!("could not get the outcome of transaction \"{name}\" from node {node}"))
+        }
     }
     // A new statement sees what the previous one has waited for.
     let decision = decision::read(map, node, name).or_raise();
@@ -157,7 +155,7 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     }
     let mut kept = Vec::new();
     for (node, asked) in waiting {
-        let what = "asking whether a node has ended distributed transactions";
+        let what = "checking a participant for prepared transactions";
         let still = context.attempt(what, || match still_prepared(map, node, &asked) {
             // The cluster's health check reports this. As a worker error, the warning would outlast the outage.
             Err(error) if failover::is_unavailable(&error) => asked.clone(),
@@ -173,7 +171,7 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     }
     let statement = "DELETE FROM orochi_internal.distributed_transaction WHERE name = ANY ($1)";
     let count = names.len() as u64;
-    context.attempt("forgetting distributed transactions", || {
+    context.attempt("deleting records of completed distributed transactions", || {
         configure_transaction();
         done(Spi::run_with_args(statement, &[names.into()]));
     });

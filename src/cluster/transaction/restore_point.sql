@@ -36,7 +36,7 @@ BEGIN
     PERFORM orochi.delete_job(job_id) FROM orochi.jobs WHERE proc = 'orochi.restore_point_job';
     RETURN orochi.add_job('orochi.restore_point_job', schedule_interval, jsonb_build_object('keep_for', keep_for));
 END $$;
-COMMENT ON FUNCTION orochi.schedule_restore_points(interval, interval) IS 'adds or replaces the job that creates restore points, and returns its number';
+COMMENT ON FUNCTION orochi.schedule_restore_points(interval, interval) IS 'adds or replaces the job that creates restore points, and returns its job ID';
 
 REVOKE EXECUTE ON ROUTINE orochi.create_restore_point(text), orochi.drop_restore_point(text), orochi.restore_point_job(int, jsonb),
     orochi.schedule_restore_points(interval, interval) FROM PUBLIC;

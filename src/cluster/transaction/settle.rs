@@ -46,7 +46,7 @@ pub fn require_settled(coordinator: NodeId) -> Result<(), OrochiError> {
                     "Node {node} has prepared transaction \"{name}\", whose outcome only node {coordinator} knows."
                 ),
                 hint: Some(
-                    "Let the node finish its transactions. If it is lost for good, call orochi.settle_transactions().",
+                    "Let the node finish its transactions. If it is permanently lost, call orochi.settle_transactions().",
                 ),
             });
         }
@@ -61,7 +61,7 @@ CREATE FUNCTION orochi.settle_transactions(node int, gid text DEFAULT NULL, outc
     RETURNS TABLE (transaction text, prepared_on int[], decision text)
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 REVOKE EXECUTE ON FUNCTION orochi.settle_transactions(int, text, text) FROM PUBLIC;
-COMMENT ON FUNCTION orochi.settle_transactions(int, text, text) IS 'decides the in-doubt transactions of a node that is lost for good';
+COMMENT ON FUNCTION orochi.settle_transactions(int, text, text) IS 'resolves the in-doubt transactions of a permanently lost node';
 "#)]
 fn settle_transactions(
     node: NotNull<i32>,
@@ -81,8 +81,8 @@ fn settle(lost: NodeId, gid: Option<&str>, outcome: Option<&str>) -> Result<Vec<
             hint: "Use 'commit' or 'rollback'.".into(),
         });
     }
-    let map =
-        map::current()?.ok_or_else(|| OrochiError::WrongObject { what: "this server is in no cluster".into() })?;
+    let map = map::current()?
+        .ok_or_else(|| OrochiError::WrongObject { what: "this server is not part of a cluster".into() })?;
     if map.node(lost).is_some() && is_reachable(&map, lost)? {
         return Err(OrochiError::NotDone {
             what: format!("cannot settle the transactions of node {lost}"),

@@ -230,7 +230,7 @@ fn no_row(sqlstate: PgSqlErrorCode, what: String) -> OrochiError {
     OrochiError::NotDone {
         what,
         sqlstate,
-        detail: "WHERE CURRENT OF needs a cursor that stands on a row.".into(),
+        detail: "WHERE CURRENT OF requires a cursor that is positioned on a row.".into(),
         hint: None,
     }
 }

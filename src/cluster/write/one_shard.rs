@@ -1,6 +1,7 @@
-//! SELECT, UPDATE and DELETE for which the asking node has named the shard ([`part::alias_of_shard`]) are planned for that alone.
+//! Plans SELECT, UPDATE and DELETE for a single shard when the coordinator has named it ([`part::alias_of_shard`]).
 //!
-//! A plan that is kept would have all shards of the node otherwise: each execution would lock and open them, and PREPARE TRANSACTION write down those locks.
+//! Otherwise a cached plan would include all local shards. Each execution would lock and open them, and PREPARE
+//! TRANSACTION would record those locks.
 
 use super::target::has_triggers;
 use crate::cluster::{part, snapshot};

@@ -1,4 +1,4 @@
-//! Room on the pages of a heap.
+//! Free space on heap pages.
 
 use super::page::Page;
 use crate::pg::{Rel, compat};

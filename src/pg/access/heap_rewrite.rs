@@ -1,7 +1,7 @@
-//! Moving the rows of a heap into others with all that is known of who made and deleted them, as CLUSTER does within one.
+//! Moves heap tuples to other heaps with their visibility information, as CLUSTER does within one table.
 //!
-//! Every snapshot, old ones included, then sees the rows that it saw before. Nothing of what users have made to happen on INSERT does: the rows are written by
-//! the page, which neither triggers nor policies, checks or logical decoding learn of.
+//! Every snapshot, including old ones, sees the same rows as before. Whole pages are written, which bypasses triggers,
+//! policies, constraints and logical decoding.
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::stand_in;

@@ -1,6 +1,7 @@
-//! Setting bits in a tuple that this transaction has inserted, where it lies.
+//! In-place updates of bits in a tuple that the current transaction inserted.
 //!
-//! The WAL record is a generic one, which any server replays. It is put together here, for `GenericXLogFinish` copies and compares the whole page.
+//! The WAL record is generic, so any server can replay it. It is assembled here because `GenericXLogFinish` copies and
+//! compares the whole page.
 
 use super::page::Page;
 use super::tuple::OVERHEAD;
@@ -54,7 +55,7 @@ fn set_from(
         infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
         tuple
             .map(|_| may)
-            .ok_or_else(|| OrochiError::Internal("a tuple of this transaction is not where it was".into()))
+            .ok_or_else(|| OrochiError::Internal("could not find the tuple to update in place".into()))
     }
 }
 

@@ -1,8 +1,8 @@
-//! Where the entries of a storage relation's index lead to, leaf by leaf.
+//! Reads TIDs from a storage index one B-tree leaf at a time.
 //!
-//! An index scan compares each entry with both ends of the range and hands it on through several functions, which takes as long as looking at the tuple that it
-//! leads to. Here a leaf is locked once, and what lies between the ends is copied. Pages are laid out as access/nbtree.h says for B-trees of version 4, which
-//! PostgreSQL 12 to 18 make.
+//! A regular index scan compares each entry with both bounds and returns it through several calls, which costs as much
+//! as examining the tuple. This locks a leaf once and copies the entries in range. The page layout is B-tree version 4
+//! (access/nbtree.h), used by PostgreSQL 12 to 18.
 
 mod insert;
 
@@ -244,7 +244,7 @@ impl Leaves {
     }
 
     fn damaged(&self, block: BlockNumber) -> OrochiError {
-        OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not one of its B-tree") }
+        OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not a valid B-tree page") }
     }
 
     /// The leaf where the range begins; none if the index is empty. If it is locked exclusively it may have been split or deleted just now.
@@ -299,7 +299,7 @@ impl Leaves {
         // Most looks at a single row find one place or none.
         let room = if places.is_empty() { 0 } else { MOST };
         places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
-            detail: format!("{} places of rows could not be kept.", places.len() + MOST),
+            detail: format!("Failed to allocate memory for {} tuple identifiers.", places.len() + MOST),
         })?;
         let is_first = self.next == Next::First;
         let leaf = match std::mem::replace(&mut self.next, Next::None) {

@@ -1,4 +1,4 @@
-//! Pages of heaps, and which of their tuples a snapshot sees.
+//! Heap pages and the visibility of their tuples.
 
 use super::tuple::View;
 use crate::pg::Rel;

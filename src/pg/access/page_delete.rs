@@ -1,7 +1,7 @@
-//! Deleting many tuples of a heap's page at once.
+//! Bulk deletion of tuples on one heap page.
 //!
-//! `heap_delete` locks the page, looks at the tuple and writes a WAL record for each one. Here all of that is done once for a page, with a generic WAL
-//! record, which any server can replay. Only plain cases are: a tuple that somebody else is at, or has been, is left to `heap_delete`.
+//! `heap_delete` locks the page and writes a WAL record for each tuple. This does so once per page, with a generic WAL
+//! record that any server can replay. Tuples that another transaction has locked or modified are left to `heap_delete`.
 
 use super::heap;
 use super::page::Page;

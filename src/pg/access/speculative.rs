@@ -1,7 +1,8 @@
-//! Confirming tuples that were inserted on probation (INSERT ... ON CONFLICT).
+//! Confirms speculative insertions (INSERT ... ON CONFLICT).
 //!
-//! `heap_finish_speculative` does the same, but logical decoding joins its WAL record with that of the insertion, and cannot go on where it has left that
-//! one out. The record here is a generic one, which any server can replay, and which is not decoded.
+//! Logical decoding pairs the WAL record of `heap_finish_speculative` with that of the insertion, and fails if it
+//! skipped the insertion. This writes a generic WAL record instead, which any server can replay and which is not
+//! decoded.
 
 use super::page::Page;
 use crate::pg::Rel;

@@ -1,4 +1,5 @@
-//! The indexes of a storage relation: one, but for the time of a REINDEX CONCURRENTLY and after one that has failed (docs/internals/storage.md, "The storage index").
+//! The indexes of a storage relation. There is one, except during a REINDEX CONCURRENTLY or after a failed one
+//! (docs/internals/storage.md, "The storage index").
 
 use super::heap;
 use crate::pg::ffi::infallible;

@@ -1,4 +1,4 @@
-//! What a collation says of the bytes of values.
+//! Byte-level properties of collations.
 
 use crate::pg::compat;
 use pgrx::pg_sys::{self, Oid};

@@ -1,4 +1,4 @@
-//! Which operators are equalities.
+//! Recognizes equality operators.
 
 use pgrx::pg_sys::*;
 

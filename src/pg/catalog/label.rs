@@ -46,7 +46,7 @@ unsafe extern "C-unwind" fn check_label<const INDEX: usize>(
 /// Says that there is a label provider, and what its labels must look like. Once per process and provider, in `_PG_init`.
 pub fn register(name: &'static CStr, check: Check) {
     let free = PROVIDERS.iter().find(|provider| provider.registered.get().is_none());
-    debug_assert!(free.is_some(), "PROVIDERS has no room");
+    debug_assert!(free.is_some(), "too many security label providers");
     if let Some(provider) = free {
         let _ = provider.registered.set((name, check));
     }

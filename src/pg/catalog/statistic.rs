@@ -1,4 +1,4 @@
-//! Rows of pg_statistic that are made in memory, and who may see what they say.
+//! In-memory `pg_statistic` tuples, and the privilege checks for using them.
 
 use crate::pg::ffi::unguarded;
 use pgrx::pg_sys;

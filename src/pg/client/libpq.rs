@@ -1,7 +1,7 @@
-//! PostgreSQL's client library, for connections to other servers.
+//! Bindings to libpq, for connections to other servers.
 //!
-//! The server has it beside itself, for its replication: loading that part loads the library that belongs to this server, so Orochi is linked
-//! with none, and a server that talks to nobody has none in memory.
+//! Loading `libpqwalreceiver` on first use brings in the server's own libpq. So Orochi does not link against libpq, and
+//! a standalone server does not load it.
 
 use super::row_buffer::KeptRows;
 use crate::pg::error::OrochiError;
@@ -86,7 +86,7 @@ fn library() -> Result<&'static Functions, OrochiError> {
     }
     // SAFETY: a file of the server itself, loaded once.
     unsafe { pg_sys::load_file(c"libpqwalreceiver".as_ptr(), false) };
-    let found = Functions::find().ok_or_else(|| OrochiError::Internal("libpq lacks a function".into()))?;
+    let found = Functions::find().ok_or_else(|| OrochiError::Internal("could not find a required function in libpq".into()))?;
     Ok(FUNCTIONS.get_or_init(|| found))
 }
 
@@ -179,7 +179,7 @@ impl Connection {
         // SAFETY: both lists are as long, and end with null.
         let raw = unsafe { (library.PQconnectStartParams)(names.as_ptr(), values.as_ptr(), 0) };
         if raw.is_null() {
-            return Err(OrochiError::OutOfMemory { detail: "No memory for a connection.".into() });
+            return Err(OrochiError::OutOfMemory { detail: "Failed to allocate a libpq connection.".into() });
         }
         Ok(Self { raw: Cell::new(raw), library })
     }

@@ -1,4 +1,4 @@
-//! Statements on another server, one after the other, for who has nothing else to do meanwhile: a thread of a worker, or a session that administers.
+//! A blocking client for statements on another server, used by worker threads and administrative functions.
 
 use super::libpq::{Connection, Progress, Status};
 use std::cell::Cell;
@@ -31,7 +31,7 @@ impl Remote {
     pub fn connect(parameters: &[(&CStr, &str)], until: Instant, look: fn()) -> Result<Self, Failure> {
         let unreachable = |message: String| Failure { message };
         let values: Result<Vec<CString>, _> = parameters.iter().map(|(_, value)| CString::new(*value)).collect();
-        let values = values.map_err(|_| unreachable("a parameter has a zero byte".into()))?;
+        let values = values.map_err(|_| unreachable("parameter contains a null byte".into()))?;
         let pairs: Vec<(&CStr, &CStr)> =
             parameters.iter().zip(&values).map(|((name, _), value)| (*name, value.as_c_str())).collect();
         let connection = Connection::start(&pairs).map_err(|error| unreachable(error.to_string()))?;
@@ -49,7 +49,7 @@ impl Remote {
     pub fn query(&self, statement: &CStr, parameters: &[&str], until: Instant) -> Result<Rows, Failure> {
         let failure = |message: String| Failure { message };
         let values: Result<Vec<_>, _> = parameters.iter().map(|value| CString::new(*value).map(Some)).collect();
-        let values = values.map_err(|_| failure("a parameter has a zero byte".into()))?;
+        let values = values.map_err(|_| failure("parameter contains a null byte".into()))?;
         self.busy.set(true);
         if !self.connection.send(statement, &values) {
             return Err(failure(self.connection.message()));
@@ -84,7 +84,7 @@ impl Remote {
             };
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Failure { message: "there was no answer in time".into() });
+                return Err(Failure { message: "timed out waiting for a response".into() });
             }
             let milliseconds = left.min(LOOK).as_millis() as i32 + 1;
             let mut socket = libc::pollfd { fd: self.connection.socket(), events: event, revents: 0 };

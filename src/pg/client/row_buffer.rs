@@ -1,4 +1,4 @@
-//! Rows of another server that are kept until somebody reads them. The client library takes some 2 kB for each, this little more than their text.
+//! A compact buffer for unread remote rows. libpq needs about 2 kB per row; this needs little more than the text.
 
 use std::ffi::CStr;
 

@@ -1,4 +1,4 @@
-//! How far a table is that is stored anew, where CLUSTER shows it: in `pg_stat_progress_cluster`.
+//! Progress reporting for table rewrites, in `pg_stat_progress_cluster`.
 
 use pgrx::pg_sys;
 

@@ -1,4 +1,4 @@
-//! Building an index anew at a moment when nobody is at it.
+//! Rebuilds an index when no other session is using it.
 
 use crate::pg::access::relation::OpenRel;
 use crate::pg::transaction::horizon;

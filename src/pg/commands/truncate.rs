@@ -1,7 +1,7 @@
-//! TRUNCATE of tables whose rows are not decoded.
+//! TRUNCATE of tables that are excluded from logical decoding.
 //!
-//! With `wal_level = logical` PostgreSQL names all truncated tables in one WAL record, from which subscribers and other readers of logical slots learn of them. Tables
-//! whose rows these never hear of are left out here, which takes what `ExecuteTruncate` does before it calls `ExecuteTruncateGuts`.
+//! With `wal_level = logical`, PostgreSQL lists all truncated tables in one WAL record for logical decoding. Omitting
+//! tables from it requires repeating what `ExecuteTruncate` does before it calls `ExecuteTruncateGuts`.
 
 pub mod triggers;
 

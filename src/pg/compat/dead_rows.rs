@@ -1,4 +1,4 @@
-//! What the statistics system knows of a table's dead rows.
+//! Dead tuple counts from the cumulative statistics system.
 
 use pgrx::pg_sys;
 

@@ -1,4 +1,4 @@
-//! Version differences that background workers and shared memory meet.
+//! Version differences in the background worker and shared memory APIs.
 
 use pgrx::pg_sys;
 use std::ffi::{CStr, c_int};

@@ -1,4 +1,4 @@
-//! Rows out of texts.
+//! Converts COPY's text fields to tuples.
 
 use super::place::Place;
 use super::safety::column_name;

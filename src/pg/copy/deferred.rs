@@ -1,4 +1,4 @@
-//! Errors about the input that wait until it is known whether an earlier line is wrong, too.
+//! Defers input errors until it is known whether an earlier line also failed.
 
 use crate::pg::server::worker::Failure;
 use pgrx::PgSqlErrorCode::{self, ERRCODE_DATA_EXCEPTION, ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION};

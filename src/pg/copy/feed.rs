@@ -39,7 +39,7 @@ impl<'a> Feed<'a> {
         let (mut defaults, mut has_volatile_defaults) = (Vec::new(), false);
         buffer.blame.set(Blame::Default);
         for (index, column) in buffer.columns().iter().enumerate() {
-            assert!(table.column_type(column.number) == column.kind.oid, "the rows must be those of the table");
+            assert!(table.column_type(column.number) == column.kind.oid, "row type does not match the COPY target");
             let needed = column.default.filter(|_| rows.clone().any(|row| buffer.cells(row)[index] == Cell::Missing));
             // SAFETY: prepares a default expression as BeginCopyFrom does.
             defaults.push(needed.map_or(std::ptr::null_mut(), |default| unsafe {

@@ -1,4 +1,4 @@
-//! The input: PostgreSQL opens it, speaks with the client, converts encodings, and finds lines and fields.
+//! COPY input. PostgreSQL opens it, handles the client protocol, converts encodings, and splits lines and fields.
 
 use super::feed::Feed;
 use super::place::Clipped;
@@ -68,7 +68,7 @@ impl CopyInput {
         unsafe {
             let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
             if let Some(feed) = statement.feed.as_ref() {
-                assert!(feed.table().oid() == table.oid(), "the name of the COPY target now means another table");
+                assert!(feed.table().oid() == table.oid(), "the COPY target name now resolves to a different table");
                 return Self { state: std::ptr::null_mut(), feed: Some(feed), columns, known: false, scratch };
             }
             let raw = &*statement.raw();

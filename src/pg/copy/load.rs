@@ -391,7 +391,7 @@ impl Batch {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        debug_assert!(unwinding() || self.batches.is_empty(), "rows are still waiting");
+        debug_assert!(unwinding() || self.batches.is_empty(), "buffered rows were not flushed");
     }
 }
 

@@ -1,4 +1,4 @@
-//! COPY FROM: the statement, its input, the table that it fills, and where in the input an error is.
+//! COPY FROM: the statement, its input, its target table and its error context.
 
 mod convert;
 mod deferred;

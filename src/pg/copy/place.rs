@@ -1,4 +1,4 @@
-//! Where in the input of COPY an error is.
+//! The error context of COPY: input line and column.
 
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char, c_int, c_ulonglong, c_void};

@@ -1,4 +1,4 @@
-//! Whether parallel workers may make rows of a table out of texts.
+//! Parallel safety of converting COPY input to a table's rows.
 
 use crate::pg::executor::values;
 use crate::pg::memory::stack;

@@ -1,4 +1,4 @@
-//! What the processes of a COPY share: the task, a queue in each direction, and a place where a worker is given row numbers.
+//! Shared state of a parallel COPY: the task, a queue in each direction, and each worker's row number allocation.
 
 use crate::pg::parallel::{Inherited, Receiver, Sender, Workers};
 use pgrx::pg_sys;

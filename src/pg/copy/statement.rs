@@ -1,4 +1,4 @@
-//! The statement: what it asks for, and who asks.
+//! The COPY statement: its options and privilege checks.
 
 use super::feed::Feed;
 use crate::pg::{OpenRel, Rel, compat};

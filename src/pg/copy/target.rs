@@ -1,4 +1,4 @@
-//! The table that rows are put into.
+//! The target table of a COPY.
 
 use super::statement::ParseState;
 use crate::pg::{Rel, compat};

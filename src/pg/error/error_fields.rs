@@ -1,4 +1,4 @@
-//! Keeps what a guard loses of an ERROR.
+//! Preserves the ERROR fields that pgrx's guard discards.
 //!
 //! pgrx's guard takes an ERROR apart when it enters Rust and builds a new one when it leaves, of message, detail, hint
 //! and SQLSTATE only. Where PostgreSQL calls us and we evaluate what users wrote (an index expression, say), context, object

@@ -25,7 +25,7 @@ pub enum OrochiError {
     )]
     UnknownFormat { relation: String, found: u16, known: u16 },
     /// A numbering space is used up.
-    #[error("columnar table \"{relation}\" has used up its {what}")]
+    #[error("columnar table \"{relation}\" has run out of {what}")]
     Exhausted { relation: String, what: &'static str },
     /// Rows that are kept, but not to be read by accident.
     #[error("table \"{relation}\" is frozen")]
@@ -124,10 +124,10 @@ impl OrochiError {
             Self::OutOfMemory { detail } | Self::NotDone { detail, .. } => Some(detail.clone()),
             Self::InvalidText { detail, .. } => Some((*detail).to_owned()),
             Self::RewrittenSince { .. } => {
-                Some("VACUUM FULL, CLUSTER, ALTER TABLE or compression has stored its rows anew after the snapshot was taken.".into())
+                Some("VACUUM FULL, CLUSTER, ALTER TABLE or compression rewrote the table after the snapshot was taken.".into())
             }
             Self::ReindexedSince { .. } => {
-                Some("The primary has built the index of its storage relation without rows that this snapshot may see.".into())
+                Some("The primary rebuilt the storage index without rows that may be visible to this snapshot.".into())
             }
             _ => None,
         }
@@ -139,9 +139,9 @@ impl OrochiError {
             Self::RewrittenSince { .. } | Self::ReindexedSince { .. } => Some("Retry the transaction.".into()),
             Self::UnknownFormat { .. } => Some("Use the version of Orochi that wrote the table.".into()),
             Self::Frozen { .. } => {
-                Some("Set orochi.read_frozen to on to read it, or leave out its time by a condition.".into())
+                Some("Set orochi.read_frozen to on to read it, or exclude its time range in the WHERE clause.".into())
             }
-            Self::Exhausted { .. } => Some("VACUUM FULL numbers the rows anew.".into()),
+            Self::Exhausted { .. } => Some("Run VACUUM FULL to renumber the rows.".into()),
             Self::NotPreloaded => {
                 Some("Add orochi to shared_preload_libraries in postgresql.conf and restart the server.".into())
             }

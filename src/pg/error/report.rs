@@ -1,4 +1,4 @@
-//! An ERROR with all the fields that PostgreSQL gives one, for what another server has reported.
+//! An error report with all of PostgreSQL's fields, for rethrowing a remote error.
 
 use pgrx::{PgLogLevel, pg_sys};
 use std::ffi::{CString, c_char, c_int};

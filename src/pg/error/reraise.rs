@@ -1,4 +1,4 @@
-//! Changing what an ERROR says on its way up.
+//! Modifies an ERROR and rethrows it.
 
 use super::error_fields;
 use crate::pg::ffi::unguarded;

@@ -1,4 +1,4 @@
-//! A SELECT that a node of another query has as text, and executes by that query's snapshot.
+//! Executes a SELECT from within a plan node, under the outer query's snapshot.
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;

@@ -1,4 +1,4 @@
-//! Values that a slot points to, copied into one piece of memory.
+//! Copies a slot's pass-by-reference values into one allocation.
 
 use super::values::{alignment, attributes, pointed_bytes};
 use pgrx::pg_sys;

@@ -1,4 +1,4 @@
-//! Rows that wait for their turn: in `work_mem`, and beyond that in a temporary file.
+//! A queue of rows that spills to a temporary file beyond `work_mem`.
 
 use pgrx::pg_sys::{self, TupleTableSlot};
 

@@ -1,4 +1,4 @@
-//! What hooks hand a statement on to, declared without pgrx's guard.
+//! The standard functions that hooks chain to, declared without pgrx's guard.
 //!
 //! A hook sees every statement. Were an ERROR to pass through a guard there, it would be taken apart and rebuilt from
 //! the few fields that the guard knows: position in the query, context, and the names of schema, table, column and

@@ -1,4 +1,4 @@
-//! Rust values as states of aggregates: made in the memory of the groups, and dropped with it.
+//! Rust values as aggregate transition states, allocated in the aggregate memory context and dropped with it.
 
 use super::frame;
 use pgrx::PgMemoryContexts;

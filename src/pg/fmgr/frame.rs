@@ -1,4 +1,4 @@
-//! What a function written in Rust was called with, where pgrx's types do not say it.
+//! Access to `FunctionCallInfo` beyond what pgrx's argument types expose.
 
 use crate::pg::error::OrochiError;
 use pgrx::callconv::{Arg, ArgAbi};
@@ -61,7 +61,7 @@ pub unsafe fn aggregate_memory(info: FunctionCallInfo) -> MemoryContext {
     let mut memory = std::ptr::null_mut();
     // SAFETY: the caller's promise.
     if unsafe { pg_sys::AggCheckCallContext(info, &mut memory) } == 0 {
-        OrochiError::WrongObject { what: "this function is part of an aggregate".into() }.raise();
+        OrochiError::WrongObject { what: "aggregate support function called in non-aggregate context".into() }.raise();
     }
     memory
 }

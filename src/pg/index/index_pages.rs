@@ -66,7 +66,7 @@ pub fn read<R>(index: Rel, block: u32, look: impl FnOnce(&[u8]) -> R) -> R {
 
 /// Changes some pages, at most four, together: all of it is there after a crash, or nothing. They are locked in the order in which they are given.
 pub fn change<const N: usize, R>(index: Rel, blocks: [u32; N], edit: impl FnOnce([&mut [u8]; N]) -> R) -> R {
-    const { assert!(N <= 4, "a generic WAL record has no more pages") };
+    const { assert!(N <= 4, "a generic WAL record has at most four pages") };
     let locked = blocks.map(|block| Locked::new(index, block, pg_sys::BUFFER_LOCK_EXCLUSIVE));
     // SAFETY: the working copies have the pages' layout, do not overlap, and become the pages in GenericXLogFinish.
     unsafe {

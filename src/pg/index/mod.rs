@@ -1,4 +1,4 @@
-//! What PostgreSQL knows of an index of ours: its columns, operator class, scans and cost.
+//! Support for index access methods: columns, operator classes, scans and cost estimates.
 
 pub mod build_scan;
 pub mod include;

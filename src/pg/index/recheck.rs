@@ -30,7 +30,7 @@ impl Recheck {
         // SAFETY: such a scan has an open table and index. The index expressions are a copy that is ready for execution.
         unsafe {
             if (*scan).numberOfOrderBys != 1 {
-                let what = "a vector index can only be scanned in the order of one distance".into();
+                let what = "a vector index scan requires ORDER BY on exactly one distance".into();
                 OrochiError::Unsupported { what, hint: None }.raise();
             }
             let expressions = NodeRef::members(pg_sys::RelationGetIndexExpressions((*scan).indexRelation));

@@ -1,4 +1,4 @@
-//! Options that an access method of ours takes in WITH: whole numbers, with defaults and bounds.
+//! Integer storage parameters (reloptions) of Orochi's access methods, with defaults and bounds.
 
 use crate::pg::Rel;
 use pgrx::pg_sys::{self, Datum};

@@ -1,4 +1,4 @@
-//! What VACUUM asks of an index of ours, and is told.
+//! The VACUUM interface of Orochi's index access methods.
 
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys::{self, IndexBulkDeleteResult, IndexVacuumInfo};

@@ -1,10 +1,10 @@
-//! Memory that is given up when the system refuses more, so that there is some to report the error with.
+//! An emergency memory reserve, released when an allocation fails so that the error can be reported.
 //!
-//! Memory is refused where address space is limited, and where `vm.overcommit_memory` is 2, as PostgreSQL's documentation advises.
-//! pgrx's guard copies an ERROR before Rust's frames unwind. Where nothing is left for the copy, that is an ERROR again, which the same guard catches and copies,
-//! until PostgreSQL's stack of errors is full and every session is ended. Rust's library, too, ends the process when it is refused a few bytes.
-//! So each process has a reserve. A callback at the bottom of PostgreSQL's stack of error contexts gives it up before the guard sees the ERROR, and so does
-//! the allocator when little is asked for.
+//! Allocations fail under an address space limit, or with `vm.overcommit_memory = 2`, which PostgreSQL recommends.
+//! pgrx's guard copies an ERROR before unwinding. If that copy fails too, the guard recurses until PostgreSQL's error
+//! stack overflows, which ends every session. Rust's standard library also aborts on a failed allocation. So each
+//! process has a reserve. A callback at the bottom of the error context stack releases it before the guard sees the
+//! ERROR, and the allocator releases it when a small allocation fails.
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded::{geterrcode, palloc, pfree};
@@ -102,7 +102,7 @@ pub fn check() -> Result<(), OrochiError> {
 #[cold]
 fn refused() -> OrochiError {
     USED.store(false, Relaxed);
-    OrochiError::OutOfMemory { detail: "The system has refused memory to this process.".into() }
+    OrochiError::OutOfMemory { detail: "The operating system refused a memory allocation.".into() }
 }
 
 /// The system's allocator, which gives up the reserve before it refuses a few bytes.

@@ -1,4 +1,4 @@
-//! The columns that expressions name.
+//! Collects the columns that expressions reference.
 
 use crate::pg::compat;
 use crate::pg::ffi::infallible;

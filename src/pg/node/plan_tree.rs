@@ -1,4 +1,4 @@
-//! Finished plans, and texts in them.
+//! Finished plan trees, and strings stored in them.
 
 use crate::pg::compat::pointers;
 use pgrx::pg_sys::{self, Append, CustomScan, MergeAppend, Node, NodeTag, Plan, SubqueryScan};

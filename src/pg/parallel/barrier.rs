@@ -1,7 +1,8 @@
-//! Where the processes of a parallel plan wait for each other.
+//! Barriers for the processes of a parallel plan.
 //!
-//! Who has given rows to a node above must not wait any more: another process may wait for room for its own rows, and go on only when that node
-//! is asked again. So a barrier serves one call of a node, and who comes late finds out by its phase what has been done.
+//! A process must not wait once it has emitted rows: another process may be blocked on a full tuple queue until the
+//! parent node reads again. So a barrier is used within one call of a node, and a late process learns from the phase
+//! which work is done.
 
 use crate::pg::ffi::externs::guarded;
 use pgrx::pg_sys;

@@ -1,4 +1,4 @@
-//! A block of memory that several processes see.
+//! A block of memory shared between processes.
 
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 

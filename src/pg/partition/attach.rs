@@ -1,9 +1,9 @@
-//! ATTACH PARTITION beside writers of the tables that foreign keys name.
+//! ATTACH PARTITION without blocking writes to the tables that foreign keys reference.
 //!
-//! PostgreSQL locks such a table against writers while it attaches a partition, so that nobody deletes a row to which the partition refers before
-//! its triggers are there. Whoever loads devices and their measurements in one transaction would wait for all others who do. An empty partition
-//! refers to nothing. So the statement is made to see a partitioned table without foreign keys, and the partition gets its constraints and
-//! triggers afterwards, as children of the partitioned table's, by the functions that the statement uses.
+//! PostgreSQL locks referenced tables against writes, so that no referenced row is deleted before the partition has its
+//! triggers. That would serialize transactions that write both tables. An empty partition references nothing, so the
+//! foreign keys are hidden from the statement. The partition's constraints and triggers are then created as children of
+//! the parent's, with the functions that the statement would use.
 
 pub mod loaded;
 

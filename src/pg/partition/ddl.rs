@@ -1,7 +1,9 @@
-//! Statements that make partitions, as parts of the statement that needs them: no event trigger fires, and the user needs no rights for them.
+//! Partition DDL that runs as a subcommand of another statement: no event trigger fires, and the user needs no
+//! privileges.
 //!
-//! They are executed with all rights, for an owner may lack those that the schema, the tablespace or a type ask for. So no code of users may run: PostgreSQL evaluates functions
-//! in check constraints and indexes when a partition is attached. [`OwnerGuard`] switches to the owner before that.
+//! It runs as superuser, because the owner may lack privileges on the schema, the tablespace or a type. User code must
+//! not run that way, but ATTACH PARTITION evaluates functions in check constraints and indexes. [`OwnerGuard`] switches
+//! to the owner first.
 
 use super::owner_guard::{self, OwnerGuard};
 use crate::pg::OpenRel;
@@ -185,7 +187,7 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
         attaching.begin();
         pg_sys::AlterTable((*planned).utilityStmt.cast(), lock as pg_sys::LOCKMODE, &mut utility);
         if attaching.uses.is_some() {
-            OrochiError::Internal("a partition was attached unnoticed".into()).raise();
+            OrochiError::Internal("ATTACH PARTITION did not invoke the expected hook".into()).raise();
         }
         drop(attaching);
         pg_sys::SetUserIdAndSecContext(user, context);

@@ -1,4 +1,5 @@
-//! PostgreSQL describes all partitions of a table anew, twice, for each one that is attached. Who attaches several that cannot overlap can do with the first description.
+//! Reuses one partition descriptor while attaching several non-overlapping partitions. PostgreSQL would rebuild it
+//! twice for each.
 
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys::{self, Oid};

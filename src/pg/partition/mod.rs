@@ -1,4 +1,4 @@
-//! Tables partitioned by ranges of one column: the column, which values have a partition, and where a statement sends its rows.
+//! Range partitioning on one column: the partition key, partition bounds and tuple routing.
 
 pub mod attach;
 pub mod ddl;

@@ -1,7 +1,7 @@
-//! Building the index of a partitioned table without keeping writers out, which PostgreSQL does for plain tables only.
+//! CREATE INDEX CONCURRENTLY for partitioned tables, which PostgreSQL does not support.
 //!
-//! The table gets an index that is not valid. Each partition's is built concurrently and belongs to that one from its first moment, so DROP INDEX removes whatever a
-//! failure leaves.
+//! The parent gets an invalid index. Each partition's index is built concurrently and attached from the start, so DROP
+//! INDEX cleans up after a failure.
 
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
@@ -62,7 +62,7 @@ fn open(index: Oid) -> (OpenRel, OpenRel) {
     let (kind, table) = unsafe { (pg_sys::get_rel_relkind(index) as u8, pg_sys::IndexGetRelation(index, true)) };
     if kind != pg_sys::RELKIND_PARTITIONED_INDEX {
         OrochiError::WrongObject {
-            what: format!("relation with OID {} is no index of a partitioned table", index.to_u32()),
+            what: format!("relation with OID {} is not a partitioned index", index.to_u32()),
         }
         .raise();
     }
@@ -108,9 +108,9 @@ pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     let parts = if is_valid { partition::below(table.rel().oid()) } else { Vec::new() };
     if !parts.into_iter().all(|part| of_partition(part, index, pg_sys::AccessShareLock).is_none_or(is_built)) {
         return Err(OrochiError::NotDone {
-            what: format!("index \"{}\" is not complete", open.rel().name()),
+            what: format!("partitioned index \"{}\" is incomplete", open.rel().name()),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: "A partition lacks it.".into(),
+            detail: "At least one partition has no matching index.".into(),
             hint: Some("Drop the index, and create it again."),
         });
     }

@@ -1,7 +1,7 @@
-//! Turning a table into a partitioned one, in place: so its OID stays, and with it all that refers to the table.
+//! Converts a table to a partitioned table in place, preserving its OID and dependent objects.
 //!
-//! PostgreSQL has no statement for it. In the catalog a partitioned table is one without storage that has a partition key, and its indexes are
-//! without storage, too. All that happens in the transaction, and is undone with it.
+//! PostgreSQL has no statement for this. In the catalog, a partitioned table has a partition key, and neither it nor
+//! its indexes have storage. The conversion is transactional.
 
 pub mod cached_key;
 

@@ -1,4 +1,4 @@
-//! A table that takes over the rows of another one with their files, so that nothing is copied, while the other becomes something else.
+//! A stand-in table that takes over another table's files, without copying rows, while that table is converted.
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::{OpenRel, compat};

@@ -1,7 +1,7 @@
-//! Background tasks: work in transactions of its own that a session has another process do, and waits for.
+//! Background tasks: autonomous transactions that a worker runs while the session waits.
 //!
-//! The process joins the session's lock group, as the workers of a parallel query do. So the deadlock detector knows that the session waits for
-//! it, and it need not wait for the session's locks, nor behind others who do.
+//! The worker joins the session's lock group, as a parallel worker does. So the deadlock detector accounts for the
+//! session's wait, and the worker blocks neither on the session's locks nor behind their waiters.
 
 use super::worker::{self, Failure};
 use crate::pg::server::{self, database};
@@ -102,7 +102,7 @@ impl Answer {
             }),
             _ => Err(Failure {
                 sqlstate: PgSqlErrorCode::ERRCODE_OPERATOR_INTERVENTION,
-                message: "The background process that was to do it ended before it was done.".into(),
+                message: "The background worker exited before completing its task.".into(),
                 detail: None,
             }),
         }
@@ -135,7 +135,7 @@ impl BackgroundTask {
         self.send(database, 1, PATIENCE, false, arguments).unwrap_or_else(|| {
             Err(Failure {
                 sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
-                message: "No background process could be started: all of max_worker_processes are in use.".into(),
+                message: "Could not start a background worker: all max_worker_processes slots are in use.".into(),
                 detail: None,
             })
         })

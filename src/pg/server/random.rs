@@ -1,4 +1,4 @@
-//! Random numbers of the session, which every process seeds for itself.
+//! Random numbers, seeded per process.
 
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys;

@@ -1,4 +1,4 @@
-//! Settings that the session has, in the form in which PostgreSQL tells them to parallel workers.
+//! The session's settings, serialized as for parallel workers.
 
 use pgrx::pg_sys;
 use std::ffi::CStr;

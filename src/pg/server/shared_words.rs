@@ -1,4 +1,4 @@
-//! Shared memory whose size a setting decides, in parts that have a lock each.
+//! Shared memory sized by a setting, in partitions with one lock each.
 
 use super::lwlock::LwLock;
 use super::shmem::SharedPart;

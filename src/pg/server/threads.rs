@@ -1,4 +1,4 @@
-//! The end of a background worker that has threads.
+//! Process exit for multithreaded background workers.
 
 use pgrx::pg_sys;
 use std::ffi::c_int;

@@ -1,4 +1,5 @@
-//! Statements that a background worker executes as a client's are: a procedure may commit in between, and what refuses to run in a transaction block runs.
+//! Runs top-level statements in a background worker. Procedures can commit, and statements that cannot run in a
+//! transaction block work.
 
 use crate::pg::compat::{self, pointers};
 use crate::pg::memory::new_context;

@@ -1,5 +1,5 @@
-//! Sorting rows that fit into memory. Their values are copied once and stay where they are; columns to sort by become ranks, integers that have the
-//! order of the values, which PostgreSQL's own comparison gives to the different ones.
+//! In-memory sort. Values are copied once and never moved. Sort keys are replaced by integer ranks, so PostgreSQL's
+//! comparator sees only distinct values.
 
 use super::SortKey;
 use super::ranks::{Different, Kind, Result, collect, reserve, with_capacity};

@@ -1,4 +1,4 @@
-//! Sorting rows by PostgreSQL's own sort, each with a number that it keeps.
+//! Sorts rows with PostgreSQL's tuplesort, carrying a number with each row.
 
 pub mod datum_sort;
 pub mod memory_sort;

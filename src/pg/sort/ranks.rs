@@ -1,4 +1,4 @@
-//! The order of a column's values as integers: PostgreSQL's own comparison sees only the different ones.
+//! Maps a column's values to order-preserving integer ranks. PostgreSQL's comparator sees only distinct values.
 
 use super::datum_sort::{self, Placed};
 use crate::pg::executor::values::pointed_bytes;

@@ -134,7 +134,7 @@ unsafe fn forget_plans() {
 }
 
 fn to_c(statement: &str) -> Result<CString, OrochiError> {
-    CString::new(statement).map_err(|_| OrochiError::Internal("a statement has a zero byte".into()))
+    CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))
 }
 
 /// Has a statement executed with these parameters.

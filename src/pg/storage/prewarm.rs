@@ -1,7 +1,8 @@
-//! pg_prewarm on tables whose pages are not where it looks for them.
+//! Rejects pg_prewarm on columnar tables with a useful error.
 //!
-//! It asks a table how many blocks it has, and reads so many from its file. A columnar table has virtual blocks, so that would end in an error that speaks of broken pages. Who asks, the table
-//! cannot see; but PostgreSQL tells of calls of functions that somebody wants to hear of.
+//! pg_prewarm reads as many blocks from a table's file as the table reports. A columnar table's blocks are virtual, so
+//! the error would suggest corruption. The access method cannot identify its caller, so a function manager hook detects
+//! the call.
 
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -74,8 +75,8 @@ unsafe extern "C-unwind" fn on_call(event: FmgrHookEventType::Type, function: *m
 pub fn refuse(table: Rel) {
     if RUNS.get() {
         OrochiError::Unsupported {
-            what: format!("cannot prewarm columnar table \"{}\" by its own name", table.name()),
-            hint: Some("Its pages are those of its storage relation: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),
+            what: format!("cannot prewarm columnar table \"{}\" directly", table.name()),
+            hint: Some("Prewarm its storage relation: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),
         }
         .raise();
     }

@@ -1,4 +1,4 @@
-//! Reading blocks of a relation before they are needed, in as few and as large reads as the server can.
+//! Read-ahead of relation blocks, in reads as large as the server allows.
 
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys;

@@ -1,5 +1,5 @@
-//! Pages that a session comes back to in every statement. It remembers their buffers, which saves looking for them, and asking the kernel how long their
-//! files are.
+//! Caches the buffers of pages that a session reads in every statement, which avoids buffer table lookups and file size
+//! system calls.
 
 use crate::pg::access::page::Page;
 use crate::pg::{Rel, compat};

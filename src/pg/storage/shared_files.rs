@@ -1,4 +1,4 @@
-//! Temporary files that the processes of a parallel plan write for each other. They are removed when the last of them has gone.
+//! Temporary files shared by the processes of a parallel plan. They are removed when the last process detaches.
 
 use super::temp_file::TempFile;
 use pgrx::pg_sys;

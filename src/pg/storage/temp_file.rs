@@ -1,5 +1,5 @@
-//! Temporary files of PostgreSQL: they count against `temp_file_limit`, go where `temp_tablespaces` says, and are removed when the query ends,
-//! whichever way it does.
+//! PostgreSQL's temporary files. They honor `temp_file_limit` and `temp_tablespaces`, and are removed when the query
+//! completes or fails.
 
 use crate::pg::error::OrochiError;
 use pgrx::pg_sys;

@@ -1,4 +1,4 @@
-//! Which finished transactions every snapshot sees, and telling standbys about it.
+//! The visibility horizon, and snapshot conflicts on standbys.
 
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys;

@@ -1,4 +1,4 @@
-//! Snapshots that are taken at one moment and used at another.
+//! Snapshots that are saved for later use.
 
 use pgrx::pg_sys::{self, QueryDesc, SnapshotData};
 use std::cell::RefCell;

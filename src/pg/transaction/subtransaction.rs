@@ -1,4 +1,4 @@
-//! Trying something inside a transaction.
+//! Runs code in a subtransaction and catches its errors.
 
 use crate::pg::server::worker::Failure;
 use pgrx::pg_sys::panic::CaughtError;

@@ -1,4 +1,4 @@
-//! Text in other encodings than that of the database.
+//! Conversion between the database encoding and other encodings.
 
 pub use conversions::{character_lengths, is_known, to_utf8};
 

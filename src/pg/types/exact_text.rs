@@ -1,4 +1,4 @@
-//! Values as text that every session reads as the same value.
+//! Text output of values that round-trips regardless of session settings.
 
 use pgrx::pg_sys;
 use std::ffi::c_int;

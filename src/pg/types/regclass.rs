@@ -1,4 +1,4 @@
-//! Values of type `regclass`: a table, which SQL may name by text.
+//! The `regclass` type.
 
 use crate::pg::fmgr::frame;
 use pgrx::callconv::{Arg, ArgAbi, BoxRet, FcInfo};

@@ -1,4 +1,4 @@
-//! What the clocks of a time zone show, as `AT TIME ZONE` has it.
+//! Time zone conversion, equivalent to `AT TIME ZONE`.
 
 use pgrx::IntoDatum;
 use pgrx::pg_sys::{self, Datum, Oid};

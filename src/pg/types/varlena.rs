@@ -1,4 +1,4 @@
-//! Values of variable length as bytes.
+//! Byte access to varlena values.
 
 use crate::pg::fmgr::frame;
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo};

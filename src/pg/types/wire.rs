@@ -1,4 +1,4 @@
-//! Messages of the protocol, as functions that receive values get them.
+//! Protocol message buffers, as passed to binary receive functions.
 
 use crate::pg::fmgr::frame;
 use pgrx::pg_sys::{self, FunctionCallInfo};

@@ -27,7 +27,7 @@ pub unsafe extern "C-unwind" fn check_user_plan(plan: *const PlannedStmt) {
                 && !server::is_superuser()
             {
                 let name = OpenRel::table(entry.relid, pg_sys::NoLock).rel().sql_name();
-                reserved(&format!("writing one node's part of table {name}")).raise();
+                reserved(&format!("writing directly to the local shards of table {name}")).raise();
             }
         }
     }

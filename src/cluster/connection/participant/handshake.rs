@@ -1,4 +1,4 @@
-//! Checks that both ends of a connection are who the other takes them for: same cluster, right node, current epochs.
+//! Connection handshake: verifies the cluster, the node ID and the epochs of both ends.
 
 use crate::cluster::connection::protocol::{Handshake, Incarnation};
 use crate::cluster::connection::{credentials, failover};

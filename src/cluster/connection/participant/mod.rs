@@ -147,7 +147,7 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
             return Ok(());
         }
         (_, None) => "This database is not part of a cluster.",
-        _ => "The answer to the challenge does not match this node and its cluster secret.",
+        _ => "The challenge response does not match this node and its cluster secret.",
     };
     Err(OrochiError::NotDone {
         what: "cluster authentication failed".into(),

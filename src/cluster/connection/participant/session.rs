@@ -42,7 +42,7 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
         }
         desired
             .identity
-            .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session".into()))?
+            .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session state".into()))?
             .adopt();
         let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
         if !session_settings::equals(c"search_path", path) {

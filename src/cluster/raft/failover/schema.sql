@@ -17,9 +17,9 @@ CREATE FUNCTION @extschema@.replication_status()
 REVOKE EXECUTE ON FUNCTION @extschema@.add_standby(text, int), @extschema@.add_witness(text, int), @extschema@.remove_replica(bigint),
     @extschema@.update_node(int, text, int), @extschema@.update_replica(bigint, text, int), @extschema@.switchover(int) FROM PUBLIC;
 COMMENT ON FUNCTION @extschema@.add_standby(text, int) IS 'registers a standby of this node before it is cloned; called by orochi_ctl create-standby';
-COMMENT ON FUNCTION @extschema@.add_witness(text, int) IS 'makes a server a voter that holds no data';
+COMMENT ON FUNCTION @extschema@.add_witness(text, int) IS 'adds a witness: a Raft voter that holds no data';
 COMMENT ON FUNCTION @extschema@.remove_replica(bigint) IS 'removes a standby or a witness from the cluster';
-COMMENT ON FUNCTION @extschema@.update_node(int, text, int) IS 'changes the address of a node, also without a quorum';
-COMMENT ON FUNCTION @extschema@.update_replica(bigint, text, int) IS 'changes the address of a standby or a witness, also without a quorum';
+COMMENT ON FUNCTION @extschema@.update_node(int, text, int) IS 'changes the address of a node, even without a quorum';
+COMMENT ON FUNCTION @extschema@.update_replica(bigint, text, int) IS 'changes the address of a standby or a witness, even without a quorum';
 COMMENT ON FUNCTION @extschema@.switchover(int) IS 'promotes the in-sync standby of a node and shuts its primary down';
 COMMENT ON FUNCTION @extschema@.replication_status() IS 'each primary, standby and witness, its lag, and whether failover is safe';

@@ -100,7 +100,7 @@ impl<C: Channels> Member<C> {
                 Ok(Ok(Reply::Retired)) => return self.depart(Departure::Retired),
                 Ok(Ok(_)) => Err("unexpected reply to a heartbeat".to_owned()),
                 Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err("it does not answer".to_owned()),
+                Err(_) => Err("heartbeat timed out".to_owned()),
             };
             let (has_answered, next) = (answer.is_ok(), Instant::now() + interval);
             self.note_answer(way.target, answer);

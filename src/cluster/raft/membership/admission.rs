@@ -41,7 +41,7 @@ impl Admission {
             refuse(
                 what,
                 PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("It says: {}.", failure.message),
+                format!("The remote server reported: {}.", failure.message),
                 None,
             )
         })

@@ -137,7 +137,7 @@ impl Resumption {
                     return Ok(());
                 }
                 Err(OrochiError::NotDone { detail, .. }) => failures.push(format!("{address}: {}", detail.trim())),
-                _ => failures.push(format!("{address}: another server")),
+                _ => failures.push(format!("{address}: reached a different server")),
             }
         }
         Err(not_resumed(format!(

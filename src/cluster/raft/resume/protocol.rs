@@ -119,7 +119,7 @@ pub fn call<T: DeserializeOwned>(address: &Address, user: &str, request: &Reques
         what: format!("request to the server at {address} failed"),
         sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
         detail,
-        hint: Some("Check that it runs the same version of the extension, and its pg_hba.conf. Then repeat the call."),
+        hint: Some("Check its pg_hba.conf, and that it runs the same version of the extension. Then retry."),
     };
     let (port, database) = (address.port.to_string(), database::name(database::current()).unwrap_or_default());
     let until = Instant::now()
@@ -196,7 +196,9 @@ fn admit(node: NodeId, address: Address, standby: Option<MemberId>) -> Result<Id
     let _lock = lock()?;
     let user = invitation(0)?.user;
     if call::<Description>(&address, &user, &Request::Describe)?.node() != Some(node) {
-        return Err(not_resumed(format!("For the other nodes, the server at {address} is not a copy of node {node}.")));
+        return Err(not_resumed(format!(
+            "The server that the other nodes reach at {address} is not a copy of node {node}."
+        )));
     }
     let until = Instant::now() + DETECTION_TIME;
     let epoch = wait_for(until + STEP_TIMEOUT, || {

@@ -1,4 +1,5 @@
-//! What a data directory remembers of its cluster. A table has it too, because WAL and pg_upgrade do not carry `orochi_cluster`.
+//! The persistent node identity. It is also stored in a table, because WAL and pg_upgrade do not carry
+//! `orochi_cluster`.
 
 use crate::cluster::fence::peers::{Peer, Peers, Role};
 use crate::cluster::map::{self, ClusterMap};

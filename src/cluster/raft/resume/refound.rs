@@ -91,7 +91,7 @@ fn place_shards(servers: &[Description]) -> Result<BTreeMap<String, Vec<NodeId>>
         match servers.iter().filter(holds).filter_map(Description::node).collect::<Vec<_>>()[..] {
             [node] => Ok(node),
             ref nodes => Err(not_resumed(format!(
-                "Shard {shard} of colocation group \"{group}\" is on {} nodes. Restore all nodes to the same restore point.",
+                "Shard {shard} of co-location group \"{group}\" is on {} nodes. Restore all nodes to the same restore point.",
                 nodes.len()
             ))),
         }

@@ -9,4 +9,4 @@ CREATE FUNCTION orochi_internal.cluster_request(request text) RETURNS text
 CREATE FUNCTION @extschema@.resume_node(host text DEFAULT NULL, port int DEFAULT NULL) RETURNS text
     LANGUAGE c AS 'MODULE_PATHNAME', 'resume_node_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.cluster_request(text), @extschema@.resume_node(text, int) FROM PUBLIC;
-COMMENT ON FUNCTION @extschema@.resume_node(text, int) IS 'makes this restored, copied, promoted or upgraded server its node again';
+COMMENT ON FUNCTION @extschema@.resume_node(text, int) IS 'rejoins this restored, copied, promoted or upgraded server to the cluster as its original node';

@@ -1,5 +1,5 @@
-//! A runtime of one thread whose clock moves on when nobody has anything to do. Tasks belong to processes, which can be killed. Everything happens in the
-//! same order in each run.
+//! A deterministic single-threaded runtime whose clock advances when all tasks are idle. Tasks belong to processes,
+//! which can be killed.
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use std::cell::{Cell, RefCell};

@@ -155,7 +155,7 @@ impl State {
 
     fn restore(&mut self, restored: &Restored) -> Checked<Outcome> {
         if self.last_node != 0 {
-            return conflict("The cluster has been founded already.");
+            return conflict("The cluster is already initialized.");
         }
         let Restored { database, version, last_node, nodes, groups, retired } = restored.clone();
         self.last_member = nodes.iter().map(|(member, _)| *member).max().unwrap_or(0);

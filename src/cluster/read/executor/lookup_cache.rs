@@ -109,9 +109,7 @@ unsafe fn hash(keys: &[LookupKey], operand: impl Fn(&LookupKey) -> (pg_sys::Oid,
     keys.iter().try_fold(0u32, |sum, key| {
         let (function, value) = operand(key);
         // SAFETY: a hash function takes one value that is not null.
-        Some(
-            sum.rotate_left(1)
-                ^ unsafe { pg_sys::OidFunctionCall1Coll(function, key.collation, value?) }.value() as u32,
-        )
+        let hash = unsafe { pg_sys::OidFunctionCall1Coll(function, key.collation, value?) };
+        Some(sum.rotate_left(1) ^ hash.value() as u32)
     })
 }

@@ -151,10 +151,10 @@ unsafe extern "C-unwind" fn check_end(node: *mut CustomScanState) {
     unsafe {
         if state(node).has_skipped && std::ptr::eq(TRUNCATED.get(), (*node).ss.ps.state) {
             OrochiError::NotDone {
-                what: "too many rows are locked by others".into(),
+                what: "too many rows are locked by other transactions".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
-                detail: "The first 1000 rows on a node that the statement could take are locked.".into(),
-                hint: Some("Try again, or choose rows by a condition that tells sessions apart."),
+                detail: "The first 1000 candidate rows on a node are all locked.".into(),
+                hint: Some("Retry, or add a WHERE condition that gives each session different rows."),
             }
             .raise();
         }

@@ -50,7 +50,7 @@ impl RowBuffer {
             if [pg_sys::MONEYOID, pg_sys::MONEYARRAYOID].contains(&attribute.atttypid) {
                 return Err(OrochiError::Unsupported {
                     what: "columns of type money cannot be read from other nodes".into(),
-                    hint: Some("Their text depends on the session's locale; use numeric."),
+                    hint: Some("The text format of money depends on the session's locale. Use numeric instead."),
                 });
             }
             let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };

@@ -46,13 +46,10 @@ pub fn add_path(root: Planner, input: PlannerRel, output: PlannerRel) {
     {
         return;
     }
-    // SAFETY: only reads a handle's path.
-    let costs = input
-        .local
-        .paths()
-        .into_iter()
-        .chain(input.local.partial_paths())
-        .map(|path| unsafe { batch_cost(path.raw()) });
+    let costs = input.local.paths().into_iter().chain(input.local.partial_paths()).map(|path| {
+        // SAFETY: the path is in the relation's path lists, and `batch_cost` only reads it.
+        unsafe { batch_cost(path.raw()) }
+    });
     let fraction = if input.is_empty_locally() { 1.0 } else { input.local_fraction() };
     let cost = costs.min_by(f64::total_cmp).unwrap_or(0.0) + estimate::operator_cost(input.rel.rows * fraction);
     let aggregation = Aggregation { root, input, output, keys, having: children!(query.havingQual), cost, fraction };

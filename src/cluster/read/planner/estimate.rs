@@ -51,12 +51,10 @@ pub fn set_table_size(root: Planner, rel: PlannerRel, local: Option<Ref<Path>>, 
         None => {
             let measured = OpenRel::table(root.entry(rel).relid, pg_sys::NoLock).rel().measured_rows();
             let tuples = measured.map(|(_, rows)| rows).filter(|rows| *rows > 0.0).unwrap_or(UNKNOWN_ROWS);
-            // SAFETY: a catalog lookup.
-            let widths = rel
-                .target()
-                .expressions()
-                .into_iter()
-                .map(|column| unsafe { pg_sys::get_typavgwidth(column.result_type(), column.typmod()) });
+            let widths = rel.target().expressions().into_iter().map(|column| {
+                // SAFETY: a catalog lookup by OID, and planning runs in a transaction.
+                unsafe { pg_sys::get_typavgwidth(column.result_type(), column.typmod()) }
+            });
             (tuples, tuples * root.selectivity(rel.restrictions().into_iter().map(Ref::node)), widths.sum())
         }
     };

@@ -119,10 +119,11 @@ pub(super) fn ignore_null_rows(root: Planner, nullable: Relids) -> bool {
         // Below IS NOT NULL, PostgreSQL tells false from null.
         let mut tests = items!(call.args, TargetEntry)
             .map(|argument| null_test(argument.value(), pg_sys::NullTestType::IS_NOT_NULL));
-        // SAFETY: only reads an expression and a set.
         !(skips_nulls
-            && tests
-                .any(|test| unsafe { pg_sys::bms_overlap(pg_sys::find_nonnullable_rels(test.raw()), nullable.raw()) }))
+            && tests.any(|test| {
+                // SAFETY: both handles point into the query being planned, and both functions only read them.
+                unsafe { pg_sys::bms_overlap(pg_sys::find_nonnullable_rels(test.raw()), nullable.raw()) }
+            }))
     }
     let query = root.query();
     query.hasAggs

@@ -1,4 +1,4 @@
-//! What is known of a relation that every node can compute from its own shards.
+//! Planner state of a shippable relation, which every node can compute from its own shards.
 
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::pg::OpenRel;

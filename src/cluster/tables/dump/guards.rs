@@ -110,7 +110,7 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
     }
     Err(unsupported(
         format!(
-            "a dump of this server would have only a part of distributed table {}",
+            "a dump of this server would contain only a part of distributed table {}",
             name_of(table).unwrap_or_default()
         ),
         &format!("The server has {here} of its {shards} shards."),

@@ -1,4 +1,4 @@
-//! Rows of a COPY on their way to other nodes, which get them as the data of a COPY for their part of the table.
+//! Buffers the rows of a COPY, and sends them to each node as a COPY into its shards.
 
 use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{self, CopyIn, Link, copy_value};

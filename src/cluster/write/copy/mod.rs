@@ -1,4 +1,4 @@
-//! COPY of distributed and reference tables. Rows are read here, and go the way of those that are inserted.
+//! COPY of distributed and reference tables. The coordinator parses the rows and routes them like those of an INSERT.
 
 mod buffer;
 
@@ -47,7 +47,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
         return Err(unsupported(
             "copy into",
             table.oid(),
-            "Tables of a cluster do not support this form of COPY.",
+            "Distributed and reference tables do not support this form of COPY.",
             "Omit FREEZE.",
         ));
     }

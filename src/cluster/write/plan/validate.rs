@@ -19,7 +19,12 @@ pub fn table(table: Rel) -> Result<(), OrochiError> {
         ));
     }
     if !rules.is_null() {
-        return Err(unsupported("modify", table.oid(), "Tables of a cluster cannot have rules.", "Use triggers."));
+        return Err(unsupported(
+            "modify",
+            table.oid(),
+            "Distributed and reference tables do not support rules.",
+            "Use triggers.",
+        ));
     }
     Ok(())
 }

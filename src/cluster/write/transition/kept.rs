@@ -1,4 +1,4 @@
-//! Rows that a node's part of a statement has changed. Its triggers with transition tables call a function of ours instead of their own, which keeps them.
+//! Captures transition table rows on a participant, by substituting an internal function for the trigger's.
 
 use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
 use crate::cluster::write::target::hides_rows;
@@ -92,9 +92,9 @@ pub fn take() -> Result<Kept, OrochiError> {
         kept.pop_if(|rows| rows.subtransaction == current)
     });
     found.ok_or_else(|| OrochiError::NotDone {
-        what: "no statement has kept its changed rows".into(),
+        what: "no transition table rows are available".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-        detail: "Nodes ask each other for them, after their part of a statement.".into(),
+        detail: "The coordinator calls this function after a participant has executed its part of a statement.".into(),
         hint: None,
     })
 }
@@ -157,8 +157,8 @@ fn changed_rows() -> SetOfIterator<'static, String> {
         OrochiError::NotDone {
             what: format!("permission denied for table {}", table.rel().name()),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
-            detail: "It has triggers with transition tables, whose rows nodes send to each other as the user.".into(),
-            hint: Some("Grant SELECT on all its rows, or use triggers for each row."),
+            detail: "Its triggers have transition tables, whose rows are fetched with the user's privileges.".into(),
+            hint: Some("Grant SELECT on all its rows, or use row triggers."),
         }
         .raise();
     }

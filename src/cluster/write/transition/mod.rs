@@ -1,6 +1,7 @@
-//! Transition tables of triggers for statements, which run on the node that was asked and show the rows of all.
+//! Transition tables of statement triggers, which fire on the coordinator and see the rows of all nodes.
 //!
-//! A node keeps the rows that its part of the statement has changed ([`kept`]). They are fetched then, and handed to PostgreSQL as if they had been changed here.
+//! Each participant captures the rows that it modified ([`kept`]). The coordinator fetches them and adds them to
+//! PostgreSQL's transition tables.
 
 mod kept;
 

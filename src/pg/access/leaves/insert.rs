@@ -1,6 +1,6 @@
-//! Adding an entry to a leaf that has room for it. The B-tree would search from its root for the leaf that has just been looked at.
+//! Fast-path insertion into a known B-tree leaf with free space, which avoids a second descent from the root.
 //!
-//! The change and its WAL record are the B-tree's own. Splits, and keys that are there already, are left to it.
+//! The page change and its WAL record are the same as nbtree's. Page splits and duplicate keys are left to nbtree.
 
 use super::{Entry, GONE, LEAF, Leaves, Locked, widened};
 use crate::pg::Rel;

@@ -1,4 +1,5 @@
-//! Whole members in one process, with simulated time, network and disks. What happens to them follows from a seed.
+//! Deterministic simulation of Raft members in one process, with simulated time, network and disks. A seed determines
+//! all events.
 
 mod disk;
 mod failover;

@@ -1,4 +1,4 @@
-//! Servers that send each other messages, of which some are lost, late or doubled.
+//! A simulated network that drops, delays and duplicates messages.
 
 use super::disk::Disk;
 use super::oracle::Oracle;

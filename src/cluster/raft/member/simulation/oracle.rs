@@ -1,4 +1,4 @@
-//! What has to hold whatever happens.
+//! The invariants that the simulation checks.
 
 use super::network::World;
 use crate::cluster::map::ClusterMap;
