@@ -203,6 +203,8 @@ def test_dump_by_the_owner(server, database, db):
     ok(db, "CREATE PROCEDURE p(int, jsonb) LANGUAGE sql AS 'SELECT 1'")
     ok(db, f"SELECT orochi.add_job('p', '1 day', '{{\"secret\": 1}}', {_LATER}), orochi.add_retention_policy('m', INTERVAL '5 days', {_LATER})")
     ok(db, "SET ROLE member")
+    # Dumps from before 0.3.0 contain this statement.
+    ok(db, "COMMENT ON EXTENSION orochi IS 'Orochi: columnar tables that behave like tables'")
     ok(db, "SELECT orochi.add_job('p', '1 month', '{\"mine\": 1.10}', initial_start => '2100-01-31')")
     mine = """SELECT proc, owner, schedule_interval, config, next_start, initial_start, timezone, scheduled FROM orochi.jobs
         WHERE config IS NOT NULL ORDER BY proc"""

@@ -1,10 +1,15 @@
-//! What pg_dump writes of an extension's own things, and is so already where the extension was made first: by a superuser, for somebody who may restore, but not that.
+//! Skips statements in a dump that CREATE EXTENSION has made redundant, so that a non-superuser can restore after a
+//! superuser has installed the extension.
 
 use super::database;
 use pgrx::pg_sys::{self, Node, NodeTag, ObjectType};
 use std::ffi::{CStr, c_char};
 
-/// Whether a statement makes the schema of an extension that is there, or gives the extension the comment that it has. The schema must be called like the extension.
+/// The extension's description before 0.3.0, which older dumps contain.
+const OLD_COMMENT: &CStr = c"Orochi: columnar tables that behave like tables";
+
+/// Whether a statement creates the schema of an installed extension, or sets its current or former comment. The schema
+/// must have the extension's name.
 ///
 /// # Safety
 /// `statement` must be a valid utility statement, and the name terminated and there for ever.
@@ -30,6 +35,7 @@ pub unsafe extern "C-unwind" fn is_done(statement: *const Node, extension: *cons
                     let found = pg_sys::get_extension_oid(extension.as_ptr(), true);
                     let known = pg_sys::GetComment(found, pg_sys::ExtensionRelationId, 0);
                     is(known, CStr::from_ptr(comment.comment))
+                        || (found != pg_sys::InvalidOid && is(comment.comment, OLD_COMMENT))
                 }
             }
             _ => false,
