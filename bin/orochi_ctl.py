@@ -396,7 +396,7 @@ def parse_arguments() -> argparse.Namespace:
     before = commands.add_parser("prestart", help="run before every start: rewinds or clones the server if it needs that")
     for command, action in (create, create_standby), (before, prestart):
         command.add_argument("-D", "--pgdata", type=Path, required=True, help="the data directory")
-        command.add_argument("--bindir", type=Path, default=Path(__file__).resolve().parent, help="directory of the PostgreSQL executables (default: this program's directory)")
+        command.add_argument("--bindir", type=Path, default=Path(__file__).resolve().parent, help="PostgreSQL's bin directory (default: this program's)")
         command.set_defaults(action=action)
     create.add_argument("--primary", required=True, metavar="CONNINFO", help="a superuser's connection to the distributed database on the primary")
     create.add_argument("--host", required=True, help="the address at which the other servers will reach the standby")

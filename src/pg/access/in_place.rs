@@ -53,9 +53,7 @@ fn set_from(
             write(storage, &page, start + first, pieces);
         }
         infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
-        tuple
-            .map(|_| may)
-            .ok_or_else(|| OrochiError::Internal("could not find the tuple to update in place".into()))
+        tuple.map(|_| may).ok_or_else(|| OrochiError::Internal("could not find the tuple to update in place".into()))
     }
 }
 

@@ -244,7 +244,10 @@ impl Leaves {
     }
 
     fn damaged(&self, block: BlockNumber) -> OrochiError {
-        OrochiError::Corrupted { relation: self.index.name(), what: format!("block {block} is not a valid B-tree page") }
+        OrochiError::Corrupted {
+            relation: self.index.name(),
+            what: format!("block {block} is not a valid B-tree page"),
+        }
     }
 
     /// The leaf where the range begins; none if the index is empty. If it is locked exclusively it may have been split or deleted just now.

@@ -86,7 +86,8 @@ fn library() -> Result<&'static Functions, OrochiError> {
     }
     // SAFETY: a file of the server itself, loaded once.
     unsafe { pg_sys::load_file(c"libpqwalreceiver".as_ptr(), false) };
-    let found = Functions::find().ok_or_else(|| OrochiError::Internal("could not find a required function in libpq".into()))?;
+    let found =
+        Functions::find().ok_or_else(|| OrochiError::Internal("could not find a required function in libpq".into()))?;
     Ok(FUNCTIONS.get_or_init(|| found))
 }
 

@@ -123,9 +123,10 @@ impl OrochiError {
         match self {
             Self::OutOfMemory { detail } | Self::NotDone { detail, .. } => Some(detail.clone()),
             Self::InvalidText { detail, .. } => Some((*detail).to_owned()),
-            Self::RewrittenSince { .. } => {
-                Some("VACUUM FULL, CLUSTER, ALTER TABLE or compression rewrote the table after the snapshot was taken.".into())
-            }
+            Self::RewrittenSince { .. } => Some(
+                "VACUUM FULL, CLUSTER, ALTER TABLE or compression rewrote the table after the snapshot was taken."
+                    .into(),
+            ),
             Self::ReindexedSince { .. } => {
                 Some("The primary rebuilt the storage index without rows that may be visible to this snapshot.".into())
             }

@@ -61,10 +61,8 @@ fn open(index: Oid) -> (OpenRel, OpenRel) {
     // SAFETY: looks into the catalog.
     let (kind, table) = unsafe { (pg_sys::get_rel_relkind(index) as u8, pg_sys::IndexGetRelation(index, true)) };
     if kind != pg_sys::RELKIND_PARTITIONED_INDEX {
-        OrochiError::WrongObject {
-            what: format!("relation with OID {} is not a partitioned index", index.to_u32()),
-        }
-        .raise();
+        OrochiError::WrongObject { what: format!("relation with OID {} is not a partitioned index", index.to_u32()) }
+            .raise();
     }
     (OpenRel::owned(table, pg_sys::AccessShareLock), OpenRel::index(index, pg_sys::AccessShareLock))
 }
