@@ -44,6 +44,12 @@ install: ## build the extension and install it into PG_CONFIG's server
 package: ## build a Debian package for PG_CONFIG's server (ARGS=--check also installs it into a new system and tries it)
 	@scripts/package $(ARGS)
 
+check-install: ## install from a git URL (ARGS, default this repository) and run the README's example
+	@scripts/check-install $(ARGS)
+
+smoke: ## run the tests that depend on the PostgreSQL version on PG_CONFIG's server
+	@scripts/test smoke
+
 test: ## the gate: all deterministic tests and one short round of each stress test
 ifeq ($(OROCHI_TEST_18),1)
 	@scripts/setup source-build
@@ -75,12 +81,23 @@ $(single):
 pipelines: ## the tests of pipelines
 	@scripts/test server tests/pipelines $(if $(filter full,$(SIZE)),-rP)
 
-contracts: ## what users of PostgreSQL rely on: rights, rows, values, time, waits
+contracts: ## what users of PostgreSQL rely on: privileges, rows, values, time, waits
 	@scripts/test server tests/contracts $(if $(filter full,$(SIZE)),-rP)
 
 vector-compat: ## run langchain-postgres, LlamaIndex and Django on the alias extension vector
 	@scripts/setup vector-frameworks
 	@scripts/test server tests/vectors/check_vector_frameworks.py tests/vectors/test_vector_alias.py
+
+monitoring: ## test metrics, the HTTP endpoint, health checks and the audit log
+	@scripts/test server tests/monitoring
+
+prometheus: ## scrape three nodes with Debian's Prometheus, run promtool, and kill a node to fire an alert
+	@scripts/setup prometheus
+	@scripts/test server tests/monitoring/check_prometheus.py
+
+status-page: ## test the status page in headless Chromium; screenshots go to .build/screenshots
+	@scripts/setup chromium
+	@scripts/test server tests/monitoring/check_browser.py
 
 fuzz-parsers: ## fuzz each pipeline parser for FUZZ_SECONDS (default 600)
 	@scripts/fuzz-parsers
@@ -104,7 +121,7 @@ postgres: ## put PostgreSQL MAJOR (15 to 18, default 18) into .build, for PG_CON
 	@scripts/setup $(if $(filter 16,$(MAJOR)),fetched-server,source-build)
 	@scripts/build-postgres $(MAJOR)
 
-bench: ## race TPC-H beside a heap and DuckDB: fails if a result differs and, at full size, above the bars
+bench: ## benchmark TPC-H against a heap and DuckDB: fails if a result differs and, at full size, above the limits
 	@scripts/gauge bench_tpch $(ARGS)
 
 bench-series: ## the same with queries of time series
@@ -116,13 +133,13 @@ bench-chunks: ## the same on a hypertable with columnar chunks
 bench-wide: ## the same with queries of web analytics on a table of 100 columns
 	@scripts/gauge bench_wide $(ARGS)
 
-bench-updates: ## race TPC-H with a twentieth of the rows updated against the tables as they were
+bench-updates: ## benchmark TPC-H with a twentieth of the rows updated against the tables as they were
 	@scripts/gauge bench_updates $(ARGS)
 
-bench-tpcds: ## race TPC-DS beside a heap and DuckDB
+bench-tpcds: ## benchmark TPC-DS against a heap and DuckDB
 	@scripts/gauge bench_tpcds $(ARGS)
 
-bench-cluster: ## race TPC-H on a cluster of three beside one server
+bench-cluster: ## benchmark TPC-H on a cluster of three against one server
 	@scripts/gauge bench_cluster $(ARGS)
 
 vector-kills: ## insert, delete and VACUUM in vector indexes under kill -9, with a standby
@@ -146,13 +163,13 @@ memory: ## measure the memory of loads and of compaction: fails above 1 GB
 overhead: ## count what Orochi adds to statements on heaps: fails above 1 %
 	@scripts/gauge overhead
 
-write-speed: ## measure small writes, point reads and COPY beside a heap: fails below the bars
+write-speed: ## measure small writes, point reads and COPY against a heap: fails below the limits
 	@scripts/gauge writes $(ARGS)
 
-change-speed: ## measure large changes, hot rows, spills and new chunks beside a heap: fails above the bars
+change-speed: ## measure large changes, hot rows, spills and new chunks against a heap: fails above the limits
 	@scripts/gauge changes $(ARGS)
 
-cluster-speed: ## measure a cluster of three beside one plain server: fails below the bars
+cluster-speed: ## measure a cluster of three against one plain server: fails below the limits
 	@scripts/gauge cluster_speed $(ARGS)
 
 cluster-differential: ## compare random reads and writes on a cluster with one server
@@ -186,33 +203,33 @@ scale-out: ## measure the busiest node's CPU time with 2, 4 and 8 nodes
 cluster-tpcds: ## compare TPC-DS on a cluster of three with one server: fails if a query is much slower
 	@scripts/gauge cluster_tpcds $(ARGS)
 
-size: ## measure bytes of columnar tables beside DuckDB's file: fails above the bars
+size: ## measure bytes of columnar tables against DuckDB's file: fails above the limits
 	@scripts/gauge size
 
-bench-approximate: ## measure approximate aggregates relative to exact ones: fails above the bars
+bench-approximate: ## measure approximate aggregates relative to exact ones: fails above the limits
 	@scripts/gauge approximate $(ARGS)
 
-scans: ## measure COPY, scans and look-ups beside a heap: fails above the bars
+scans: ## measure COPY, scans and look-ups against a heap: fails above the limits
 	@scripts/gauge scans
 
-hypertable-copy: ## measure COPY into hypertables beside heaps: fails above the bars
+hypertable-copy: ## measure COPY into hypertables against heaps: fails above the limits
 	@scripts/gauge hypertables
 
 continuous-aggregates: ## compare continuous aggregates with their queries under crashes; measure queries, ingest and refresh
 	@scripts/test server tests/timeseries/test_continuous_random.py tests/timeseries/test_continuous_cluster.py
 	@scripts/gauge continuous_aggregates $(ARGS)
 
-cold-reads: ## measure requests, bytes and time of cold reads with 20 ms of latency: fails above the bar
+cold-reads: ## measure requests, bytes and time of cold reads with 20 ms of latency: fails above the limit
 	@scripts/gauge cold_reads
 
-many-chunks: ## measure planning of hypertables with many chunks beside few: fails above the bar
+many-chunks: ## measure planning of hypertables with many chunks against few: fails above the limit
 	@scripts/gauge many_chunks
 
-compression: ## measure compress_chunk beside COPY and beside writers: fails above the bars
+compression: ## measure compress_chunk against COPY, and during concurrent writes: fails above the limits
 	@scripts/gauge compression
 
 gauges: size scans encodings hypertable-copy many-chunks ## measure size, scans, copies and planning: what is to be run before a release
 
-encodings: ## print ratio and decode rate of the encodings beside other libraries
+encodings: ## print ratio and decode rate of the encodings against other libraries
 	@scripts/setup build gauge
 	@/usr/bin/python3 benches/encodings.py

@@ -1,17 +1,17 @@
 -- One example of each of Orochi's other parts, which the demo runs and shows; the flights are those in schema public.
 
--- a hypertable: partitions by month come into being with the rows
+-- a hypertable: monthly chunks are created as rows arrive
 CREATE TABLE departures (at timestamptz NOT NULL, origin text, delay int);
 SELECT orochi.create_hypertable('departures', 'at', INTERVAL '1 month');
 INSERT INTO departures SELECT time_hour, origin, dep_delay FROM flights;
 SELECT count(*) AS chunks, (SELECT count(*) FROM departures WHERE at < '2013-03-01Z') AS flights_before_march FROM orochi.show_chunks('departures');
 
--- a distributed table: shards by hash, which lie on all servers of a cluster
+-- a distributed table: hash sharding across the nodes of a cluster
 CREATE TABLE aircraft AS SELECT tailnum, count(*) AS flights, sum(distance) AS miles FROM flights WHERE tailnum IS NOT NULL GROUP BY tailnum;
 SELECT orochi.create_distributed_table('aircraft', 'tailnum', 8);
 SELECT a.tailnum, a.flights, a.miles FROM aircraft a ORDER BY miles DESC, tailnum LIMIT 3;
 
--- vectors: the airports whose flights are most like those to Boston
+-- vector search: the airports whose flights are most similar to those to Boston
 CREATE TABLE airports AS SELECT dest, ARRAY[avg(distance) / 1000, avg(air_time) / 100, avg(arr_delay) / 10]::vector(3) AS profile
 FROM flights GROUP BY dest HAVING count(arr_delay) > 0;
 SELECT orochi.create_vector_index('airports', 'profile', 3);
@@ -42,5 +42,5 @@ DO $$ BEGIN
 END $$;
 SELECT d.*, s.rows AS rows_loaded FROM delays d, orochi.pipelines p, orochi.pipeline_stats(p.pipeline_id) s ORDER BY minutes DESC, carrier LIMIT 3;
 
--- tiers: where the rows of each chunk lie. With a bucket of your own, move_chunk_to_tier(chunk, 'cold') puts them there
+-- tiers: where each chunk is stored. With an S3 bucket, move_chunk_to_tier(chunk, 'cold') moves it there
 SELECT tier, count(*) AS chunks FROM orochi.tier_status('departures') GROUP BY tier;

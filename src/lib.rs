@@ -17,6 +17,7 @@ mod pipelines;
 mod planner;
 mod search;
 mod simd;
+mod status;
 mod tiers;
 mod workers;
 
@@ -42,6 +43,7 @@ pub extern "C-unwind" fn _PG_init() {
     pipelines::init();
     objects::init();
     tiers::init();
+    status::init();
     hooks::init();
     // Last, because it discards the configured values of settings that are not defined yet.
     pg::server::reserve_setting_prefix(c"orochi");

@@ -1,6 +1,6 @@
 //! Hooks around the executor.
 
-use super::PREVIOUS;
+use super::{PREVIOUS, query_counters};
 use crate::cluster::read::analyzed;
 use crate::cluster::{self, write};
 use crate::columnar::{self, write::write_buffer};
@@ -16,6 +16,11 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
     // SAFETY: core's arguments.
     unsafe {
         reserve::hold();
+        let may_be_distributed = cluster::placement::may_concern(query, flags);
+        let is_counted = may_be_distributed && {
+            reserve::require();
+            query_counters::start(query)
+        };
         if !write_buffer::is_empty() {
             before_start(query);
         }
@@ -27,8 +32,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::snapshot::before_start(query)
         });
-        if cluster::placement::may_concern(query, flags) {
-            reserve::require();
+        if may_be_distributed {
             cluster::placement::check_query(query);
         }
         if analyzed::is_wanted() {
@@ -75,6 +79,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if guard::names::concerns((*query).plannedstmt) {
             guard::names::watch(query);
         }
+        if is_counted {
+            query_counters::leave();
+        }
     }
 }
 
@@ -83,7 +90,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
 #[pg_guard]
 unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
     // Workers cannot see rows that are still in this process's memory.
-    // SAFETY: the caller's promise.
+    // SAFETY: a query that is about to start has a plan.
     if unsafe { (*(*query).plannedstmt).parallelModeNeeded } {
         write_buffer::settle_all();
     }
@@ -93,7 +100,7 @@ unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
 /// `query` must be valid and started.
 #[pg_guard]
 unsafe extern "C-unwind" fn prepare_fetches(query: *mut QueryDesc) {
-    // SAFETY: the caller's promise.
+    // SAFETY: a started query has its tree of plan states.
     unsafe { compat::visit_plan_states((*query).planstate, execution::fetches::prepare) };
 }
 
@@ -126,7 +133,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
 /// `query` must be valid and started.
 #[pg_guard]
 unsafe extern "C-unwind" fn before_finish(query: *mut QueryDesc) {
-    // SAFETY: the caller's promise.
+    // SAFETY: a started query has its plan and executor state.
     unsafe {
         let writes = (*query).operation != CmdType::CMD_SELECT || (*(*query).plannedstmt).hasModifyingCTE;
         if writes {

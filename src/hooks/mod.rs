@@ -6,6 +6,7 @@
 mod executor;
 mod paths;
 mod planning;
+mod query_counters;
 mod session;
 mod utility;
 

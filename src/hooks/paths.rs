@@ -50,7 +50,7 @@ unsafe fn uses_columnar(relation: Oid) -> bool {
     if !am::is_in_use() {
         return false;
     }
-    // SAFETY: the caller's promise; the reference is given back.
+    // SAFETY: the planner has locked the relation, and the reference is released.
     unsafe {
         let relation = unguarded::RelationIdGetRelation(relation);
         if relation.is_null() {
@@ -71,7 +71,7 @@ unsafe extern "C-unwind" fn plan_columnar_scan(
     index: Index,
     entry: *mut RangeTblEntry,
 ) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the planner hook's arguments are passed on unchanged.
     unsafe { execution::planning::set_rel_pathlist(root, rel, index, entry) }
 }
 
@@ -79,7 +79,7 @@ unsafe extern "C-unwind" fn plan_columnar_scan(
 /// Core's arguments.
 #[pg_guard]
 unsafe extern "C-unwind" fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the planner hook's arguments are passed on unchanged.
     unsafe { execution::planning::limit_workers(root, rel) }
 }
 
@@ -162,7 +162,7 @@ unsafe extern "C-unwind" fn plan_upper(
     output: *mut RelOptInfo,
     extra: *mut GroupPathExtraData,
 ) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the planner hook's arguments are passed on unchanged.
     unsafe {
         // Core has appended the partitions again, with what the query wants of them.
         execution::planning::limit_workers(root, input);
@@ -235,7 +235,7 @@ unsafe extern "C-unwind" fn describe_variable(
     attribute: AttrNumber,
     variable: *mut VariableStatData,
 ) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: the planner hook's arguments are passed on unchanged.
     unsafe { planner::statistics::describe_variable(root, entry, attribute, variable) }
 }
 

@@ -19,6 +19,7 @@ pub unsafe extern "C-unwind" fn plan(
     options: i32,
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
+    counters::add(Counter::QueriesPlanned, 1);
     // SAFETY: core's arguments.
     unsafe {
         if gapfill::may_concern(query) {
@@ -118,7 +119,7 @@ unsafe fn plan_here(
 /// `plan` must be valid. No caller may own anything.
 unsafe fn finish_plan(plan: *mut PlannedStmt) {
     summaries::forget_lists();
-    // SAFETY: the caller's promise.
+    // SAFETY: the planner has just returned this plan, and no frame up to the hook owns anything.
     unsafe {
         if one_partition::may_concern(plan) {
             reserve::require();

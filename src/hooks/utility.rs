@@ -191,7 +191,7 @@ pub unsafe extern "C-unwind" fn process_utility(
 /// # Safety
 /// `statement` must be valid.
 unsafe fn is_restored(statement: *mut Node) -> bool {
-    // SAFETY: the caller's promise; the hook owns nothing.
+    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
     unsafe {
         reserve::require();
         crate::pg::server::restored::is_done(statement, workers::EXTENSION.as_ptr())
@@ -203,7 +203,7 @@ unsafe fn is_restored(statement: *mut Node) -> bool {
 /// # Safety
 /// `statement` must be valid.
 unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
-    // SAFETY: the caller's promise; the hook owns nothing.
+    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
     unsafe {
         if (*(*statement).utilityStmt).type_ != NodeTag::T_CopyStmt {
             return statement;
@@ -220,7 +220,7 @@ unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
 /// `statement` must be valid.
 unsafe fn truncates(statement: *mut TruncateStmt) -> bool {
     let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
-    // SAFETY: the caller's promise; the hook owns nothing.
+    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
     unsafe {
         if alone {
             reserve::require();
@@ -235,7 +235,7 @@ unsafe fn truncates(statement: *mut TruncateStmt) -> bool {
 /// `statement` must be valid.
 #[pg_guard]
 unsafe extern "C-unwind" fn truncate_hidden(statement: *mut TruncateStmt) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: the utility hook has checked the statement's tag.
     error_fields::keep(|| unsafe { truncate::execute(statement, am::is_columnar) })
 }
 
@@ -243,7 +243,7 @@ unsafe extern "C-unwind" fn truncate_hidden(statement: *mut TruncateStmt) -> boo
 /// `statement` must be a statement on roles that has been executed.
 #[pg_guard]
 unsafe extern "C-unwind" fn after_roles(statement: *mut Node) {
-    // SAFETY: the caller's promise.
+    // SAFETY: statements on roles keep their parse tree after execution.
     unsafe {
         owners::after(statement);
         pipelines::owners::after(statement);
@@ -261,7 +261,7 @@ unsafe fn copies(
     environment: *mut QueryEnvironment,
     completion: *mut QueryCompletion,
 ) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: the utility hook has checked that its statement is a COPY.
     unsafe {
         let statement = Statement::new(statement, text, environment);
         if !write::is_alone() {
@@ -288,7 +288,7 @@ unsafe fn copies(
 /// # Safety
 /// `completion` must be null or valid.
 unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the utility hook's completion is null, or lives until it returns.
     if let Some(completion) = unsafe { completion.as_mut() } {
         completion.commandTag = CommandTag::CMDTAG_COPY;
         completion.nprocessed = rows;
@@ -327,7 +327,7 @@ fn concerns_us(tag: NodeTag) -> bool {
 /// `node` must be a valid utility statement.
 #[pg_guard]
 unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
-    // SAFETY: the caller's promise.
+    // SAFETY: each cast follows the node's tag.
     unsafe {
         match (*node).type_ {
             NodeTag::T_SecLabelStmt => label::before_statement(node.cast()),
@@ -350,7 +350,7 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
 /// `statement` must be an ALTER TABLE statement that has been executed.
 #[pg_guard]
 unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
-    // SAFETY: the caller's promise.
+    // SAFETY: ALTER TABLE keeps its parse tree after execution.
     unsafe {
         identity::after_alter_table(&*statement);
         partitions::after_alter_table(&*statement);

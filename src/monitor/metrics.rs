@@ -1,11 +1,12 @@
 //! Metrics: named numbers with labels, for monitoring systems.
 
 use super::counters::{self, Counter};
-use crate::pg::server::shmem;
+use super::prometheus::Sample;
+use crate::pg::server::{database, shmem};
 use serde_json::{Map, Value};
 use std::sync::{Mutex, PoisonError};
 
-/// One row of `orochi.metrics()`. It is shown to everybody.
+/// One row of `orochi.metrics()`. Any user can call that function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MetricRow {
     /// Name; counters end in `_total`, others in their unit where they have one.
@@ -47,6 +48,12 @@ pub fn collect() -> Vec<MetricRow> {
     let mut rows = Vec::new();
     sources.iter().for_each(|source| source(&mut rows));
     rows
+}
+
+/// The same for Prometheus.
+pub fn samples() -> Vec<Sample> {
+    let database = database::name(database::current()).unwrap_or_default();
+    collect().into_iter().map(|row| Sample::in_database(row, &database)).collect()
 }
 
 /// The shared counters, and whether there are any.

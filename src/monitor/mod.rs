@@ -1,9 +1,10 @@
-//! What Orochi tells about itself: counters, health, metrics. Subsystems register their parts; this module knows
+//! Counters, metrics and health checks. Subsystems register their parts; this module knows
 //! none of them.
 
 pub mod counters;
 pub mod health;
 pub mod metrics;
+pub mod prometheus;
 mod sql;
 
 use crate::pg::server::shmem;

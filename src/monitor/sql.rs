@@ -1,6 +1,6 @@
 //! SQL functions about Orochi itself.
 
-use super::{health, metrics};
+use super::{health, metrics, prometheus};
 use pgrx::JsonB;
 use pgrx::prelude::*;
 
@@ -34,7 +34,7 @@ fn health() -> TableIterator<
 }
 
 /// Reads all metrics.
-#[pg_extern(volatile, parallel_restricted)]
+#[pg_extern(volatile, parallel_unsafe)]
 #[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
 fn metrics() -> TableIterator<
     'static,
@@ -44,18 +44,24 @@ fn metrics() -> TableIterator<
     TableIterator::new(rows.map(|row| (row.name, JsonB(row.labels.into()), row.value, row.help)))
 }
 
-// Health and metrics are for everybody; what is not, is revoked where it is defined.
+#[pg_extern(volatile, parallel_unsafe)]
+fn prometheus_metrics() -> String {
+    prometheus::render(metrics::samples())
+}
+
+// Health and metrics are public. Other functions are revoked where they are defined.
 extension_sql!(
     r#"
 GRANT USAGE ON SCHEMA @extschema@ TO PUBLIC;
 COMMENT ON FUNCTION @extschema@.version() IS 'version of the Orochi library';
-COMMENT ON FUNCTION @extschema@.simd_level() IS 'instructions that loops over columns use in this session';
+COMMENT ON FUNCTION @extschema@.simd_level() IS 'SIMD instruction set that this session uses';
 COMMENT ON FUNCTION @extschema@.health() IS
-    'checks whether Orochi can do its work: one row per finding, with what to do about it';
+    'runs the health checks: one row per finding, with its repair';
 COMMENT ON FUNCTION @extschema@.metrics() IS 'counters and gauges of Orochi since the server started';
+COMMENT ON FUNCTION @extschema@.prometheus_metrics() IS 'counters and gauges in the Prometheus text format';
 "#,
     name = "monitor",
-    requires = [version, simd_level, health, metrics]
+    requires = [version, simd_level, health, metrics, prometheus_metrics]
 );
 
 #[cfg(any(test, feature = "pg_test"))]

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import process, settings
+from harness.monitoring import Endpoint
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,7 +26,7 @@ def private_shell(installation):
     with tempfile.TemporaryDirectory(prefix="orochi-scripts-", dir=settings.RUN_DIR) as directory:
         Path(directory).chmod(0o755)
         environment = {**process.environment(), "PG_CONFIG": installation.pg_config, "OROCHI_RUN_DIR": directory,
-                       "OROCHI_CLUSTER_PORT": str(consecutive_ports(6))}
+                       "OROCHI_CLUSTER_PORT": str(consecutive_ports(6)), "OROCHI_CLUSTER_HTTP_PORT": str(consecutive_ports(6))}
 
         def run(command, check=True):
             done = subprocess.run(["bash", "-c", command], cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)
@@ -46,7 +47,9 @@ def wait_for(shell, node, sql, expected):
 
 def test_without_standbys(shell):
     reachable = "SELECT count(*) FROM orochi.cluster_health() WHERE reachable"
-    shell("scripts/cluster start")
+    ports = re.findall(r"status page of node \d: http://127.0.0.1:(\d+)/", shell("scripts/cluster start"))
+    assert len(ports) == 3
+    process.wait_until(lambda: "Node 2 · primary" in Endpoint(int(ports[1])).get("/").text, 60, "the status page is served", 0.5)
     assert "usage" in shell("! scripts/cluster start --misspelled 2>&1")
     shell("scripts/cluster kill 1")
     wait_for(shell, 2, reachable, "2")

@@ -4,7 +4,7 @@ use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_c
 use crate::pg::compat::{pointers, workers::Port};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
-use crate::pg::server::{self, process, replication};
+use crate::pg::server::{self, process};
 use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::pg_sys::{self, XactEvent};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
@@ -93,7 +93,7 @@ pub extern "C-unwind" fn check_copy() {
 /// `plan` must be about to be executed.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_plan(plan: *const pg_sys::PlannedStmt, serves_other_node: bool) {
-    let is_client = replication::is_client_backend() && !serves_other_node;
+    let is_client = super::is_client() && !serves_other_node;
     // SAFETY: catalog lookups within the statement's transaction, by terminated names.
     let is_ours = |table| unsafe {
         let schemas = [c"orochi", c"orochi_internal"].map(|name| pg_sys::get_namespace_oid(name.as_ptr(), true));

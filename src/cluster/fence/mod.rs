@@ -58,6 +58,7 @@ thread_local! {
     static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
     /// The current transaction repairs this server.
     static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
+    static IS_TREATED_AS_CLIENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Once, in `_PG_init`, after the callback of distributed transactions: the fence is checked before other nodes commit.
@@ -139,7 +140,7 @@ pub fn check() -> Result<(), OrochiError> {
     while let Some((mode, until)) = closure() {
         if now() < until {
             process::wait(POLL_INTERVAL);
-        } else if replication::is_client_backend() {
+        } else if is_client() {
             return Err(error(mode));
         } else {
             process::wait(20 * POLL_INTERVAL);
@@ -147,6 +148,15 @@ pub fn check() -> Result<(), OrochiError> {
     }
     IS_ADMITTED.set(true);
     Ok(())
+}
+
+/// Lets this background worker report on a fenced server, instead of pausing it.
+pub fn treat_as_client() {
+    IS_TREATED_AS_CLIENT.set(true);
+}
+
+fn is_client() -> bool {
+    IS_TREATED_AS_CLIENT.get() || replication::is_client_backend()
 }
 
 /// Lets the current transaction through.

@@ -26,12 +26,15 @@ pub struct Table {
 
 thread_local! {
     static TABLES: RefCell<BTreeMap<u32, Option<Rc<Table>>>> = const { RefCell::new(BTreeMap::new()) };
+    static SHARDS: RefCell<BTreeMap<u32, Option<Oid>>> = const { RefCell::new(BTreeMap::new()) };
     static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Not guarded: it raises nothing.
 unsafe extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
     INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+    // An entry depends on all ancestors of its partition.
+    SHARDS.take();
     TABLES.with_borrow_mut(|tables| match relation {
         pg_sys::InvalidOid => tables.clear(),
         _ => drop(tables.remove(&relation.to_u32())),
@@ -55,6 +58,18 @@ pub fn get(relation: Oid) -> Option<Rc<Table>> {
         TABLES.with_borrow_mut(|tables| tables.insert(relation.to_u32(), table.clone()));
     }
     table
+}
+
+/// The shard that a locked partition is, or is a chunk of. Only after [`get`], which registers the invalidation callback.
+pub fn shard_of(relation: Oid) -> Option<Oid> {
+    if let Some(known) = SHARDS.with_borrow(|shards| shards.get(&relation.to_u32()).copied()) {
+        return known;
+    }
+    let shard = definition::table_of_shard(relation).map(|table| {
+        partition::ancestors(relation).take_while(|ancestor| *ancestor != table).last().unwrap_or(relation)
+    });
+    SHARDS.with_borrow_mut(|shards| shards.insert(relation.to_u32(), shard));
+    shard
 }
 
 impl Table {

@@ -8,6 +8,8 @@
 mod cache;
 pub mod cutover;
 
+pub use cache::shard_of;
+
 use super::definition::Distribution;
 use super::map::{self, ClusterMap};
 use super::{part, snapshot};
@@ -51,9 +53,7 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
     // SAFETY: a query that is about to start has a plan.
     let plan = unsafe { Ref::of((*query).plannedstmt) };
     for (entry, index) in items!(plan.rtable, RangeTblEntry).zip(1..) {
-        let may_be_labeled = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
-            && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || !map::is_absent());
-        let Some(table) = may_be_labeled.then(|| cache::get(entry.relid)).flatten() else { continue };
+        let Some(table) = table_of(entry) else { continue };
         let alias = field!(entry.alias).map(|alias| alias.name()).unwrap_or_default();
         check_shards(&table, part::version(&alias)).or_raise();
         // SAFETY: the snapshot is checked for null, and the result relations are a list of integers.
@@ -73,7 +73,18 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
     }
 }
 
-/// The same for COPY FROM into a locked table. `version` is the map version of a part.
+/// Whether a plan, whose tables are locked, uses a distributed or reference table.
+pub fn is_distributed(plan: Ref<pg_sys::PlannedStmt>) -> bool {
+    items!(plan.rtable, RangeTblEntry).any(|entry| table_of(entry).is_some())
+}
+
+fn table_of(entry: Ref<RangeTblEntry>) -> Option<std::rc::Rc<Table>> {
+    let may_be_labeled = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
+        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || !map::is_absent());
+    may_be_labeled.then(|| cache::get(entry.relid)).flatten()
+}
+
+/// Like [`check_query`], for COPY FROM into a locked table. `version` is the map version of a part.
 pub fn check_copy(table: Oid, version: Option<u64>) -> Result<(), OrochiError> {
     cutover::pass_gate(vec![table])?;
     cache::get(table).map_or(Ok(()), |table| check_shards(&table, version))

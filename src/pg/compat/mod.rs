@@ -6,6 +6,7 @@
 pub mod copy;
 pub mod custom_scan;
 mod dead_rows;
+pub mod executor_run;
 pub mod locks;
 mod nodes;
 mod queries;

@@ -1,0 +1,131 @@
+# Prometheus alert rules. They expect a scrape job named "orochi" with all servers of one cluster; see docs/guides/monitoring.md.
+groups:
+  - name: orochi
+    rules:
+      - alert: OrochiServerDown
+        expr: up{job="orochi"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check that PostgreSQL is running, and look for HTTP endpoint warnings in its log.
+
+      - alert: OrochiNodeUnreachable
+        expr: min by (job, node) (orochi_member_up{role="primary"}) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} is unreachable"
+          description: Queries on its shards fail. Run orochi.health() on another node for the cause.
+
+      - alert: OrochiReplicaUnreachable
+        expr: min by (job, member, role) (orochi_member_up{role!="primary"}) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }}, a {{ $labels.role }}, is unreachable"
+          description: orochi.replication_status() shows its address.
+
+      - alert: OrochiNoQuorum
+        expr: orochi_raft_has_quorum == 0 or orochi_raft_has_leader == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no Raft quorum or leader"
+          description: Failover and cluster changes are blocked until a majority of the voters is reachable.
+
+      - alert: OrochiFrequentElections
+        expr: changes(orochi_raft_term[15m]) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees frequent Raft elections"
+          description: Check network latency, CPU load and disk sync times.
+
+      - alert: OrochiServerFenced
+        expr: orochi_fenced == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is fenced"
+          description: Its status page shows the reason and the repair.
+
+      - alert: OrochiFailoverUnsafe
+        expr: min by (job, node) (orochi_node_failover_safe) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} cannot fail over"
+          description: orochi.replication_status() shows why.
+
+      - alert: OrochiReplicationLag
+        expr: max by (job, node, member) (orochi_replication_lag_bytes) > 256 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby of node {{ $labels.node }} is more than 256 MB behind"
+          description: A failover must replay this WAL first. Check its disk and its long-running queries.
+
+      - alert: OrochiQueryFailures
+        expr: rate(orochi_executor_failures_total[5m]) > 0.05 * rate(orochi_distributed_queries_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Over 5% of the distributed queries on {{ $labels.instance }} fail"
+          description: The server log has the errors.
+
+      - alert: OrochiShardMoveFailed
+        expr: max by (job) (delta(orochi_shard_moves{state="failed"}[15m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A shard move failed"
+          description: orochi.shard_moves() has the error. The shard stays on its source node.
+
+      - alert: OrochiPipelineFailing
+        expr: orochi_pipeline_failing == 1 and on (job, instance) orochi_primary == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} on {{ $labels.instance }} is failing"
+          description: orochi.pipeline_status() has the error.
+
+      - alert: OrochiPipelineLag
+        expr: (orochi_pipeline_lag_messages > 1e6 or orochi_pipeline_lag_bytes > 1e9) and on (job, instance) orochi_primary == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} on {{ $labels.instance }} is far behind"
+          description: orochi.pipeline_lag() shows the lag of each partition or file.
+
+      - alert: OrochiWorkerDown
+        expr: orochi_worker_up == 0 and on (job, instance) orochi_primary == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} worker on {{ $labels.instance }} is not running"
+          description: Check orochi.workers() and max_worker_processes.
+
+      - alert: OrochiCompactionErrors
+        expr: increase(orochi_mover_errors_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction keeps failing on {{ $labels.instance }}"
+          description: orochi.workers() has the last error.
+
+      - alert: OrochiWritesThrottled
+        expr: rate(orochi_writes_delayed_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Backpressure is delaying writes on {{ $labels.instance }}"
+          description: Compaction is behind. orochi.health() names the tables.
+
+      - alert: OrochiMetricsIncomplete
+        expr: orochi_database_up == 0 or orochi_source_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Gauges of database {{ $labels.database }} on {{ $labels.instance }} are missing"
+          description: Alerts that use them cannot fire. The status page shows the error.

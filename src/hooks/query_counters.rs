@@ -1,0 +1,142 @@
+//! Counts statements on distributed and reference tables, their failures, and the shards that they access.
+//!
+//! A backend installs these hooks with its first such statement, so other workloads do not pay for them.
+
+use crate::cluster::connection::participant;
+use crate::cluster::placement;
+use crate::monitor::counters::{self, Counter};
+use crate::pg::compat::{executor_run, pointers};
+use crate::pg::ffi::unguarded;
+use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
+use crate::pg::server::{self, process};
+use pgrx::pg_guard;
+use pgrx::pg_sys::*;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ffi::c_void;
+use std::ptr::null_mut;
+use std::sync::OnceLock;
+
+static PREVIOUS_FINISH: OnceLock<ExecutorFinish_hook_type> = OnceLock::new();
+
+thread_local! {
+    /// The transaction nesting level of the outermost distributed statement, while the executor is working on it. An abort that finds
+    /// it set is that statement's failure.
+    static EXECUTING_AT: Cell<Option<i32>> = const { Cell::new(None) };
+}
+
+/// Counts a statement. If this returns true, call [`leave`] once it has started.
+///
+/// # Safety
+/// `query` must be about to start.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn start(query: *mut QueryDesc) -> bool {
+    // SAFETY: the query lives until the executor ends.
+    if !is_distributed(unsafe { Ref::of(query) }) {
+        return false;
+    }
+    PREVIOUS_FINISH.get_or_init(install);
+    let is_counted = is_outermost();
+    if is_counted {
+        counters::add(Counter::DistributedQueries, 1);
+        EXECUTING_AT.set(Some(server::transaction_level()));
+    }
+    is_counted
+}
+
+pub fn leave() {
+    EXECUTING_AT.set(None);
+}
+
+/// False for the fragments of a statement, here or on other nodes, and for the queries of its triggers and functions.
+fn is_outermost() -> bool {
+    EXECUTING_AT.get().is_none() && !participant::is_active()
+}
+
+fn is_distributed(query: Ref<QueryDesc>) -> bool {
+    // SAFETY: a query in the executor has a plan.
+    let plan = unsafe { Ref::of(query.plannedstmt) };
+    // A portal can be closed in a failed subtransaction, where the catalog cannot be read.
+    server::in_transaction() && !process::is_parallel_worker() && placement::is_distributed(plan)
+}
+
+fn install() -> ExecutorFinish_hook_type {
+    executor_run::wrap(watch);
+    // SAFETY: the callbacks live as long as the process, and the previous hook stays in the chain.
+    unsafe {
+        RegisterXactCallback(Some(at_transaction_event), null_mut());
+        RegisterSubXactCallback(Some(at_subtransaction_event), null_mut());
+        (&raw mut ExecutorFinish_hook).replace(Some(finish))
+    }
+}
+
+/// Runs one stage of a started query.
+unsafe fn watch(query: *mut QueryDesc, stage: &dyn Fn()) {
+    // SAFETY: `query` is an executor hook's argument.
+    let is_watched = is_outermost() && unsafe { enter(query) };
+    stage();
+    if is_watched {
+        leave();
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn enter(query: *mut QueryDesc) -> bool {
+    reserve::hold();
+    // SAFETY: `query` is an executor hook's argument.
+    EXECUTING_AT.set(is_distributed(unsafe { Ref::of(query) }).then(server::transaction_level));
+    EXECUTING_AT.get().is_some()
+}
+
+unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
+    let next = PREVIOUS_FINISH.get().copied().flatten().unwrap_or(unguarded::standard_ExecutorFinish);
+    // SAFETY: the executor's argument is passed on unchanged.
+    unsafe {
+        watch(query, &|| next(query));
+        count_shards(query);
+    }
+}
+
+/// The executor opens only the partitions that pruning has left, and those that it routes rows to.
+#[pg_guard]
+unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
+    // SAFETY: `es_relations` has an element for each range table entry. Relations stay open until ExecutorEnd.
+    unsafe {
+        if !is_distributed(Ref::of(query)) {
+            return;
+        }
+        let state = &*(*query).estate;
+        let scanned = std::slice::from_raw_parts(state.es_relations, state.es_range_table_size as usize);
+        let routed = pointers::<ResultRelInfo>(state.es_tuple_routing_result_relations);
+        let opened = scanned.iter().copied().chain(routed.into_iter().map(|target| (*target).ri_RelationDesc));
+        let partitions = opened.filter_map(|table| table.as_ref()).filter(|table| (*table.rd_rel).relispartition);
+        let shards =
+            BTreeSet::from_iter(partitions.filter_map(|table| placement::shard_of(table.rd_id)).map(Oid::to_u32));
+        counters::add(Counter::ShardsAccessed, shards.len() as u64);
+    }
+}
+
+unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
+    if event == XactEvent::XACT_EVENT_ABORT {
+        count_failure();
+    }
+}
+
+unsafe extern "C-unwind" fn at_subtransaction_event(
+    event: SubXactEvent::Type,
+    _: SubTransactionId,
+    _: SubTransactionId,
+    _: *mut c_void,
+) {
+    if event == SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+        count_failure();
+    }
+}
+
+fn count_failure() {
+    if EXECUTING_AT.get().is_some_and(|level| level >= server::transaction_level()) {
+        counters::add(Counter::ExecutorFailures, 1);
+        leave();
+    }
+}

@@ -1,0 +1,14 @@
+//! The state of all subsystems, for operators: [`reports`] read it, [`gauges`] and the status [`page`] present it, and [`http`] serves both.
+
+mod gauges;
+mod http;
+mod page;
+mod reports;
+mod role;
+mod storage;
+
+/// Once, in `_PG_init`.
+pub fn init() {
+    crate::monitor::metrics::register(gauges::measure);
+    http::init();
+}

@@ -1,0 +1,154 @@
+//! The rows behind gauges and the status page, as JSON objects. Only [`health`] contacts other nodes.
+
+use super::role::Role;
+use crate::cluster::map;
+use crate::cluster::map::moves::{Move, MoveResult};
+use crate::pg::catalog;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::select;
+use crate::pg::server::{self, database};
+use crate::workers::EXTENSION;
+use pgrx::PgSqlErrorCode;
+use serde_json::{Value, json};
+
+const RECENT_MOVES: usize = 10;
+
+/// Runs in a transaction, and may raise an error.
+pub type Report = fn() -> Vec<Value>;
+
+pub fn query(sql: &str) -> Vec<Value> {
+    let sql = format!("SELECT convert_to(coalesce(json_agg(r), '[]')::text, 'UTF8') FROM ({sql}) r");
+    let failed =
+        |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read a status report: {error}"));
+    // Row estimates for functions and recursion are high enough to trigger JIT compilation.
+    let run = || server::with_setting(c"jit", Some(c"off"), || select::one::<Vec<u8>>(&sql, &[]));
+    let json = server::with_system_names(run).map_err(|error| failed(&error));
+    serde_json::from_slice(&json.or_raise().unwrap_or_default()).map_err(|error| failed(&error)).or_raise()
+}
+
+/// Without the extension, anyone could own a schema named `orochi`.
+pub fn require_extension() {
+    if !database::has_extension(EXTENSION) {
+        OrochiError::NotDone {
+            what: "extension \"orochi\" is not installed in this database".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_UNDEFINED_OBJECT,
+            detail: "orochi.http_databases selects the databases to monitor.".into(),
+            hint: Some("Run CREATE EXTENSION orochi."),
+        }
+        .raise();
+    }
+}
+
+/// False until ALTER EXTENSION has updated the database to 0.3.0, which added pipeline lag and standbys.
+fn is_updated() -> bool {
+    catalog::relation_exists(Some("orochi_internal"), "pipeline_source_end")
+}
+
+pub fn server() -> Vec<Value> {
+    let role = Role::current();
+    vec![json!({
+        "role": role.name(),
+        "primary": role == Role::Primary,
+        "ready": role.is_ready(),
+        "fenced": matches!(role, Role::Fenced | Role::Detached),
+        "node": map::of_server().ok().flatten().map(|map| map.me),
+        "port": server::port(),
+        "postgresql": server::version(),
+    })]
+}
+
+/// One row for each primary, standby and witness, with this server's Raft state in its own row.
+pub fn members() -> Vec<Value> {
+    if !is_updated() {
+        return Vec::new();
+    }
+    query(
+        "SELECT s.node, s.member, s.role, s.machine, s.reachable, s.in_sync, s.lag_bytes, s.detail,
+            concat(s.host, ':', s.port, CASE WHEN s.is_here THEN ' (this server)' END) AS address,
+            CASE WHEN NOT s.reachable THEN 'unreachable' WHEN s.in_sync THEN 'in sync' WHEN NOT s.in_sync THEN 'out of sync' ELSE 'up' END AS state,
+            CASE WHEN s.member = r.leader AND s.reachable THEN 'leader' WHEN s.voter THEN 'voter' ELSE 'learner' END AS raft,
+            CASE WHEN s.role = 'primary' AND count(*) OVER (PARTITION BY s.node) > 1 THEN s.failover_safe END AS failover_safe,
+            CASE WHEN s.role = 'primary' THEN s.epoch END AS epoch,
+            CASE WHEN s.is_here THEN 2 * count(*) FILTER (WHERE s.voter AND s.reachable) OVER () > cardinality(r.voters) END AS quorum,
+            own.*
+        FROM orochi.replication_status() s CROSS JOIN orochi.raft_node_status() r
+        LEFT JOIN LATERAL (SELECT r.term, r.last_entry, r.applied, r.role = 'leader' AS is_leader, r.leader IS NOT NULL AS has_leader) own ON s.is_here
+        ORDER BY s.node, s.role, s.member",
+    )
+}
+
+/// Co-located shards count once, because they move together.
+pub fn shard_balance() -> Vec<Value> {
+    let Some(map) = map::of_server().or_raise() else { return Vec::new() };
+    let placements = || map.groups.values().flatten();
+    Vec::from_iter(map.nodes.iter().map(|node| {
+        let shards = placements().filter(|holder| **holder == node.id).count();
+        json!({
+            "node": node.id,
+            "shards": shards,
+            "share": shards as f64 / placements().count().max(1) as f64,
+            "state": if map.moves.drained.contains(&node.id) { "drained" } else { "active" },
+        })
+    }))
+}
+
+/// The queue, then so many ended moves, newest first.
+fn moves(ended: usize) -> Vec<Value> {
+    let Some(map) = map::of_server().or_raise() else { return Vec::new() };
+    let row = |listed: &Move, state: &str, error: Option<&String>| {
+        let route = format!("{} → {}", listed.source, listed.target);
+        json!({"group": listed.group, "shard": listed.shard, "route": route, "bytes": listed.bytes, "state": state, "error": error})
+    };
+    let queue =
+        map.moves.queue.iter().map(|listed| row(listed, listed.started_at.map_or("queued", |_| "running"), None));
+    let history = map.moves.history.iter().rev().take(ended).map(|(listed, ending)| match &ending.result {
+        MoveResult::Done { .. } => row(listed, "done", None),
+        MoveResult::Cancelled => row(listed, "cancelled", None),
+        MoveResult::Failed { message, .. } => row(listed, "failed", Some(message)),
+    });
+    queue.chain(history).collect()
+}
+
+pub fn recent_moves() -> Vec<Value> {
+    moves(RECENT_MOVES)
+}
+
+pub fn moves_by_state() -> Vec<Value> {
+    let all = moves(usize::MAX);
+    Vec::from(["queued", "running", "done", "failed", "cancelled"].map(|state| {
+        let sizes = all.iter().filter(|row| row["state"] == state).filter_map(|row| row["bytes"].as_u64());
+        json!({"state": state, "moves": sizes.clone().count(), "bytes": sizes.sum::<u64>()})
+    }))
+}
+
+/// A condition that accepts the objects of an owner if the current user may monitor them.
+pub fn visible_to_user(owner: &str) -> String {
+    format!(
+        "({} OR pg_has_role({}::oid, {owner}, 'USAGE'))",
+        server::user_is_monitor(),
+        server::current_user().to_u32()
+    )
+}
+
+/// Without options and error texts, which can hold credentials and message contents.
+pub fn pipelines() -> Vec<Value> {
+    // Version 0.1.0 had none.
+    if !catalog::relation_exists(Some("orochi"), "pipelines") {
+        return Vec::new();
+    }
+    let lag =
+        if is_updated() { "SELECT sum(lag) FROM orochi.pipeline_lag(p.pipeline_id)" } else { "SELECT NULL::bigint" };
+    let sql = format!(
+        "SELECT current_database() AS database, p.name AS pipeline, p.source_type, p.target::text, p.status, s.rows, s.rejected,
+            p.status = 'running' AS running, p.status IN ('failing', 'incomplete') AS failing,
+            CASE WHEN p.source_type = 'kafka' THEN l.lag END AS lag_messages, CASE WHEN p.source_type <> 'kafka' THEN l.lag END AS lag_bytes,
+            extract(epoch FROM clock_timestamp() - s.last_message_at) AS idle
+        FROM orochi.pipelines p, orochi.pipeline_stats(p.pipeline_id) s, LATERAL ({lag}) l(lag) WHERE {} ORDER BY failing DESC, p.name",
+        visible_to_user("p.owner")
+    );
+    server::as_superuser(|| query(&sql))
+}
+
+pub fn health() -> Vec<Value> {
+    query("SELECT * FROM orochi.health() WITH ORDINALITY ORDER BY status = 'ok', status = 'warn', ordinality")
+}
