@@ -1,6 +1,7 @@
 //! Orochi.
 mod ann;
 mod approx;
+mod audit;
 mod cluster;
 mod columnar;
 mod encoding;
@@ -37,6 +38,7 @@ pub extern "C-unwind" fn _PG_init() {
     cluster::init();
     columnar::init();
     workers::init();
+    audit::init();
     execution::init();
     hypertable::init();
     jobs::init();
@@ -51,6 +53,7 @@ pub extern "C-unwind" fn _PG_init() {
 
 /// Runs first, because shared memory sizes and worker registration depend on settings.
 fn define_settings() {
+    audit::settings::init();
     cluster::settings::init();
     columnar::settings::init();
     execution::settings::init();

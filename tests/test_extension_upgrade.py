@@ -55,6 +55,7 @@ def test_update_records_node_identity(make_server, old_script):
         assert len(node.query("UPDATE t SET id = id RETURNING id")) == 100
         assert not node.query("SELECT * FROM orochi.health() WHERE status = 'fail' AND \"check\" <> 'workers'")
         assert node.scalar("ALTER EXTENSION orochi UPDATE; SELECT record::json #>> '{peers,node}' FROM orochi_internal.node_identity") == str(number)
+    assert nodes[1].query("SELECT node, action, result FROM orochi.audit_log") == [("1", "add_node", "succeeded")]
 
 
 @pytest.mark.parametrize("old_script", RELEASED[-1:], indirect=True)

@@ -6,6 +6,8 @@ use super::definition::{Definition, TimeColumn};
 use super::key::Kind;
 use super::moment;
 use super::span::Span;
+use crate::audit::{self, Effect};
+use crate::cluster::connection::participant;
 use crate::cluster::tables::{here, others};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, Given};
@@ -13,6 +15,7 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, Rel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
+use serde_json::json;
 
 /// Which chunks are meant: those that meet all that is given. Ticks are those of the time column, and microseconds since 2000.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -199,14 +202,17 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let Some(wanted) = Wanted::of(call) else { return SetOfIterator::new(Vec::new()) };
-    others::take_turn(wanted.hypertable);
-    wanted.require_limits().or_raise();
-    let mut choice = wanted.choice().or_raise();
-    if !choice.prepare_aggregates(wanted.hypertable) {
-        return SetOfIterator::new(Vec::new());
-    }
-    let mut names = choice.drop(wanted.hypertable);
-    names.extend(choice.on_other_nodes(wanted.hypertable, "drop_own_chunks"));
+    let names = audited_drop(wanted.hypertable, || {
+        others::take_turn(wanted.hypertable);
+        wanted.require_limits().or_raise();
+        let mut choice = wanted.choice().or_raise();
+        if !choice.prepare_aggregates(wanted.hypertable) {
+            return Vec::new();
+        }
+        let mut names = choice.drop(wanted.hypertable);
+        names.extend(choice.on_other_nodes(wanted.hypertable, "drop_own_chunks"));
+        names
+    });
     if call.flag(VERBOSE, false) {
         names.iter().for_each(|name| pgrx::info!("dropping chunk {name}"));
     }
@@ -227,7 +233,21 @@ fn drop_own_chunks(
 ) -> SetOfIterator<'static, String> {
     server::forbid_if_read_only(c"orochi_internal.drop_own_chunks()");
     server::require_owner_of(hypertable.0);
-    SetOfIterator::new(Choice { older_than, newer_than, created_before, created_after }.drop(hypertable.0))
+    let drop = || Choice { older_than, newer_than, created_before, created_after }.drop(hypertable.0);
+    // The coordinator's event lists the chunks of all nodes.
+    SetOfIterator::new(if participant::is_internal() { drop() } else { audited_drop(hypertable.0, drop) })
+}
+
+fn audited_drop(hypertable: Oid, drop: impl FnOnce() -> Vec<String>) -> Vec<String> {
+    audit::transactional("drop_chunks", |operation| {
+        operation.relation(hypertable);
+        let names = drop();
+        operation.details(json!({"count": names.len(), "chunks": names}));
+        if names.is_empty() {
+            operation.effect = Effect::None;
+        }
+        names
+    })
 }
 
 /// The first and the last tick of each chunk that `drop_own_chunks` would drop.

@@ -1,6 +1,7 @@
 //! Compressing chunks: those on the heap become columnar, and columnar ones get full and sorted stripes.
 
 use super::definition::Definition;
+use crate::audit::{self, Effect};
 use crate::cluster::moves::capture;
 use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
@@ -66,10 +67,11 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
         .or_raise();
 }
 
-fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) {
+fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
     let open = OpenRel::table(table, pg_sys::AccessShareLock);
     if !am::is_columnar(open.rel().raw()) {
-        return set_access_method(open, "columnar", Some(hypertable));
+        set_access_method(open, "columnar", Some(hypertable));
+        return Effect::AtCommit;
     }
     let name = open.rel().name();
     if !if_not_compressed {
@@ -78,20 +80,35 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) {
     // Other processes see neither a table that this transaction has made nor what it has changed, and nobody else can be at it.
     if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(pg_sys::AccessExclusiveLock) {
         drop(open);
-        return compat::rewrite(table);
+        compat::rewrite(table);
+        return Effect::AtCommit;
     }
-    if let Err(failure) = mover::compact_elsewhere(table) {
-        failure.raise_as(format!("could not compress chunk \"{name}\""));
+    match mover::compact_elsewhere(table) {
+        Ok(true) => Effect::Immediate,
+        Ok(false) => Effect::None,
+        Err(failure) => failure.raise_as(format!("could not compress chunk \"{name}\"")),
     }
 }
 
-fn decompress(table: Oid, if_compressed: bool) {
+fn decompress(table: Oid, if_compressed: bool) -> Effect {
     let open = OpenRel::table(table, pg_sys::AccessShareLock);
     if am::is_columnar(open.rel().raw()) {
         set_access_method(open, "heap", None);
-    } else if !if_compressed {
+        return Effect::AtCommit;
+    }
+    if !if_compressed {
         OrochiError::AlreadyThere { what: format!("chunk \"{}\" is not columnar", open.rel().name()) }.raise();
     }
+    Effect::None
+}
+
+/// Calls `change` with each table of a chunk and its hypertable, as one audited operation.
+fn change_chunk(action: &str, chunk: Oid, change: impl Fn(Oid, Oid) -> Effect) {
+    audit::transactional(action, |operation| {
+        operation.relation(chunk);
+        let Chunk { hypertable, tables } = Chunk::of(chunk);
+        operation.effect = tables.into_iter().map(|table| change(table, hypertable)).max().unwrap_or_default();
+    });
 }
 
 /// Compresses a chunk of a hypertable, and returns it. Version 0.1.0 had two arguments, and called the first one `chunk`: both names can be used. `recompress` says what
@@ -106,8 +123,7 @@ fn compress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let chunk = call.relation(0).or_else(|| call.relation(3))?;
-    let Chunk { hypertable, tables } = Chunk::of(chunk);
-    tables.into_iter().for_each(|table| compress(table, hypertable, call.flag(1, true)));
+    change_chunk("compress_chunk", chunk, |table, hypertable| compress(table, hypertable, call.flag(1, true)));
     Some(RegClass(chunk))
 }
 
@@ -121,7 +137,7 @@ fn decompress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let chunk = call.relation(0).or_else(|| call.relation(2))?;
-    Chunk::of(chunk).tables.into_iter().for_each(|table| decompress(table, call.flag(1, true)));
+    change_chunk("decompress_chunk", chunk, |table, _| decompress(table, call.flag(1, true)));
     Some(RegClass(chunk))
 }
 

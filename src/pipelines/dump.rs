@@ -1,8 +1,10 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
 use super::{as_superuser, done};
+use crate::audit::{self, Effect};
 use crate::pg::server;
 use pgrx::prelude::*;
+use serde_json::{Value, json};
 
 /// The pipelines of whom the current user has the rights, and their dead letters, as JSON.
 #[pg_extern(sql = r#"
@@ -30,7 +32,26 @@ fn restore_pipeline(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_pipeline()");
     let reader = server::current_user();
     let statement = "SELECT orochi_internal.restore_pipeline_for($1::jsonb, $2)";
-    done(as_superuser(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));
+    let restore = || done(as_superuser(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));
+    let parsed: Value = serde_json::from_str(dumped).unwrap_or_default();
+    if parsed.get("letter").is_some() {
+        return restore();
+    }
+    audit::transactional("restore_pipeline", |operation| {
+        let id = parsed["pipeline_id"].as_i64();
+        operation
+            .object(parsed["name"].as_str().unwrap_or_default())
+            .details(json!({"pipeline_id": id}))
+            .hides_message = true;
+        let query = "SELECT count(*) FROM orochi_internal.pipeline WHERE pipeline_id = $1";
+        let count = || done(as_superuser(|| Spi::get_one_with_args::<i64>(query, &[id.into()])));
+        let before = count();
+        restore();
+        // A pipeline whose target is missing is skipped.
+        if count() == before {
+            operation.effect = Effect::None;
+        }
+    });
 }
 
 extension_sql_file!("dump.sql", name = "pipeline_dump", requires = ["pipelines", pipelines_to_dump, restore_pipeline]);

@@ -7,6 +7,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
 use pgrx::prelude::*;
+use serde_json::json;
 
 /// From the Unix epoch to PostgreSQL's.
 const EPOCH_OFFSET_MS: i64 = 946_684_800_000;
@@ -70,28 +71,35 @@ fn skip_pipeline_message(pipeline: NotNull<i64>, source: NotNull<&str>) {
 
 /// Stores the request in the checkpoint of one source or of all. The next worker resolves it.
 fn seek(id: i64, source: Option<&str>, request: Seek) {
-    let pipeline = sql::lock(id);
-    if matches!(request, Seek::Timestamp(_)) && pipeline.definition.source != SourceType::Kafka {
-        let what = format!("cannot seek pipeline {id} to a time");
-        OrochiError::Unsupported { what, hint: Some("Only Kafka messages have timestamps.") }.raise();
-    }
-    let known = "SELECT source FROM orochi.pipeline_lag($1) WHERE $2 IS NULL OR source = $2";
-    let sources =
-        catalog::query(known, &[id.into(), source.into()], |row| Ok(row.get::<String>(1)?.unwrap_or_default()));
-    if sources.is_empty() {
-        OrochiError::NoSuchObject {
-            what: format!("pipeline {id} has no source {}", source.map_or("yet".into(), |name| format!("\"{name}\""))),
-            hint: "orochi.pipeline_lag() lists the files, objects and partitions that the pipeline has found.",
+    let action = if request == Seek::Skip { "skip_pipeline_message" } else { "seek_pipeline" };
+    sql::modify(action, id, |pipeline, operation| {
+        if matches!(request, Seek::Timestamp(_)) && pipeline.definition.source != SourceType::Kafka {
+            let what = format!("cannot seek pipeline {id} to a time");
+            OrochiError::Unsupported { what, hint: Some("Only Kafka messages have timestamps.") }.raise();
         }
-        .raise();
-    }
-    pipeline.restart_worker();
-    let checkpoints = catalog::checkpoints(id);
-    let moved = sources.iter().map(|source| Checkpoint::with_seek(checkpoints.get(source), request));
-    let (positions, marks): (Vec<_>, Vec<_>) = moved.map(|checkpoint| (checkpoint.position, checkpoint.mark)).unzip();
-    let statement = "INSERT INTO orochi_internal.pipeline_checkpoint (pipeline_id, source, position, mark) SELECT $1, * FROM unnest($2, $3, $4)
+        let known = "SELECT source FROM orochi.pipeline_lag($1) WHERE $2 IS NULL OR source = $2";
+        let sources =
+            catalog::query(known, &[id.into(), source.into()], |row| Ok(row.get::<String>(1)?.unwrap_or_default()));
+        if sources.is_empty() {
+            OrochiError::NoSuchObject {
+                what: format!(
+                    "pipeline {id} has no source {}",
+                    source.map_or("yet".into(), |name| format!("\"{name}\""))
+                ),
+                hint: "orochi.pipeline_lag() lists the files, objects and partitions that the pipeline has found.",
+            }
+            .raise();
+        }
+        operation.details(json!({"sources": sources, "position": request}));
+        pipeline.restart_worker();
+        let checkpoints = catalog::checkpoints(id);
+        let moved = sources.iter().map(|source| Checkpoint::with_seek(checkpoints.get(source), request));
+        let (positions, marks): (Vec<_>, Vec<_>) =
+            moved.map(|checkpoint| (checkpoint.position, checkpoint.mark)).unzip();
+        let statement = "INSERT INTO orochi_internal.pipeline_checkpoint (pipeline_id, source, position, mark) SELECT $1, * FROM unnest($2, $3, $4)
         ON CONFLICT (pipeline_id, source) DO UPDATE SET position = excluded.position, mark = excluded.mark";
-    catalog::execute(statement, &[id.into(), sources.into(), positions.into(), marks.into()]);
+        catalog::execute(statement, &[id.into(), sources.into(), positions.into(), marks.into()]);
+    })
 }
 
 #[pg_extern(sql = r#"
@@ -101,10 +109,14 @@ COMMENT ON FUNCTION orochi.replay_dead_letters(bigint, bigint[]) IS 'queues dead
 "#)]
 fn replay_dead_letters(pipeline: NotNull<i64>, letter_ids: Option<Vec<Option<i64>>>) -> i64 {
     server::forbid_if_read_only(c"orochi.replay_dead_letters()");
-    if sql::lock(pipeline.0).state != "running" {
-        notice!("the dead letters will be replayed when pipeline {} runs", pipeline.0);
-    }
-    let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = 'queued'
+    sql::modify("replay_dead_letters", pipeline.0, |known, operation| {
+        if known.state != "running" {
+            notice!("the dead letters will be replayed when pipeline {} runs", pipeline.0);
+        }
+        let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = 'queued'
         WHERE pipeline_id = $1 AND replay IS NULL AND ($2 IS NULL OR letter_id = ANY ($2))";
-    catalog::execute(statement, &[pipeline.0.into(), letter_ids.into()]) as i64
+        let count = catalog::execute(statement, &[pipeline.0.into(), letter_ids.into()]) as i64;
+        operation.details(json!({"count": count}));
+        count
+    })
 }

@@ -1,12 +1,16 @@
 //! Statements on roles that have to reach their pipelines, as they reach jobs.
 
-use super::{as_superuser, done};
+use super::{as_superuser, catalog, done};
+use crate::audit;
 use crate::jobs::owners::{Change, change};
 use crate::pg::error::OrochiError;
-use crate::pg::server::database;
+use crate::pg::server::identity::role_name;
+use crate::pg::server::{self, database};
 use crate::workers;
+use pgrx::datum::DatumWithOid;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
+use serde_json::{Value, json};
 
 /// Refuses to drop a role that has pipelines.
 ///
@@ -40,13 +44,25 @@ pub unsafe fn after(statement: *mut pg_sys::Node) {
     if matches!(change, Change::Drop(_)) || !database::has_extension(workers::EXTENSION) {
         return;
     }
-    done(as_superuser(|| match change {
+    match change {
         Change::Reassign(roles, new) => {
             let statement = "UPDATE orochi_internal.pipeline SET owner = $2::regrole WHERE owner = ANY ($1)";
-            Spi::run_with_args(statement, &[roles.into(), new.into()])
+            cascade("alter_pipeline", statement, &[roles.into(), new.into()], json!({"owner": role_name(new)}));
         }
         Change::Drop(roles) | Change::DropOwned(roles) => {
-            Spi::run_with_args("DELETE FROM orochi_internal.pipeline WHERE owner = ANY ($1)", &[roles.into()])
+            let statement = "DELETE FROM orochi_internal.pipeline WHERE owner = ANY ($1)";
+            cascade("drop_pipeline", statement, &[roles.into()], json!({"cause": "DROP OWNED"}));
         }
-    }));
+    }
+}
+
+/// Runs an UPDATE or DELETE of pipelines that follows from other DDL, and audits it for each of them.
+pub fn cascade(action: &str, statement: &str, arguments: &[DatumWithOid], details: Value) {
+    server::begin_writing();
+    let statement = format!("{statement} RETURNING pipeline_id, name");
+    for (id, name) in catalog::query(&statement, arguments, |row| Ok((row.get::<i64>(1)?, row.get::<String>(2)?))) {
+        audit::transactional(action, |operation| {
+            operation.object(&name.unwrap_or_default()).details(json!({"pipeline_id": id})).details(details.clone());
+        });
+    }
 }

@@ -115,9 +115,6 @@ END;
 CREATE FUNCTION orochi_internal.pipeline_to_start(OUT pipeline bigint, OUT role oid) RETURNS record
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    -- Pipelines go with their target.
-    DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN (SELECT p.pipeline_id FROM orochi_internal.pipeline p
-        WHERE pg_table_is_visible(p.target) IS NULL FOR UPDATE SKIP LOCKED);
     LOOP
         -- One whose process keeps ending is not started all the time.
         UPDATE orochi_internal.pipeline p SET next_start = clock_timestamp() + interval '3 seconds'

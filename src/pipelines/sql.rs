@@ -4,7 +4,9 @@ use super::catalog::{self, Definition, invalid};
 use super::format::Encoding;
 use super::options::{OptionError, Options};
 use super::{done, process};
+use crate::audit::{self, Effect, Operation};
 use crate::pg::OpenRel;
+use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
@@ -15,6 +17,7 @@ use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
 use pgrx::datum::JsonB;
 use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,37 +50,46 @@ fn create_pipeline(
     given: NotNull<JsonbArgument>,
 ) -> i64 {
     server::forbid_if_read_only(c"orochi.create_pipeline()");
-    let (source, format) = catalog::kinds(source.0, format_name.0).unwrap_or_else(invalid);
-    format.check_source(source).map_err(|what| OrochiError::Unsupported { what, hint: None }).or_raise();
-    let options = Options::check(source, format, &given.0.parse("options").or_raise()).unwrap_or_else(invalid);
-    let user = server::current_user();
-    if !server::can_log_in(user) {
-        OrochiError::Forbidden { what: "the owner of a pipeline must be permitted to log in".into() }.raise();
-    }
-    check_target(target.0.0);
-    validate(&Definition {
-        name: name.0.into(),
-        owner: user,
-        source,
-        target: target.0.0,
-        format,
-        options: options.clone(),
-    });
-    let missing = options.missing(source, format);
-    let statement = "INSERT INTO orochi_internal.pipeline (name, owner, source_type, target, format, options, missing)
+    audit::transactional("create_pipeline", |operation| {
+        operation.object(name.0).hides_message = true;
+        let (source, format) = catalog::kinds(source.0, format_name.0).unwrap_or_else(invalid);
+        format.check_source(source).map_err(|what| OrochiError::Unsupported { what, hint: None }).or_raise();
+        let options = Options::check(source, format, &given.0.parse("options").or_raise()).unwrap_or_else(invalid);
+        let user = server::current_user();
+        if !server::can_log_in(user) {
+            OrochiError::Forbidden { what: "the owner of a pipeline must be permitted to log in".into() }.raise();
+        }
+        check_target(target.0.0);
+        validate(&Definition {
+            name: name.0.into(),
+            owner: user,
+            source,
+            target: target.0.0,
+            format,
+            options: options.clone(),
+        });
+        let missing = options.missing(source, format);
+        let statement =
+            "INSERT INTO orochi_internal.pipeline (name, owner, source_type, target, format, options, missing)
         VALUES ($1, $2::regrole, $3, $4::regclass, $5, $6, $7) ON CONFLICT (name) DO NOTHING RETURNING pipeline_id";
-    let arguments = [
-        name.0.into(),
-        user.into(),
-        source.name().into(),
-        target.0.0.into(),
-        format.name().into(),
-        JsonB(options.to_value()).into(),
-        missing.into(),
-    ];
-    server::begin_writing();
-    catalog::query(statement, &arguments, |row| row.get(1)).pop().flatten().unwrap_or_else(|| {
-        OrochiError::AlreadyThere { what: format!("pipeline \"{}\" already exists", name.0) }.raise()
+        let arguments = [
+            name.0.into(),
+            user.into(),
+            source.name().into(),
+            target.0.0.into(),
+            format.name().into(),
+            JsonB(options.to_value()).into(),
+            missing.into(),
+        ];
+        server::begin_writing();
+        let id: i64 = catalog::query(statement, &arguments, |row| row.get(1)).pop().flatten().unwrap_or_else(|| {
+            OrochiError::AlreadyThere { what: format!("pipeline \"{}\" already exists", name.0) }.raise()
+        });
+        let target = relations::sql_name(target.0.0);
+        operation.details(
+            json!({"pipeline_id": id, "source_type": source.name(), "format": format.name(), "target": target}),
+        );
+        id
     })
 }
 
@@ -104,8 +116,18 @@ pub fn find(id: i64) -> Pipeline {
     read(id, "")
 }
 
-/// The same, and locks it against other changes and against the start of a worker.
-pub fn lock(id: i64) -> Pipeline {
+/// Locks a pipeline, and runs `body` as an audited operation.
+pub fn modify<R>(action: &str, id: i64, body: impl FnOnce(Pipeline, &mut Operation) -> R) -> R {
+    audit::transactional(action, |operation| {
+        operation.details(json!({"pipeline_id": id}));
+        let pipeline = lock(id);
+        operation.object(&pipeline.definition.name);
+        body(pipeline, operation)
+    })
+}
+
+/// Looks up a pipeline, and locks it against other changes and against the start of a worker.
+fn lock(id: i64) -> Pipeline {
     server::begin_writing();
     // pipeline_lives() must see a worker that has started during this transaction.
     catalog::execute("SELECT pg_stat_clear_snapshot()", &[]);
@@ -197,82 +219,90 @@ fn end(pid: i32) {
 }
 
 /// Sets the desired state. `from` lists the states that allow it.
-fn change(pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
-    let known = lock(pipeline);
-    if known.state == state {
-        return known;
-    }
-    if !from.contains(&known.state.as_str()) {
-        OrochiError::NotDone {
-            what: format!("pipeline {pipeline} is not {}", from.join(" or ")),
-            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: format!("The pipeline's state is \"{}\".", known.state),
-            hint: Some("Start it with orochi.start_pipeline()."),
+fn change(action: &str, pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
+    modify(action, pipeline, |known, operation| {
+        if known.state == state {
+            operation.effect = Effect::None;
+            return known;
         }
-        .raise();
-    }
-    let statement = "UPDATE orochi_internal.pipeline SET state = $2, wanted_at = clock_timestamp(), next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL,
+        if !from.contains(&known.state.as_str()) {
+            OrochiError::NotDone {
+                what: format!("pipeline {pipeline} is not {}", from.join(" or ")),
+                sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                detail: format!("The pipeline's state is \"{}\".", known.state),
+                hint: Some("Start it with orochi.start_pipeline()."),
+            }
+            .raise();
+        }
+        let statement = "UPDATE orochi_internal.pipeline SET state = $2, wanted_at = clock_timestamp(), next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL,
         waiting = false WHERE pipeline_id = $1";
-    catalog::execute(statement, &[pipeline.into(), state.into()]);
-    if state == "running" {
-        workers::ask_at_commit();
-    } else {
-        known.end_process();
-    }
-    known
+        catalog::execute(statement, &[pipeline.into(), state.into()]);
+        if state == "running" {
+            workers::ask_at_commit();
+        } else {
+            known.end_process();
+        }
+        known
+    })
 }
 
 /// The pipeline keeps running across server restarts.
 #[pg_extern(volatile, parallel_unsafe)]
 fn start_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.start_pipeline()");
-    change(pipeline_id, "running", &["created", "stopped", "paused"]).warn(pipeline_id);
+    change("start_pipeline", pipeline_id, "running", &["created", "stopped", "paused"]).warn(pipeline_id);
 }
 
 #[pg_extern(volatile, parallel_unsafe)]
 fn pause_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.pause_pipeline()");
-    change(pipeline_id, "paused", &["running"]);
+    change("pause_pipeline", pipeline_id, "paused", &["running"]);
 }
 
 #[pg_extern(volatile, parallel_unsafe)]
 fn resume_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.resume_pipeline()");
-    change(pipeline_id, "running", &["paused"]).warn(pipeline_id);
+    change("resume_pipeline", pipeline_id, "running", &["paused"]).warn(pipeline_id);
 }
 
 #[pg_extern(volatile, parallel_unsafe)]
 fn stop_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.stop_pipeline()");
-    change(pipeline_id, "stopped", &["running", "paused", "created"]);
+    change("stop_pipeline", pipeline_id, "stopped", &["running", "paused", "created"]);
 }
 
 /// Options that are not named stay, and null removes one.
 #[pg_extern(volatile, parallel_unsafe)]
 fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
     server::forbid_if_read_only(c"orochi.alter_pipeline()");
-    let (pipeline, given) = (pipeline_id, options.parse("options").or_raise());
-    let mut known = lock(pipeline);
-    let Definition { source, format, .. } = known.definition;
-    let changed = known.definition.options.changed(source, format, &given).unwrap_or_else(invalid);
-    known.definition.options = changed.clone();
-    validate(&known.definition);
-    let missing = changed.missing(source, format);
-    let statement = "UPDATE orochi_internal.pipeline SET options = $2, missing = $3, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
-    let arguments = [pipeline.into(), JsonB(changed.to_value()).into(), missing.into()];
-    catalog::execute(statement, &arguments);
-    known.end_process();
-    workers::ask_at_commit();
+    let given = options.parse("options").or_raise();
+    modify("alter_pipeline", pipeline_id, |mut known, operation| {
+        // Errors about options may quote their values.
+        operation.hides_message = true;
+        let Definition { source, format, .. } = known.definition;
+        let changed = known.definition.options.changed(source, format, &given).unwrap_or_else(invalid);
+        let names: Vec<_> = given.as_object().into_iter().flat_map(|options| options.keys()).collect();
+        operation.details(json!({"options": names}));
+        known.definition.options = changed.clone();
+        validate(&known.definition);
+        let missing = changed.missing(source, format);
+        let statement = "UPDATE orochi_internal.pipeline SET options = $2, missing = $3, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
+        let arguments = [pipeline_id.into(), JsonB(changed.to_value()).into(), missing.into()];
+        catalog::execute(statement, &arguments);
+        known.end_process();
+        workers::ask_at_commit();
+    })
 }
 
 /// Removes a pipeline with its dead letters. The rows that it has written stay.
 #[pg_extern(volatile, parallel_unsafe)]
 fn drop_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.drop_pipeline()");
-    let known = lock(pipeline_id);
-    // It may hold the pipeline, and wait for this session.
-    known.end_process_now();
-    catalog::execute("DELETE FROM orochi_internal.pipeline WHERE pipeline_id = $1", &[pipeline_id.into()]);
+    modify("drop_pipeline", pipeline_id, |known, _| {
+        // It may hold the pipeline, and wait for this session.
+        known.end_process_now();
+        catalog::execute("DELETE FROM orochi_internal.pipeline WHERE pipeline_id = $1", &[pipeline_id.into()]);
+    })
 }
 
 extension_sql!(

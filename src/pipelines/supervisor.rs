@@ -1,11 +1,12 @@
 //! The look of the maintenance worker at pipelines: it starts the processes of those that have to run and have none.
 
-use super::{as_superuser, done, process};
+use super::{as_superuser, done, owners, process};
 use crate::pg::executor::select;
 use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
+use serde_json::json;
 use std::time::Duration;
 
 /// How often the maintenance worker looks.
@@ -29,7 +30,12 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
         return Ok(JobReport::default());
     }
     let mut started = 0;
-    let next = || Spi::get_two::<i64, pg_sys::Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()");
+    let next = || {
+        let orphans = "DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN (SELECT p.pipeline_id FROM orochi_internal.pipeline p
+            WHERE pg_table_is_visible(p.target) IS NULL FOR UPDATE SKIP LOCKED)";
+        owners::cascade("drop_pipeline", orphans, &[], json!({"cause": "target dropped"}));
+        Spi::get_two::<i64, pg_sys::Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")
+    };
     while let (Some(pipeline), Some(owner)) = server::transaction(next)? {
         if !process::start(pipeline, owner) {
             let statement = "UPDATE orochi_internal.pipeline SET trouble = 'could not start a background worker: all max_worker_processes slots are in use',

@@ -3,6 +3,7 @@
 use super::publisher::Publication;
 use super::status::Placement;
 use super::{Tier, as_keeper, done, tables_of};
+use crate::audit::{self, Effect};
 use crate::cluster::moves::capture;
 use crate::columnar::am;
 use crate::columnar::mover::haul::{self, Hauled};
@@ -16,6 +17,7 @@ use crate::pg::server::{self, random};
 use crate::pg::types::regclass::RegClass;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
+use serde_json::json;
 
 /// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails. Then publishes the
 /// holder list, so that a copy of the server cannot delete them.
@@ -50,14 +52,18 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
         OrochiError::NotPreloaded.raise();
     }
     let tier = Tier::parse(tier).or_raise();
-    // What is frozen is read if it has to be: somebody has asked for it.
-    server::with_setting(c"orochi.read_frozen", Some(c"on"), || {
-        tables_of(chunk.0).into_iter().for_each(|table| move_table(table, tier));
+    audit::transactional("move_chunk_to_tier", |operation| {
+        operation.relation(chunk.0).details(json!({"tier": tier.name()}));
+        // What is frozen is read if it has to be: somebody has asked for it.
+        server::with_setting(c"orochi.read_frozen", Some(c"on"), || {
+            operation.effect =
+                tables_of(chunk.0).into_iter().map(|table| move_table(table, tier)).max().unwrap_or_default();
+        });
     });
     chunk
 }
 
-fn move_table(table: Oid, tier: Tier) {
+fn move_table(table: Oid, tier: Tier) -> Effect {
     capture::forbid_while_moving(table).or_raise();
     let before = Placement::of(table);
     let is_far = matches!(tier, Tier::Cold | Tier::Frozen);
@@ -88,7 +94,9 @@ fn move_table(table: Oid, tier: Tier) {
     let reached = if is_far && moved.stripes == 0 && before.far_stripes == 0 { Tier::Warm } else { tier };
     if before.tier != reached || moved.stripes > 0 {
         record(table, before.tier, reached, moved);
+        return Effect::AtCommit;
     }
+    Effect::None
 }
 
 /// Looks before anything is done whether a table can be cold.

@@ -6,7 +6,7 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from harness import process, settings
+from harness import audit, process, settings
 from harness.machines import CONFIG, control, create_standby, frozen
 from harness.server import Server
 from harness.session import perform
@@ -39,6 +39,11 @@ def await_healthy(*servers):
     wait(lambda: not any(findings(server) for server in servers), "the node can fail over")
 
 
+def await_audit(server, *actions):
+    with closing(server.connect()) as session:
+        audit.await_events(session, [(action,) for action in actions], "action", "result = 'succeeded'")
+
+
 def configure(server, name, value):
     server.configure({name: value})
     server.reload()
@@ -69,6 +74,7 @@ def test_superseded_primary_answers_nothing(trio):
     old, new, witness = trio
     assert witness.query("SELECT node, role, machine, voter, lag_bytes >= 0 FROM orochi.replication_status()") == [
         ("1", "primary", "a", "t", None), ("1", "standby", "b", "t", "t"), (None, "witness", "c", "t", None)]
+    audit.await_import(old)
     old.query("CREATE TABLE t AS SELECT 1 AS id", database="template1")
     with closing(old.connect()) as writer, closing(old.connect("template1")) as reader:
         perform(writer, "BEGIN; INSERT INTO t VALUES (2)")
@@ -83,9 +89,13 @@ def test_superseded_primary_answers_nothing(trio):
     assert "copying all data" not in control(old, "prestart").stderr
     old.start()
     await_healthy(*trio)
+    audit.await_import(new)
     new.query("SET synchronous_commit = off; INSERT INTO t VALUES (4)")
     witness.query("SELECT orochi.switchover(1)")
     assert old.query("SELECT id, pg_is_in_recovery() FROM t ORDER BY id") == [("1", "f"), ("3", "f"), ("4", "f")]
+    await_audit(old, "add_standby", "add_witness", "failover", "switchover", "planned_promotion")
+    with closing(witness.connect()) as session:
+        audit.assert_logged(session, *trio)
 
 
 def test_isolated_primary_is_fenced(trio):
@@ -140,6 +150,7 @@ def test_strict_mode_and_removal(pair):
     primary.query("INSERT INTO t VALUES (3)")
     wait(lambda: not primary.query("TABLE pg_replication_slots"), "its slot is dropped")
     wait(lambda: attempt(standby, "TABLE orochi.nodes").error, "the standby is a mere copy")
+    await_audit(primary, "add_standby", "update_replica", "remove_replica")
 
 
 def test_two_machines_switch_over_and_recover_by_hand(pair):
@@ -163,6 +174,7 @@ def test_two_machines_switch_over_and_recover_by_hand(pair):
     first.query("SELECT pg_promote()")
     assert attempt(first, "SELECT orochi.resume_node()").rows == [("node 1 is active",)]
     assert attempt(first, "UPDATE t SET id = -id").status == "UPDATE 2"
+    assert first.query("SELECT result FROM orochi.audit_log WHERE action = 'resume_node'") == [("succeeded",)]
 
 
 def test_standby_that_has_lost_its_wal(pair):

@@ -34,6 +34,9 @@ pub struct Move {
     pub timeout: i64,
     pub started_at: Option<i64>,
     pub is_cancelled: bool,
+    /// The session user and the effective role that queued it.
+    pub user: Option<String>,
+    pub role: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch.
 //! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
 
+mod audit;
 pub mod capture;
 mod catalog;
 mod cold;

@@ -7,6 +7,7 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
 use crate::pg::error::OrochiError;
+use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::{self, random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -113,7 +114,11 @@ pub fn plan(map: &ClusterMap, goal: Goal) -> Result<Vec<Move>, OrochiError> {
 /// Returns the number of the batch.
 pub fn enqueue(mut moves: Vec<Move>) -> Result<u64, OrochiError> {
     let (batch, timeout) = (random::number(), settings::timeout_microseconds());
-    moves.iter_mut().for_each(|new| (new.batch, new.timeout) = (batch, timeout));
+    let identity = Identity::get();
+    for new in &mut moves {
+        (new.batch, new.timeout) = (batch, timeout);
+        (new.user, new.role) = (role_name(identity.session_user), role_name(identity.current.role));
+    }
     let sources: BTreeSet<_> = moves.iter().map(|new| new.source).collect();
     if !moves.is_empty() {
         propose(Change::Enqueue { moves, at: now() })?;

@@ -3,6 +3,7 @@
 use super::rebalance::{self, Goal};
 use super::request::Request;
 use super::{now, propose};
+use crate::audit;
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::moves::{Ending, Move, MoveResult};
@@ -14,6 +15,7 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
 use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;
+use serde_json::json;
 use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -105,25 +107,30 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
 
 #[pg_extern(sql = false)]
 fn move_shard(table_name: RegClass, shard: NotNull<i32>, target_node: NotNull<i32>, wait: NotNull<bool>) {
-    let map = begin(c"orochi.move_shard()");
-    let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
-    let (name, distribution) = (open.rel().sql_name(), Distribution::of(table_name.0));
-    open.unlock(pg_sys::AccessShareLock);
-    let Some(Distribution::Hash { shards, group }) = distribution else {
-        OrochiError::WrongObject { what: format!("table {name} has no shards") }.raise()
-    };
-    let Some(shard) = u32::try_from(shard.0).ok().filter(|shard| *shard < shards) else {
-        let hint = format!("Its shards are numbered from 0 to {}.", shards - 1);
-        OrochiError::InvalidOption { what: format!("table {name} has no shard {}", shard.0), hint }.raise()
-    };
-    let target = existing_node(&map, target_node.0);
-    let map = crate::cluster::placement::cutover::settled_map(&group).or_raise().unwrap_or(map);
-    let source = map.groups.get(&group).and_then(|nodes| nodes.get(shard as usize)).copied().unwrap_or(map.me);
-    if source == target && !map.moves.queue.iter().any(|queued| queued.group == group && queued.shard == shard) {
-        return notice!("shard {shard} of table {name} is already on node {target}");
-    }
-    let bytes = rebalance::measure(&map).or_raise().get(&(group.clone(), shard)).map_or(0, |(bytes, _)| *bytes);
-    execute(vec![Move { group, shard, source, target, bytes, ..Move::default() }], wait.0);
+    audit::immediate("move_shard", |operation| {
+        operation
+            .relation(table_name.0)
+            .details(json!({"shard": shard.0, "target_node": target_node.0, "wait": wait.0}));
+        let map = begin(c"orochi.move_shard()");
+        let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
+        let (name, distribution) = (open.rel().sql_name(), Distribution::of(table_name.0));
+        open.unlock(pg_sys::AccessShareLock);
+        let Some(Distribution::Hash { shards, group }) = distribution else {
+            OrochiError::WrongObject { what: format!("table {name} has no shards") }.raise()
+        };
+        let Some(shard) = u32::try_from(shard.0).ok().filter(|shard| *shard < shards) else {
+            let hint = format!("Its shards are numbered from 0 to {}.", shards - 1);
+            OrochiError::InvalidOption { what: format!("table {name} has no shard {}", shard.0), hint }.raise()
+        };
+        let target = existing_node(&map, target_node.0);
+        let map = crate::cluster::placement::cutover::settled_map(&group).or_raise().unwrap_or(map);
+        let source = map.groups.get(&group).and_then(|nodes| nodes.get(shard as usize)).copied().unwrap_or(map.me);
+        if source == target && !map.moves.queue.iter().any(|queued| queued.group == group && queued.shard == shard) {
+            return notice!("shard {shard} of table {name} is already on node {target}");
+        }
+        let bytes = rebalance::measure(&map).or_raise().get(&(group.clone(), shard)).map_or(0, |(bytes, _)| *bytes);
+        execute(vec![Move { group, shard, source, target, bytes, ..Move::default() }], wait.0);
+    })
 }
 
 #[pg_extern(sql = false)]
@@ -150,44 +157,55 @@ fn get_rebalance_plan(
 
 #[pg_extern(sql = false)]
 fn rebalance_shards(strategy: NotNull<&str>, threshold: NotNull<f64>, wait: NotNull<bool>) -> i32 {
-    let map = begin(c"orochi.rebalance_shards()");
-    require_no_moves(&map);
-    execute(rebalance::plan(&map, Goal::balance(strategy.0, threshold.0).or_raise()).or_raise(), wait.0)
+    audit::immediate("rebalance_shards", |operation| {
+        operation.details(json!({"strategy": strategy.0, "wait": wait.0}));
+        let map = begin(c"orochi.rebalance_shards()");
+        require_no_moves(&map);
+        execute(rebalance::plan(&map, Goal::balance(strategy.0, threshold.0).or_raise()).or_raise(), wait.0)
+    })
 }
 
 #[pg_extern(sql = false)]
 fn drain_node(node: NotNull<i32>, wait: NotNull<bool>) -> i32 {
-    let map = begin(c"orochi.drain_node()");
-    let node = existing_node(&map, node.0);
-    if map.nodes.len() == 1 {
-        OrochiError::Unsupported {
-            what: "cannot drain the only node".into(),
-            hint: Some("Call orochi.add_node() first."),
+    audit::immediate("drain_node", |operation| {
+        operation.object(&format!("node {}", node.0)).details(json!({"wait": wait.0}));
+        let map = begin(c"orochi.drain_node()");
+        let node = existing_node(&map, node.0);
+        if map.nodes.len() == 1 {
+            OrochiError::Unsupported {
+                what: "cannot drain the only node".into(),
+                hint: Some("Call orochi.add_node() first."),
+            }
+            .raise();
         }
-        .raise();
-    }
-    require_no_moves(&map);
-    crate::cluster::raft::membership::require_no_local_objects(node).or_raise();
-    propose(Change::SetDrained { node, is_drained: true }).or_raise();
-    execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)
+        require_no_moves(&map);
+        crate::cluster::raft::membership::require_no_local_objects(node).or_raise();
+        propose(Change::SetDrained { node, is_drained: true }).or_raise();
+        execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)
+    })
 }
 
 #[pg_extern(sql = false)]
 fn undrain_node(node: NotNull<i32>) {
-    let map = begin(c"orochi.undrain_node()");
-    let node = existing_node(&map, node.0);
-    if map.nodes.len() > 1 {
-        propose(Change::SetDrained { node, is_drained: false }).or_raise();
-    }
+    audit::immediate("undrain_node", |operation| {
+        operation.object(&format!("node {}", node.0));
+        let map = begin(c"orochi.undrain_node()");
+        let node = existing_node(&map, node.0);
+        if map.nodes.len() > 1 {
+            propose(Change::SetDrained { node, is_drained: false }).or_raise();
+        }
+    })
 }
 
 #[pg_extern(sql = false)]
 fn cancel_shard_moves() -> i32 {
-    let map = begin(c"orochi.cancel_shard_moves()");
-    if map.nodes.len() > 1 {
-        propose(Change::Cancel { at: now() }).or_raise();
-    }
-    map.moves.queue.len() as i32
+    audit::immediate("cancel_shard_moves", |_| {
+        let map = begin(c"orochi.cancel_shard_moves()");
+        if map.nodes.len() > 1 {
+            propose(Change::Cancel { at: now() }).or_raise();
+        }
+        map.moves.queue.len() as i32
+    })
 }
 
 #[pg_extern(sql = false)]

@@ -2,6 +2,7 @@
 
 use super::rebalance::{self, Goal, Strategy};
 use super::{capture, mover, now, progress, propose, settings};
+use crate::audit;
 use crate::cluster::map::moves::{Ending, MoveResult};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::placement::cutover::has_committed;
@@ -12,6 +13,7 @@ use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::Spi;
+use serde_json::json;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
@@ -45,6 +47,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
                 _ => {}
             }
         });
+        super::audit::record_finished_moves(context);
     }
     Ok(JobReport::default())
 }
@@ -76,6 +79,13 @@ fn rebalance_if_due(map: &ClusterMap) -> Result<(), OrochiError> {
     }
     REBALANCED_AT.set(Instant::now());
     server::as_user(mover::cluster_user(), || {
-        rebalance::enqueue(rebalance::plan(map, Goal::Balance(Strategy::Size, BACKGROUND_THRESHOLD))?).map(drop)
+        let moves = rebalance::plan(map, Goal::Balance(Strategy::Size, BACKGROUND_THRESHOLD))?;
+        if !moves.is_empty() {
+            audit::immediate("rebalance_shards", |operation| {
+                operation.details(json!({"wait": false}));
+                rebalance::enqueue(moves).or_raise()
+            });
+        }
+        Ok(())
     })
 }

@@ -6,6 +6,7 @@
 //! - [`client`]: how sessions ask the worker. [`membership`], [`groups`]: what they want of it. [`view`], [`sql`], [`health`]: what it tells.
 //! - [`failover`]: standbys. [`voters`]: one vote per machine. [`resume`]: how restored, copied and upgraded servers rejoin.
 
+mod audit;
 pub mod client;
 pub mod directory;
 mod failover;

@@ -2,9 +2,11 @@
 
 use super::message::{Beat, Status};
 use super::{client, directory::Identity, membership, view};
+use crate::audit;
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::error::{OrRaise, OrochiError};
 use pgrx::prelude::*;
+use serde_json::json;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -50,32 +52,41 @@ fn strange(error: serde_json::Error) -> OrochiError {
 /// Makes another server a node of this server's cluster.
 #[pg_extern(volatile, parallel_unsafe)]
 fn add_node(host: &str, port: i32) -> i32 {
-    let node = membership::add(host, port).or_raise();
-    super::resume::protocol::save_records();
-    node as i32
+    audit::transactional("add_node", |operation| {
+        operation.address(host, port);
+        let node = membership::add(host, port).or_raise();
+        super::resume::protocol::save_records();
+        operation.details(json!({"node": node}));
+        node as i32
+    })
 }
 
 /// Lets a node go that holds no shards.
 #[pg_extern(volatile, parallel_unsafe)]
 fn remove_node(node: i32) {
-    membership::remove(node).or_raise();
+    audit::immediate("remove_node", |operation| {
+        operation.object(&format!("node {node}"));
+        super::audit::keeping_events_of(node, || membership::remove(node).or_raise());
+    })
 }
 
 /// Has another node lead if this one does, and says which leads then.
 #[pg_extern(volatile, parallel_unsafe)]
 fn raft_step_down() -> Option<i32> {
-    membership::require_superuser().or_raise();
-    if map().nodes.len() == 1 {
-        OrochiError::NotDone {
-            what: "cannot transfer Raft leadership to another node".into(),
-            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            detail: "This is a standalone server.".into(),
-            hint: None,
+    audit::immediate("raft_step_down", |_| {
+        membership::require_superuser().or_raise();
+        if map().nodes.len() == 1 {
+            OrochiError::NotDone {
+                what: "cannot transfer Raft leadership to another node".into(),
+                sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                detail: "This is a standalone server.".into(),
+                hint: None,
+            }
+            .raise();
         }
-        .raise();
-    }
-    let status = client::step_down(MESSAGE).or_raise();
-    status.others.iter().find(|other| Some(other.member) == status.beat.leader).map(|other| other.node as i32)
+        let status = client::step_down(MESSAGE).or_raise();
+        status.others.iter().find(|other| Some(other.member) == status.beat.leader).map(|other| other.node as i32)
+    })
 }
 
 fn map() -> Rc<ClusterMap> {

@@ -2,11 +2,13 @@
 
 use super::compact;
 use super::fill::{fill, parts};
-use crate::columnar::am;
+use crate::columnar::store::Store;
+use crate::columnar::{am, stripe};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
+use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{OpenRel, Rel};
 use crate::workers::settings;
 use pgrx::pg_sys::{self, Oid};
@@ -40,11 +42,19 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
     });
 }
 
-/// Gives a columnar table full and sorted stripes. Other processes must see the table as this one does.
-pub fn compact_elsewhere(table: Oid) -> Result<(), Failure> {
+/// Gives a columnar table full and sorted stripes. Other processes must see the table as this one does. Returns whether its stripes have changed.
+pub fn compact_elsewhere(table: Oid) -> Result<bool, Failure> {
     // Keeps the mover from the stripes that are being filled. The processes are in this session's lock group, so they need not wait.
-    fill_elsewhere(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel())?;
-    COMPACTOR.run([table.to_u32().into(), 0])
+    let open = || OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    let before = stripe_ids(open().rel());
+    fill_elsewhere(open().rel())?;
+    COMPACTOR.run([table.to_u32().into(), 0])?;
+    Ok(stripe_ids(open().rel()) != before)
+}
+
+fn stripe_ids(table: Rel) -> Vec<u32> {
+    let stripes = Store::open(table).map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
+    stripes.iter().flatten().map(|described| described.meta.stripe_id).collect()
 }
 
 /// Has several processes fill stripes at the same time, if there are processors for them and rows for several stripes. What is left, which may be all, is for whoever compacts the table next.

@@ -3,6 +3,7 @@
 use super::controller::SWITCHOVER_TIMEOUT;
 use super::executor::{STANDBY_NAMES, named_standby};
 use super::slot_name;
+use crate::audit;
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::map::{self, NodeId};
@@ -191,40 +192,58 @@ fn switch(node: i32) -> Result<(), OrochiError> {
 
 #[pg_extern(sql = false)]
 fn add_standby(host: &str, port: i32) -> JsonB {
-    valid_address(host, port).and_then(register_standby).or_raise()
+    audit::immediate("add_standby", |operation| {
+        operation.address(host, port);
+        valid_address(host, port).and_then(register_standby).or_raise()
+    })
 }
 
 #[pg_extern(sql = false)]
 fn add_witness(host: &str, port: i32) -> i64 {
-    valid_address(host, port).and_then(register_witness).or_raise().cast_signed()
+    audit::immediate("add_witness", |operation| {
+        operation.address(host, port);
+        valid_address(host, port).and_then(register_witness).or_raise().cast_signed()
+    })
 }
 
 #[pg_extern(sql = false)]
 fn remove_replica(member: i64) {
-    membership::require_superuser().or_raise();
-    find_replica(member).and_then(|(_, peer)| propose(Change::Remove { member: peer.member })).or_raise();
+    audit::immediate("remove_replica", |operation| {
+        operation.object(&format!("member {member}"));
+        membership::require_superuser().or_raise();
+        find_replica(member).and_then(|(_, peer)| propose(Change::Remove { member: peer.member })).or_raise();
+    })
 }
 
 #[pg_extern(sql = false)]
 fn update_node(node: i32, host: &str, port: i32) {
-    membership::require_superuser().or_raise();
-    let address = valid_address(host, port).or_raise();
-    if Directory::default().identity().is_ok() {
-        find_primary(node).and_then(|(_, primary)| relocate(primary.member, address)).or_raise();
-    } else if !resume::set_address(node.cast_unsigned(), address).or_raise() {
-        no_such(format!("node {node}")).raise();
-    }
+    audit::immediate("update_node", |operation| {
+        operation.address(host, port).details(json!({"node": node}));
+        membership::require_superuser().or_raise();
+        let address = valid_address(host, port).or_raise();
+        if Directory::default().identity().is_ok() {
+            find_primary(node).and_then(|(_, primary)| relocate(primary.member, address)).or_raise();
+        } else if !resume::set_address(node.cast_unsigned(), address).or_raise() {
+            no_such(format!("node {node}")).raise();
+        }
+    })
 }
 
 #[pg_extern(sql = false)]
 fn update_replica(member: i64, host: &str, port: i32) {
-    membership::require_superuser().or_raise();
-    find_replica(member).and_then(|(_, peer)| relocate(peer.member, valid_address(host, port)?)).or_raise();
+    audit::immediate("update_replica", |operation| {
+        operation.address(host, port).details(json!({"member": member}));
+        membership::require_superuser().or_raise();
+        find_replica(member).and_then(|(_, peer)| relocate(peer.member, valid_address(host, port)?)).or_raise();
+    })
 }
 
 #[pg_extern(sql = false)]
 fn switchover(node: i32) {
-    membership::require_superuser().and_then(|()| switch(node)).or_raise();
+    audit::immediate("switchover", |operation| {
+        operation.object(&format!("node {node}"));
+        membership::require_superuser().and_then(|()| switch(node)).or_raise();
+    })
 }
 
 extension_sql_file!("schema.sql", name = "failover", requires = ["cluster_nodes"]);

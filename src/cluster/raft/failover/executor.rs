@@ -2,14 +2,17 @@
 
 use super::controller::{Access, Observation, Orders, Progress, Settings};
 use super::{Instructions, slot_name};
+use crate::audit::{Event, Operation};
 use crate::cluster::fence::{self, Mode, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
 use crate::cluster::raft::runtime::Instant;
 use crate::cluster::raft::state::MemberId;
 use crate::pg::error::OrochiError;
-use crate::pg::server::{self, replication};
+use crate::pg::server::{self, database, replication};
 use crate::workers::registry;
-use std::ffi::CStr;
+use pgrx::pg_sys::Oid;
+use serde_json::json;
+use std::ffi::{CStr, CString};
 use std::time::Duration;
 
 pub const STANDBY_NAMES: &CStr = c"synchronous_standby_names";
@@ -45,11 +48,12 @@ pub struct Executor {
     wait_for: Option<MemberId>,
     closed_as: Option<Mode>,
     is_promoting: bool,
+    promotion: Option<Operation>,
 }
 
 impl Executor {
     pub fn new(identity: Identity) -> Self {
-        Self { identity, wait_for: named_standby(), closed_as: None, is_promoting: false }
+        Self { identity, wait_for: named_standby(), closed_as: None, is_promoting: false, promotion: None }
     }
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
@@ -74,6 +78,7 @@ impl Executor {
                     OrochiError::Internal(format!("could not write the promote file: {error}")).raise();
                 }
                 self.is_promoting = true;
+                self.promotion = Some(self.audit_promotion(instructions));
             }
             Orders::Promote => {}
             Orders::Resign { shut_down } => {
@@ -87,6 +92,19 @@ impl Executor {
                 }
             }
         }
+    }
+
+    fn audit_promotion(&self, instructions: &Instructions) -> Operation {
+        let mut event = Event {
+            action: if instructions.has_failed_over { "failover" } else { "planned_promotion" }.into(),
+            database: self.identity.database.clone(),
+            object: Some(format!("node {}", instructions.node)),
+            ..Event::default()
+        };
+        event.add_details(json!({"new_primary": instructions.primary.to_string(), "epoch": instructions.epoch}));
+        let name = CString::new(self.identity.database.as_str()).unwrap_or_default();
+        let database = server::transaction(|| database::find(&name));
+        Operation::begin(event, database.unwrap_or(Oid::INVALID), Oid::INVALID)
     }
 
     /// For a node that has been removed, along with its standbys.
@@ -128,6 +146,7 @@ impl Executor {
         }
         if std::mem::take(&mut self.is_promoting) {
             registry::get().inspect(|registry| registry.wake_launcher());
+            self.promotion.take().iter_mut().for_each(Operation::succeed);
         }
     }
 

@@ -10,6 +10,7 @@ pub mod status;
 
 use super::state::MemberId;
 use super::types::Address;
+use crate::cluster::map::NodeId;
 use controller::{Observation, Orders};
 
 #[derive(Clone, Debug, Default)]
@@ -21,6 +22,10 @@ pub struct Instructions {
     pub standbys: Vec<MemberId>,
     /// Members for which this server must keep no replication slot.
     pub obsolete_slots: Vec<MemberId>,
+    /// For the audit event of a promotion.
+    pub node: NodeId,
+    pub epoch: u64,
+    pub has_failed_over: bool,
 }
 
 #[derive(Default)]

@@ -196,6 +196,9 @@ impl<C: Channels> Member<C> {
                 primary: state.address_of(set.primary).unwrap_or_default(),
                 standbys: set.standbys.clone(),
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
+                node: set.stamp.node,
+                epoch: set.stamp.epoch,
+                has_failed_over: state.has_failed_over(set.stamp.node),
                 orders,
             }
         });

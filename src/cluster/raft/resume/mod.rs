@@ -12,6 +12,7 @@ pub use record::{note_departure, register};
 use super::directory::{Directory, Identity};
 use super::membership::{self, not_written};
 use super::types::Address;
+use crate::audit;
 use crate::cluster::fence::{self, peers::Role};
 use crate::cluster::map::NodeId;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -21,6 +22,7 @@ use pgrx::prelude::*;
 use protocol::{DETECTION_TIME, Description, Request, call};
 use record::Record;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -291,7 +293,14 @@ fn resume(host: Option<&str>, port: Option<i32>) -> Result<String, OrochiError> 
 /// Makes this server its node again.
 #[pg_extern(sql = false)]
 fn resume_node(host: Option<&str>, port: Option<i32>) -> String {
-    resume(host, port).or_raise()
+    audit::immediate("resume_node", |operation| {
+        if let Some(host) = host {
+            operation.address(host, port.unwrap_or(server::port().into()));
+        }
+        let status = resume(host, port).or_raise();
+        operation.details(json!({"status": status}));
+        status
+    })
 }
 
 #[pg_extern(sql = false)]

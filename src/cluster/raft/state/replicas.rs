@@ -313,11 +313,16 @@ impl State {
         })
     }
 
+    /// Whether the node's last promotion was unplanned.
+    pub fn has_failed_over(&self, node: NodeId) -> bool {
+        self.sync(node).has_failed_over
+    }
+
     /// Whether a failover has left a node on a machine with at least two more primaries than its standby's.
     pub fn should_fail_back(&self, set: &ReplicaSet) -> bool {
         let machines = &self.replicas.machines;
         let load = |member| self.active().filter(|node| machines.get(&node.member) == machines.get(&member)).count();
-        self.sync(set.stamp.node).has_failed_over
+        self.has_failed_over(set.stamp.node)
             && set.in_sync.is_some_and(|standby| load(set.primary) >= load(standby) + 2)
     }
 

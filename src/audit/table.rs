@@ -1,0 +1,78 @@
+//! `orochi_internal.audit_event`, which holds a node's finished events.
+
+use super::event::{Event, retention_cutoff, to_json};
+use super::settings;
+use crate::pg::access::row_scan;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::types::varlena;
+use crate::pg::{OpenRel, server};
+use pgrx::datum::DatumWithOid;
+use pgrx::{Spi, pg_sys};
+use std::convert::Infallible;
+
+pgrx::extension_sql_file!("schema.sql", name = "audit_log", requires = ["internal_schema"]);
+
+/// `None` before ALTER EXTENSION UPDATE.
+fn oid() -> Option<pg_sys::Oid> {
+    // SAFETY: catalog lookups by terminated names.
+    let table = unsafe {
+        pg_sys::get_relname_relid(c"audit_event".as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
+    };
+    (table != pg_sys::InvalidOid).then_some(table)
+}
+
+pub fn exists() -> bool {
+    oid().is_some()
+}
+
+/// Whether the statement has affected or found a row.
+fn execute(statement: &str, arguments: &[DatumWithOid]) -> bool {
+    server::as_superuser(|| {
+        Spi::connect_mut(|client| client.update(statement, None, arguments).map(|rows| !rows.is_empty()))
+    })
+    .map_err(|error| OrochiError::Internal(format!("could not update the audit log: {error}")))
+    .or_raise()
+}
+
+/// False if the table has the event already.
+pub fn insert(event: &Event) -> bool {
+    execute(
+        "INSERT INTO orochi_internal.audit_event VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true",
+        &[
+            to_json(event).into(),
+            event.event_id.as_str().into(),
+            event.started_at.into(),
+            to_json(&event.user_name).into(),
+        ],
+    )
+}
+
+/// Whether the table has exactly this version of the event.
+pub fn contains(event: &Event) -> bool {
+    execute(
+        "SELECT true FROM orochi_internal.audit_event WHERE event_id = $1 AND event = $2",
+        &[event.event_id.as_str().into(), to_json(event).into()],
+    )
+}
+
+/// The limit applies to each user, so that nobody can displace the events of others.
+pub fn prune() {
+    execute(
+        "DELETE FROM orochi_internal.audit_event WHERE event_id IN (SELECT event_id FROM (
+            SELECT event_id, started_at, row_number() OVER (PARTITION BY user_name ORDER BY started_at DESC) AS rank FROM orochi_internal.audit_event) e
+            WHERE started_at < $1 OR rank > $2)",
+        &[retention_cutoff().into(), settings::EVENTS_PER_USER.get().into()],
+    );
+}
+
+/// Reads with the latest snapshot, to match the spool.
+pub fn for_each(mut visit: impl FnMut(Event)) {
+    let Some(table) = oid().map(|table| OpenRel::table(table, pg_sys::AccessShareLock)) else { return };
+    let snapshot = LatestMvcc::take();
+    let Ok(()) = row_scan::for_each_row(table.rel(), snapshot.snap(), None, |values, _| {
+        // SAFETY: the first column is text NOT NULL, and the scan holds the row.
+        serde_json::from_slice(unsafe { varlena::bytes(values[0]) }).into_iter().for_each(&mut visit);
+        Ok::<_, Infallible>(())
+    });
+}
