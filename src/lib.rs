@@ -59,6 +59,7 @@ fn define_settings() {
     execution::settings::init();
     hypertable::settings::init();
     jobs::settings::init();
+    monitor::health::settings::init();
     objects::settings::init();
     planner::settings::init();
     tiers::settings::init();

@@ -218,7 +218,7 @@ def test_silent_nodes(cluster):
         print(f"noticed after {time.monotonic() - began:.1f} s")
         found = first.query("SELECT object, status, detail, hint FROM orochi.health() WHERE status <> 'ok' AND \"check\" = 'cluster' ORDER BY 1 NULLS FIRST")
         assert [row[0] for row in found] == [None, *(f"node {node}" for node, *_ in nodes(first)[1:])]
-        assert found[0][1] == "fail" and "cannot agree on anything" in found[0][2]
+        assert found[0][1] == "fail" and "no quorum" in found[0][2]
         assert all(row[3] for row in found)
     finally:
         for pid in silent:

@@ -171,4 +171,4 @@ def test_late_compression(db):
     late = "SELECT status, object, detail FROM orochi.health() WHERE \"check\" = 'compression'"
     assert ok(db, late) == []
     ok(db, "SELECT orochi.add_compression_policy('m', INTERVAL '2 days', schedule_interval => INTERVAL '1 hour', initial_start => now() + INTERVAL '1 day')")
-    assert ok(db, late) == [("warn", "m", "3 chunks are still on the heap that its policy should have compressed.")]
+    assert ok(db, late) == [("warn", "m", "3 chunks are overdue for compression.")]

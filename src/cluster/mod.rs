@@ -16,6 +16,7 @@
 //!   across nodes.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
+//! - [`health`]: extends `orochi.health()` to all servers.
 
 mod codec;
 pub mod connection;
@@ -23,6 +24,7 @@ pub mod deadlock;
 pub mod definition;
 mod deparse;
 pub mod fence;
+mod health;
 pub mod map;
 pub mod moves;
 mod parameters;
@@ -53,4 +55,5 @@ pub fn init() {
     tables::register();
     moves::register();
     raft::register();
+    health::register();
 }

@@ -11,23 +11,35 @@ use pgrx::pg_sys;
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
     let tables = query::<pg_sys::Oid>(&format!("{TABLES} {}", if server::in_recovery() { PERMANENT } else { OURS }));
-    rows.push(HealthRow::new("columnar tables", Status::Ok, format!("The database has {}.", tables.len())));
+    rows.push(HealthRow::new(
+        "columnar tables",
+        Status::Ok,
+        format!("Columnar tables in this database: {}.", tables.len()),
+    ));
     for (oid, name) in tables {
         match subtransaction::look(|| backlog(oid, &name)) {
             Ok(row) => rows.extend(row),
             Err(failure) if subtransaction::is_locked(&failure) => {}
             Err(failure) => rows.push(
-                HealthRow::new("columnar table", Status::Fail, format!("It cannot be read: {}.", failure.message))
-                    .object(format!("table {name}"))
-                    .hint("See the runbook, section XX001."),
+                HealthRow::new(
+                    "columnar table",
+                    Status::Fail,
+                    format!("The table cannot be read: {}.", failure.message),
+                )
+                .object(format!("table {name}"))
+                .hint("See \"Data corruption\" in docs/guides/troubleshooting.md."),
             ),
         }
     }
     for (_, publication) in query::<pg_sys::Oid>(PUBLICATIONS) {
         rows.push(
-            HealthRow::new("publication", Status::Warn, "Changes of columnar tables are not replicated by it.")
-                .object(format!("publication \"{publication}\""))
-                .hint("Publish the tables that are not columnar by name."),
+            HealthRow::new(
+                "publication",
+                Status::Warn,
+                "The publication includes columnar tables, whose changes are not replicated.",
+            )
+            .object(format!("publication \"{publication}\""))
+            .hint("Publish only heap tables, with FOR TABLE."),
         );
     }
     holders::check(rows);
@@ -66,7 +78,10 @@ fn backlog(oid: pg_sys::Oid, name: &str) -> Option<HealthRow> {
         return None;
     }
     let delayed = if limited { " Statements that write to the table are delayed." } else { "" };
-    let detail = format!("About {waiting:.0} rows wait to be moved into stripes.{delayed}");
+    let detail = format!("About {waiting:.0} rows are waiting to be moved into stripes.{delayed}");
     let row = HealthRow::new("row store", Status::Warn, detail).object(format!("table {name}"));
-    Some(row.hint("See whether the mover runs (orochi.workers()), or CALL orochi.columnar_compact for the table."))
+    Some(row.hint(format!(
+        "Check the mover in orochi.workers(), or compact the table. Run: CALL orochi.columnar_compact({});",
+        pgrx::spi::quote_literal(name)
+    )))
 }

@@ -1,26 +1,21 @@
-//! What of the server's settings and of its replication gets in the way of Orochi, or of the server.
+//! Health checks of server settings and replication slots.
 
-use crate::monitor::health::{HealthRow, Status, findings};
+use crate::monitor::health::{HealthRow, Status, report};
 use crate::pg::server;
 
 /// Adds a row for each.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    let about = |row: HealthRow, object, hint| row.object(object).hint(hint);
-    for [object, detail, hint] in findings(SETTINGS).into_iter().chain(findings(LOCKS)) {
-        rows.push(about(HealthRow::new("settings", Status::Warn, detail), object, hint));
-    }
+    rows.extend([SETTINGS, LOCKS].into_iter().flat_map(|query| report("settings", Status::Warn, query)));
     if !server::in_recovery() {
-        for [object, detail, hint] in findings(SLOTS) {
-            rows.push(about(HealthRow::new("replication slot", Status::Warn, detail), object, hint));
-        }
+        rows.extend(report("replication slot", Status::Warn, SLOTS));
     }
 }
 
 /// Settings with which rows pile up.
-const SETTINGS: &str = "SELECT 'setting ' || s.name, w.what, pg_catalog.format('Turn it on: ALTER SYSTEM SET %s = on; SELECT pg_reload_conf().', s.name)
-    FROM (VALUES ('track_counts', 'It is off, so the mover and autovacuum do not know which tables have changed.'),
-        ('autovacuum', 'It is off: what deleted and moved rows leave behind stays until somebody calls VACUUM.'),
-        ('orochi.mover_enabled', 'It is off: rows stay in row stores, which are larger and slower to read than stripes.')) w (name, what)
+const SETTINGS: &str = "SELECT 'setting ' || s.name, w.what, pg_catalog.format('Run: ALTER SYSTEM SET %s = on; SELECT pg_reload_conf();', s.name)
+    FROM (VALUES ('track_counts', 'track_counts is off, so the mover and autovacuum cannot tell which tables have changed.'),
+        ('autovacuum', 'autovacuum is off, so dead rows accumulate until a manual VACUUM.'),
+        ('orochi.mover_enabled', 'The mover is disabled, so rows stay in row stores, which are larger and slower to read than stripes.')) w (name, what)
     JOIN pg_catalog.pg_settings s ON s.name = w.name AND s.setting = 'off' ORDER BY s.name";
 
 /// The table whose partitions take most locks when all are read, if two such queries do not fit into the server's lock table. A partition takes one, as does each
@@ -33,18 +28,22 @@ const LOCKS: &str = "WITH room AS (SELECT pg_catalog.current_setting('max_locks_
         FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relkind = 'r' JOIN pg_catalog.pg_am a ON a.oid = c.relam
         GROUP BY i.inhparent ORDER BY 2 DESC LIMIT 1)
     SELECT 'setting max_locks_per_transaction',
-        pg_catalog.format('A query of all partitions of %s takes %s locks; the server has room for %s, and fails with \"out of shared memory\" without.',
+        pg_catalog.format('Scanning all partitions of %s takes %s locks, and the lock table holds %s. Queries fail with \"out of shared memory\" when it is full.',
             inhparent::pg_catalog.regclass, locks, each * sessions),
         pg_catalog.format('Set max_locks_per_transaction to %s or more and restart the server.', (2 * locks + sessions - 1) / sessions)
     FROM room, largest WHERE 2 * locks > each * sessions";
 
-/// Slots that keep more WAL than checkpoints leave by themselves while nobody reads it, and those that have lost some.
+/// Slots that have lost WAL, inactive ones beyond `max_wal_size`, and physical ones without a standby (`inactive_since` is new in
+/// PostgreSQL 17). A logical slot that is polled is normally inactive.
 const SLOTS: &str = "SELECT pg_catalog.format('replication slot \"%s\"', slot_name),
-    CASE WHEN wal_status = 'lost' THEN 'WAL that its consumer has not read is gone.'
-        ELSE pg_catalog.format('%s of WAL stay for it%s.', pg_catalog.pg_size_pretty(pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_lsn(), restart_lsn)),
-            CASE WHEN wal_status = 'unreserved' THEN ', and will be removed soon' WHEN active THEN '' ELSE ', and it has no consumer' END) END,
-    CASE WHEN wal_status = 'lost' THEN pg_catalog.format('Drop the slot, SELECT pg_drop_replication_slot(%L), and set up its consumer anew.', slot_name)
-        WHEN active THEN 'See why its consumer does not get on: pg_stat_replication shows how far it is.'
-        ELSE pg_catalog.format('Start its consumer, or drop the slot: SELECT pg_drop_replication_slot(%L).', slot_name) END
-    FROM pg_catalog.pg_replication_slots
-    WHERE wal_status IN ('unreserved', 'lost') OR (wal_status = 'extended' AND NOT active) ORDER BY slot_name";
+    CASE WHEN wal_status = 'lost' THEN 'The slot is invalid: WAL that its consumer needs has been removed.'
+        ELSE pg_catalog.format('The slot retains %s of WAL%s.', pg_catalog.pg_size_pretty(pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_lsn(), restart_lsn)),
+            CASE WHEN wal_status = 'unreserved' THEN ', which the next checkpoint will remove' WHEN active THEN '' ELSE ', and is inactive' END) END,
+    CASE WHEN wal_status = 'lost' THEN pg_catalog.format('Drop the slot, then reinitialize its consumer. Run: SELECT pg_drop_replication_slot(%L);', slot_name)
+        WHEN active THEN 'Find out why its consumer lags; pg_stat_replication shows its position.'
+        ELSE pg_catalog.format('Start its consumer, or drop the slot. Run: SELECT pg_drop_replication_slot(%L);', slot_name) END
+    FROM pg_catalog.pg_replication_slots s
+    WHERE wal_status IN ('unreserved', 'lost') OR (wal_status = 'extended' AND NOT active)
+        OR (slot_type = 'physical' AND restart_lsn IS NOT NULL AND slot_name !~ '^orochi_[0-9]+$'
+            AND (to_jsonb(s) ->> 'inactive_since')::timestamptz < clock_timestamp() - interval '10 s')
+    ORDER BY slot_name";

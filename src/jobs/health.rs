@@ -1,9 +1,13 @@
 //! What jobs have to report to `orochi.health()`.
 
-use crate::monitor::health::{HealthRow, Status, query};
+use crate::monitor::health::{HealthRow, Status, query, report};
 
-const FAILED: &str = "SELECT failures, format('job %s (%s)', job_id, proc) FROM orochi.jobs
-    WHERE failures > 0 OR last_run_status = 'failed' ORDER BY job_id";
+/// `orochi.job_runs` shows the message only to the job's owner.
+const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),
+        concat('The last run failed. Consecutive failures: ', greatest(failures, 1), '.',
+            (SELECT ' Error: ' || r.message FROM orochi.job_runs r WHERE r.job_id = j.job_id AND r.status <> 'running' ORDER BY r.started_at DESC LIMIT 1)),
+        format('Fix the error in orochi.job_runs, then retry. Run: SELECT orochi.alter_job(%s, scheduled => true, next_start => now());', job_id)
+    FROM orochi.jobs j WHERE failures > 0 OR last_run_status = 'failed' ORDER BY job_id";
 
 /// Jobs that cannot run since their owner cannot connect. Policies can.
 const WITHOUT_OWNER: &str = "SELECT r.oid IS NULL, format('job %s (%s)', j.job_id, j.proc)
@@ -25,30 +29,28 @@ const OVERDUE: &str = "WITH policy AS MATERIALIZED (
 
 /// Adds a row for each job whose last run has failed or that cannot run, and for each hypertable whose compression is late. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    for (failures, job) in query::<i32>(FAILED) {
-        let detail = format!("Its last run has failed, and {} before it in a row.", failures.max(1) - 1);
-        rows.push(HealthRow::new("job", Status::Warn, detail).object(job).hint("orochi.job_runs has the error."));
-    }
+    rows.extend(report("job", Status::Warn, FAILED));
     for (is_gone, job) in query::<bool>(WITHOUT_OWNER) {
         let (detail, hint) = match is_gone {
-            true => {
-                ("Its owner has been dropped.", "Delete it with orochi.delete_job(), and have another role add it.")
-            }
+            true => (
+                "The job's owner has been dropped.",
+                "Delete it with orochi.delete_job(), and add it again as another role.",
+            ),
             false => (
-                "Its owner is not permitted to log in.",
+                "The job's owner is not permitted to log in.",
                 "Use ALTER ROLE ... LOGIN, or give the job to another role with REASSIGN OWNED.",
             ),
         };
         rows.push(HealthRow::new("job", Status::Warn, detail).object(job).hint(hint));
     }
     for (count, longest) in query::<i64>(WAITING) {
-        let detail = format!("{count} jobs that are due wait for others. This one has run longest.");
+        let detail = format!("{count} overdue jobs are waiting for a job slot. This job has been running the longest.");
         let hint = "Raise orochi.max_running_jobs, or limit the job with orochi.alter_job(max_runtime => ...).";
         rows.push(HealthRow::new("job", Status::Warn, detail).object(longest).hint(hint));
     }
     for (count, hypertable) in query::<i64>(OVERDUE) {
-        let detail = format!("{count} chunks are still on the heap that its policy should have compressed.");
-        let hint = "orochi.jobs says when the policy runs, orochi.job_runs what came of it.";
+        let detail = format!("{count} chunks are overdue for compression.");
+        let hint = "Check the policy's schedule in orochi.jobs, and its results in orochi.job_runs.";
         rows.push(HealthRow::new("compression", Status::Warn, detail).object(hypertable).hint(hint));
     }
 }

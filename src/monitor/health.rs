@@ -1,16 +1,18 @@
-//! Health checks. A check looks at something and says how it is and what to do about it.
+//! Health checks. Subsystems register them, and each finding has a cause and a repair.
 
-use crate::pg::server;
-use crate::pg::server::shmem;
+mod postgres;
+pub mod settings;
+
+use crate::pg::server::{self, shmem, worker::Failure};
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use pgrx::spi::SpiHeapTupleData;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// How something is.
+/// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// As it should be.
+    /// No action is needed.
     Ok,
     /// Works, but needs attention.
     Warn,
@@ -29,18 +31,18 @@ impl Status {
     }
 }
 
-/// One row of `orochi.health()`. It is shown to everybody: no error texts or data of other databases.
+/// One row of `orochi.health()`. Any role can call it, so error texts need a privilege check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthRow {
-    /// What was checked, the same word every time.
+    /// The stable name of the check.
     pub check: &'static str,
-    /// How it is.
+    /// The severity.
     pub status: Status,
     /// The object in question, if the check is about one of several.
     pub object: Option<String>,
     /// What was found, as full sentences.
     pub detail: String,
-    /// What to do, as full sentences.
+    /// The repair, as full sentences. SQL goes last, after "Run: ".
     pub hint: Option<String>,
 }
 
@@ -56,7 +58,7 @@ impl HealthRow {
         self
     }
 
-    /// Says what to do.
+    /// Adds the repair.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
@@ -74,22 +76,49 @@ pub fn register(check: Check) {
     CHECKS.lock().unwrap_or_else(PoisonError::into_inner).push(check);
 }
 
-/// Runs all checks in order of registration.
+static CLUSTER_RUNNER: OnceLock<fn() -> Vec<HealthRow>> = OnceLock::new();
+
+/// Installs the function that extends [`run_local`] to other servers. Once, in `_PG_init`.
+pub fn set_cluster_runner(runner: fn() -> Vec<HealthRow>) {
+    CLUSTER_RUNNER.get_or_init(|| runner);
+}
+
+/// The rows of `orochi.health()`.
 pub fn run() -> Vec<HealthRow> {
+    CLUSTER_RUNNER.get().map_or_else(run_local, |runner| runner())
+}
+
+/// Runs this server's checks in order of registration.
+pub fn run_local() -> Vec<HealthRow> {
     // Copied, so that a check that raises does not leave the list locked.
     let checks = CHECKS.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut rows = Vec::new();
-    checks.iter().for_each(|check| check(&mut rows));
+    for check in checks.into_iter().chain([postgres::check as Check]) {
+        // One failing check must not hide the findings of the others.
+        if let Err(failure) = subtransaction::attempt(|| check(&mut rows)) {
+            let cause = format!(" Error: {}. {}", failure.message, failure.detail.unwrap_or_default());
+            let detail =
+                format!("A check could not run.{}", if server::user_is_monitor() { cause.trim_end() } else { "" });
+            let hint = "Repair the other findings first. Members of pg_monitor see the error in the detail.";
+            rows.push(HealthRow::new("health check", Status::Fail, detail).hint(hint));
+        }
+    }
     rows
 }
 
-/// What a query finds for a check: a value and a text in each row. Names without a schema are PostgreSQL's, whatever the session that asks
-/// has in its `search_path`.
+/// The rows of a query that returns a value and a string. Unqualified names resolve in `pg_catalog`.
 pub fn query<T: pgrx::datum::FromDatum + pgrx::datum::IntoDatum>(text: &str) -> Vec<(T, String)> {
     rows(text, |row| Ok(row.get::<T>(1)?.zip(row.get::<String>(2)?)))
 }
 
-/// What a query finds for a check that says everything itself: the object, the detail and the hint of each row.
+/// The [`findings`] of a query as rows of one check.
+pub fn report(check: &'static str, status: Status, text: &str) -> impl Iterator<Item = HealthRow> + use<> {
+    findings(text)
+        .into_iter()
+        .map(move |[object, detail, hint]| HealthRow::new(check, status, detail).object(object).hint(hint))
+}
+
+/// The rows of a query that returns an object, a detail and a hint.
 pub fn findings(text: &str) -> Vec<[String; 3]> {
     rows(text, |row| {
         let (object, detail) = (row.get::<String>(1)?, row.get::<String>(2)?);
@@ -97,24 +126,28 @@ pub fn findings(text: &str) -> Vec<[String; 3]> {
     })
 }
 
-/// Reads rows without keeping a lock. Nothing is found where somebody else has locked what the query looks at.
+/// Finds nothing if the query would have to wait for a lock.
 fn rows<R>(text: &str, read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>) -> Vec<R> {
-    let look = || -> Result<Vec<R>, spi::Error> {
-        server::with_system_names(|| {
-            Spi::connect(|client| {
-                let found = client.select(text, None, &[])?;
-                found.filter_map(|row| read(&row).transpose()).collect()
-            })
-        })
-    };
-    // What has been dropped while the query looked is gone when it looks again.
-    let found = subtransaction::look(look)
-        .or_else(|failure| if subtransaction::is_locked(&failure) { Err(failure) } else { subtransaction::look(look) });
+    // The retry covers objects that were dropped concurrently.
+    let found = try_rows(text, &read)
+        .or_else(|failure| if subtransaction::is_locked(&failure) { Err(failure) } else { try_rows(text, &read) });
     match found {
-        Ok(rows) => rows.unwrap_or_default(),
+        Ok(rows) => rows,
         Err(failure) if subtransaction::is_locked(&failure) => Vec::new(),
-        Err(failure) => failure.raise_as("could not check the health of Orochi".into()),
+        Err(failure) => failure.raise_as("health check query failed".into()),
     }
+}
+
+/// Runs a query without waiting for locks or keeping them.
+pub fn try_rows<R>(
+    text: &str,
+    read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>,
+) -> Result<Vec<R>, Failure> {
+    let select = || -> Result<Vec<R>, spi::Error> {
+        Spi::connect(|client| client.select(text, None, &[])?.filter_map(|row| read(&row).transpose()).collect())
+    };
+    let without_jit = || server::with_setting(c"jit", Some(c"off"), select);
+    subtransaction::look(|| server::with_system_names(without_jit)).map(Result::unwrap_or_default)
 }
 
 /// What to do when the library is not preloaded.
@@ -124,9 +157,10 @@ pub const PRELOAD_HINT: &str = "Add orochi to shared_preload_libraries in postgr
 pub fn check_server(rows: &mut Vec<HealthRow>) {
     rows.push(HealthRow::new("server version", Status::Ok, format!("PostgreSQL {}.", server::version())));
     rows.push(if shmem::is_preloaded() {
-        HealthRow::new("preload", Status::Ok, "The library was loaded when the server started.")
+        HealthRow::new("preload", Status::Ok, "The library is preloaded.")
     } else {
-        let detail = "The library is not in shared_preload_libraries: columnar tables, workers and counters are off.";
+        let detail =
+            "The library is not in shared_preload_libraries: columnar tables, workers and counters are unavailable.";
         HealthRow::new("preload", Status::Fail, detail).hint(PRELOAD_HINT)
     });
 }

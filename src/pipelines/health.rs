@@ -5,44 +5,53 @@ use super::stream::READING;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::pg::server;
 
-/// Pipelines that should run and do not. Texts of errors are for their owners.
+/// Pipelines that should be running and are not. Only a caller with the owner's privileges sees the error.
 const STOPPED: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
-        CASE v.status WHEN 'incomplete' THEN format('It lacks options: %s.', array_to_string(v.missing, ', '))
-            WHEN 'starting' THEN 'It has no process.' WHEN 'waiting' THEN 'It waits for its source.' ELSE 'It cannot go on.' END,
+        CASE v.status WHEN 'incomplete' THEN format('Required options are missing: %s.', array_to_string(v.missing, ', '))
+            WHEN 'starting' THEN 'The pipeline has no worker.'
+            ELSE concat(CASE v.status WHEN 'waiting' THEN 'The pipeline is waiting for its source' ELSE 'The pipeline is failing' END,
+                CASE WHEN pg_has_role($caller::oid, p.owner, 'USAGE') THEN ': ' || rtrim(p.trouble, '.') ELSE ': ' || known.cause END, '.') END,
         CASE v.status WHEN 'incomplete' THEN 'Add them with orochi.alter_pipeline().'
-            WHEN 'starting' THEN 'It is started again within seconds; the server log says why it has ended.' ELSE 'orochi.pipeline_status() says why.' END
+            WHEN 'starting' THEN 'The worker restarts within seconds. If it does not, check the server log, and raise max_worker_processes if no slot is free.'
+            ELSE coalesce(known.repair || ', or correct the options with orochi.alter_pipeline().',
+                format('Fix the error in orochi.pipeline_status(%s). The pipeline retries automatically.', v.pipeline_id)) END
     FROM orochi.pipelines v JOIN orochi_internal.pipeline p USING (pipeline_id)
+    LEFT JOIN (VALUES ('^(directory|file) /[^:]* does not exist', 'its path does not exist', 'Create or mount the missing path'),
+        ('^could not read .*os error 13', 'its path is not readable', 'Give the server''s operating system user read access to the path'),
+        ('^no broker is reachable', 'no broker is reachable', 'Start the Kafka broker and check the network and the credentials'),
+        ('^topic .* does not exist', 'its topic does not exist', 'Create the topic')) known (pattern, cause, repair) ON p.trouble ~ known.pattern
     WHERE v.status IN ('incomplete', 'waiting', 'failing') OR v.status = 'starting' AND p.wanted_at < clock_timestamp() - interval '5 seconds'
     ORDER BY v.pipeline_id";
 
-/// Processes that have shown nothing new for a while: they give a sign of life each second, unless a source, a lock or rows keep them.
+/// Stalled workers. A worker reports its activity every second unless it is blocked.
 const SILENT: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
-        CASE WHEN a.wait_event_type = 'Lock' THEN format('It has waited for a lock for %s s.', s.seconds)
-            WHEN a.state <> 'active' THEN format('Its process %s has given no sign of life for %s s.', v.pid, s.seconds)
-            WHEN a.query = $reading THEN format('It has waited for an answer of its source for %s s.', s.seconds)
-            ELSE format('It has been writing the same rows for %s s.', s.seconds) END,
-        CASE WHEN a.wait_event_type = 'Lock' THEN format('pg_blocking_pids(%s) has the sessions that hold it.', v.pid)
-            ELSE format('If process %s is stopped, kill -CONT %1$s has it go on. ', v.pid) || CASE
-                WHEN a.state <> 'active' THEN 'Else end it with pg_terminate_backend(); another one is started.'
-                WHEN a.query = $reading THEN 'Else look whether its broker, object store or file system answers.'
-                ELSE 'Else look at the triggers and indexes of its target.' END END
+        CASE WHEN a.wait_event_type = 'Lock' THEN format('The worker has been waiting for a lock for %s s.', s.seconds)
+            WHEN a.state <> 'active' THEN format('Worker process %s has sent no heartbeat for %s s.', v.pid, s.seconds)
+            WHEN a.query = $reading THEN format('The worker has been waiting for its source for %s s.', s.seconds)
+            ELSE format('The worker has been writing one batch for %s s.', s.seconds) END,
+        CASE WHEN a.wait_event_type = 'Lock' THEN format('End the transactions that pg_blocking_pids(%s) lists.', v.pid)
+            ELSE format('If process %s is stopped, resume it with kill -CONT %1$s. ', v.pid) || CASE
+                WHEN a.state <> 'active' THEN 'Otherwise restart it with pg_terminate_backend().'
+                WHEN a.query = $reading THEN 'Otherwise check that the broker, object store or file system responds.'
+                ELSE 'Otherwise check the triggers and indexes of the target table.' END END
     FROM orochi.pipelines v JOIN pg_stat_activity a ON a.pid = v.pid
     CROSS JOIN LATERAL (SELECT extract(epoch FROM clock_timestamp() - a.state_change)::int AS seconds) s
     WHERE s.seconds >= 6 ORDER BY v.pipeline_id";
 
-/// Those with messages that nobody has seen to.
-const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name), 'It has dead letters.',
+/// Pipelines with rejected messages.
+const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name), 'The pipeline has dead letters.',
         'Fix the cause and call orochi.replay_dead_letters(), or delete them from orochi.pipeline_dead_letters.'
     FROM orochi_internal.pipeline p WHERE EXISTS (SELECT FROM orochi_internal.pipeline_dead_letter d WHERE d.pipeline_id = p.pipeline_id) ORDER BY p.pipeline_id";
 
 /// Adds a row for each pipeline that does not run though it should or is stuck, and for each with dead letters. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    // Pipelines run on the primary, which tells of them.
+    // Pipelines run on the primary, which reports them.
     if server::in_recovery() {
         return;
     }
     let silent = SILENT.replace("$reading", &format!("'{}'", READING.to_string_lossy()));
-    for (query, status) in [(STOPPED, Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)] {
+    let stopped = STOPPED.replace("$caller", &server::current_user().to_u32().to_string());
+    for (query, status) in [(stopped.as_str(), Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)] {
         for [pipeline, detail, hint] in as_superuser(|| findings(query)) {
             rows.push(HealthRow::new("pipeline", status, detail).object(pipeline).hint(hint));
         }

@@ -22,11 +22,11 @@ const LONG_WAIT: Duration = Duration::from_secs(30);
 /// Worker processes that Orochi needs for good: the launcher, and one that goes from database to database.
 const OWN: usize = 2;
 /// Worker processes that chunks, jobs and parallel queries want.
-const PASSING: usize = 2;
+const TRANSIENT: usize = 2;
 /// Those that come and go, by their kind.
-const PASSING_KINDS: [&str; 4] = ["parallel worker", "orochi chunk maker", "orochi chunk compactor", "orochi job"];
+const TRANSIENT_KINDS: [&str; 4] = ["parallel worker", "orochi chunk maker", "orochi chunk compactor", "orochi job"];
 
-/// Checks the workers of the server, and that they have room.
+/// Checks the workers of the server, and the free worker slots.
 pub fn check(rows: &mut Vec<HealthRow>) {
     let Some(registry) = registry::get() else { return };
     if server::in_recovery() {
@@ -43,10 +43,10 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     if rows.len() == found {
         let live = views.iter().filter(|view| view.state.is_live()).count();
         let resting = views.iter().filter(|view| view.state == State::Resting).count();
-        let detail = format!("{live} workers are running; {resting} databases need none at present.");
+        let detail = format!("{live} workers are running; {resting} databases are idle.");
         rows.push(HealthRow::new(CHECK, Status::Ok, detail));
     }
-    rows.push(check_room(registry, &views, now));
+    rows.push(check_slots(registry, &views, now));
 }
 
 /// This database has the extension, of which the launcher may not know yet.
@@ -68,7 +68,8 @@ fn object(view: &View) -> String {
 /// What is wrong with a worker now.
 fn finding(registry: &Registry, view: &View, now: i64) -> Option<HealthRow> {
     let row = |detail: String| HealthRow::new(CHECK, Status::Fail, detail).object(object(view));
-    let restarts = "It is being terminated and started anew; if this lasts, call orochi.start_workers().";
+    let restarts =
+        "The worker is being restarted. If that fails, restart it manually. Run: SELECT orochi.start_workers();";
     match watch::judge(view, now, settings::worker_heartbeat_timeout()) {
         Verdict::Healthy => None,
         Verdict::Missing => {
@@ -80,28 +81,26 @@ fn finding(registry: &Registry, view: &View, now: i64) -> Option<HealthRow> {
             }
             let seconds = missing.as_secs();
             let detail = if losses < LOSSES {
-                format!("There has been no such process for {seconds} s.")
+                format!("The worker has not been running for {seconds} s.")
             } else {
-                format!("The process has ended {losses} times soon after its start; it is tried again within a minute.")
+                format!(
+                    "The worker has exited {losses} times shortly after starting. The next attempt is within a minute."
+                )
             };
-            Some(row(detail).hint("Look for its messages in the server log."))
+            Some(row(detail).hint("Check the server log, and that max_worker_processes leaves a free slot."))
         }
         Verdict::NotStarted(age) => Some(
-            row(format!("The process was asked for {} s ago and has not started.", age.as_secs()))
-                .hint("Look for messages about it in the server log."),
+            row(format!("The worker was requested {} s ago and has not started.", age.as_secs()))
+                .hint("Check the server log."),
         ),
         Verdict::Silent(time) => {
-            let detail =
-                format!("The process with PID {} has given no sign of life for {} s.", view.pid, time.as_secs());
+            let detail = format!("Worker process {} has sent no heartbeat for {} s.", view.pid, time.as_secs());
             Some(row(detail).hint(restarts))
         }
         Verdict::Stalled(time) => {
             let job = view.job.and_then(jobs::name).unwrap_or("its loop");
             let (pid, seconds) = (view.pid, time.as_secs());
-            Some(
-                row(format!("The process with PID {pid} has made no progress in {job} for {seconds} s."))
-                    .hint(restarts),
-            )
+            Some(row(format!("Worker process {pid} has made no progress in {job} for {seconds} s.")).hint(restarts))
         }
     }
 }
@@ -111,49 +110,54 @@ fn errors(views: &[View], now: i64) -> Vec<HealthRow> {
     let recent = |view: &&View| view.error_at != 0 && clock::between(view.error_at, now) < RECENT;
     let row = |view: &View| {
         let detail = format!(
-            "It met an error {} s ago; {} of {} job runs have failed.",
+            "The worker reported an error {} s ago; {} of {} job runs have failed.",
             clock::between(view.error_at, now).as_secs(),
             view.failures,
             view.runs
         );
         HealthRow::new(CHECK, Status::Warn, detail)
             .object(object(view))
-            .hint("The error is in orochi.workers() and in the server log.")
+            .hint("Check last_error in orochi.workers(), and the server log. The warning clears 10 minutes after the last error.")
     };
     views.iter().filter(recent).map(row).collect()
 }
 
-/// Whether `max_worker_processes` has room for everybody.
-fn check_room(registry: &Registry, views: &[View], now: i64) -> HealthRow {
+/// Whether `max_worker_processes` is high enough.
+fn check_slots(registry: &Registry, views: &[View], now: i64) -> HealthRow {
     let limit = usize::try_from(server::max_worker_processes()).unwrap_or(0);
     let ours = |pid: &i32| views.iter().any(|view| view.pid == *pid);
     let mut others = server::process::background_workers();
     others.retain(|pid| !ours(pid));
     let present = others.len();
-    let passes = |kind: &str| PASSING_KINDS.contains(&kind);
+    let passes = |kind: &str| TRANSIENT_KINDS.contains(&kind);
     others.retain(|pid| server::process::background_worker_kind(*pid).is_some_and(|kind| !passes(&kind)));
-    let enough = others.len() + OWN + PASSING;
+    let own = OWN + views.iter().filter(|view| view.slot >= SLOTS).count();
+    let enough = others.len() + own + TRANSIENT;
     let row = |status, detail: String| HealthRow::new("max_worker_processes", status, detail);
-    let hint = |enough: usize| format!("Set max_worker_processes to {enough} or more and restart the server.");
+    let hint = |enough: usize| {
+        format!(
+            "Raise max_worker_processes to {enough} or more, then restart the server. Run: ALTER SYSTEM SET max_worker_processes = {enough};"
+        )
+    };
     let live = views.iter().filter(|view| view.slot != LAUNCHER && view.state.is_live()).count();
     let (waiting, since) = registry.waiting();
     let waited = clock::between(since, now);
     if since != 0 && waited >= LONG_WAIT {
         let detail = format!(
-            "{waiting} databases wait for a maintenance worker, the first for {} s: {present} of {limit} worker processes are taken by others.",
+            "{waiting} databases have been waiting up to {} s for a maintenance worker: other processes use {present} of {limit} worker slots.",
             waited.as_secs()
         );
         let status = if live == 0 { Status::Fail } else { Status::Warn };
         return row(status, detail).hint(hint(enough.max(plan::processes_for(live + waiting, present))));
     }
-    if limit < enough {
+    if limit < others.len() + (OWN + TRANSIENT).max(own + 1) {
         let detail = format!(
-            "Of {limit} worker processes Orochi needs {OWN} and others have {}, which leaves too few for chunks, jobs and parallel queries.",
+            "Of {limit} worker slots, Orochi needs {own} and pipelines and other workers use {}, which leaves too few for chunk creation, jobs and parallel queries.",
             others.len()
         );
         return row(Status::Warn, detail).hint(hint(enough));
     }
-    row(Status::Ok, format!("{} of {limit} worker processes are in use.", present + live + 1))
+    row(Status::Ok, format!("{} of {limit} worker slots are in use.", present + live + 1))
 }
 
 /// Adds the workers' metrics.

@@ -109,10 +109,10 @@ def test_others_run(server, db):
     assert 0 < len(running) < len(sleepers)
     wait(db, f"count(*) = 1 FROM orochi.job_runs WHERE job_id = {disabled} AND sqlstate = '28000'")
     warning = f"FROM orochi.health() WHERE \"check\" = 'job' AND object = 'job {disabled} (public.note)'"
-    assert ("Its owner is not permitted to log in.",) in ok(db, f"SELECT detail {warning}")
+    assert ("The job's owner is not permitted to log in.",) in ok(db, f"SELECT detail {warning}")
     # In another database nobody knows of the jobs.
     server.query("DROP ROLE clerk")
-    assert ok(db, "SELECT DISTINCT detail FROM orochi.health() WHERE object LIKE '%(public.nap)'") == [("Its owner has been dropped.",)]
+    assert ok(db, "SELECT DISTINCT detail FROM orochi.health() WHERE object LIKE '%(public.nap)'") == [("The job's owner has been dropped.",)]
 
 
 def test_jobs_that_are_locked(server, database, db):

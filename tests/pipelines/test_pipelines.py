@@ -429,7 +429,7 @@ def test_ended_processes(server, database, db, folder):
     other = server.connect(database, autocommit=False)
     ok(other, "SELECT FROM orochi_internal.pipeline FOR UPDATE")
     ok(db, f"SELECT pg_terminate_backend({pid}, 5000)")
-    assert ok(db, "SELECT status, detail FROM orochi.health() WHERE \"check\" = 'pipeline'") == [("fail", "It has no process.")]
+    assert ok(db, "SELECT status, detail FROM orochi.health() WHERE \"check\" = 'pipeline'") == [("fail", "The pipeline has no worker.")]
     other.close()
     write(folder / "b.json", '{"id": 2}\n')
     wait_for(db, "SELECT id FROM t ORDER BY id", [("1",), ("2",)])
@@ -461,8 +461,8 @@ def test_stuck(server, database, db, folder, broker):
         write(folder / "b.json", '{"id": 2}\n')
         wait_for(db, f"SELECT count(DISTINCT object) FROM ({look}) h", [("4",)], 10)
         found = {name.split()[2]: (detail, hint) for name, detail, hint in ok(db, look)}
-        assert "no sign of life" in found["(hung)"][0] and f"kill -CONT {pid}" in found["(hung)"][1], found
-        assert "waits for its source" in found["(silent)"][0] and "for a lock" in found["(locked)"][0], found
+        assert "no heartbeat" in found["(hung)"][0] and f"kill -CONT {pid}" in found["(hung)"][1], found
+        assert "is waiting for its source" in found["(silent)"][0] and "for a lock" in found["(locked)"][0], found
         assert ok(db, "SELECT status, detail LIKE '%not a regular file%' FROM orochi.pipelines WHERE name = 'fifo'") == [("failing", "t")]
     finally:
         other.close()

@@ -33,7 +33,7 @@ pub fn status(within: Duration) -> Result<Option<Status>, OrochiError> {
 
 /// The row of a server alone.
 pub fn alone() -> Row {
-    let detail = "This server is alone.".into();
+    let detail = "This is a standalone server.".into();
     Row {
         node: 1,
         role: Some("leader"),
@@ -89,7 +89,7 @@ pub fn rows(status: &Status) -> Vec<Row> {
         lag: beat.map(|beat| last.saturating_sub(beat.applied)),
         detail,
     };
-    let detail = if quorum { "This node." } else { "This node is cut off from most of the others." };
+    let detail = if quorum { "This node." } else { "This node cannot reach a quorum." };
     let is_node = |member| status.peers.get(member).is_none_or(|peer| peer.role == Role::Primary);
     let own = is_node(status.member).then(|| row(status.node.unwrap_or(0), Some(&status.beat), detail.into()));
     let mut rows = Vec::from_iter(own);
@@ -97,13 +97,17 @@ pub fn rows(status: &Status) -> Vec<Row> {
         let beat = fresh(other.heard.as_ref());
         let joins = status.joining.contains(&other.member);
         let detail = match (&other.trouble, beat) {
-            (_, Some(_)) if joins => format!("It is joining from {}.", other.address),
-            (_, Some(_)) => "It answers.".to_owned(),
+            (_, Some(_)) if joins => format!("The node is joining from {}.", other.address),
+            (_, Some(_)) => "The node is reachable.".to_owned(),
             // What libpq says may name files and users.
             (Some(trouble), None) if server::user_is_monitor() => {
-                format!("{}: {}", other.address, trouble.split_whitespace().collect::<Vec<_>>().join(" "))
+                format!(
+                    "The node is unreachable at {}: {}",
+                    other.address,
+                    trouble.split_whitespace().collect::<Vec<_>>().join(" ")
+                )
             }
-            _ => "It does not answer.".to_owned(),
+            _ => "The node is unreachable.".to_owned(),
         };
         rows.push(row(other.node, beat, detail));
     }

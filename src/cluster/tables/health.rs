@@ -26,8 +26,8 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     for (count, table) in tables(true) {
         let (detail, hint) = match map {
             Some(_) => (
-                "should be on this node, and are not there",
-                "orochi.shard_status() names them. Restore them from a backup.",
+                "are missing from their node",
+                "orochi.shard_status() lists them. Reattach them if they were detached, or restore them from a backup.",
             ),
             None => ("are missing, and this server has no cluster map", placement::RESUME_HINT),
         };

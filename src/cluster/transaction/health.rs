@@ -1,14 +1,18 @@
 //! What distributed transactions have to report to `orochi.health()`.
 
 use crate::cluster::map;
-use crate::monitor::health::{HealthRow, Status, findings};
+use crate::monitor::health::{HealthRow, Status, findings, query};
 use crate::pg::executor::select;
+use crate::pg::server;
 
-/// Recovery takes some seconds where the node that has decided can be reached.
-const STUCK: &str = "SELECT gid, format('This node has prepared it %s seconds ago, and has not learnt from node %s whether it was committed. Its locks are held.',
+/// Recovery takes a few seconds if the coordinator is reachable.
+const STUCK: &str = "SELECT gid, format('The transaction has been in doubt for %s s, and holds its locks until its coordinator, node %s, reports the outcome.',
         extract(epoch FROM clock_timestamp() - prepared)::int, split_part(gid, '_', 2)),
-        format('Bring back node %1$s. If it is lost for good, call orochi.settle_transactions(%1$s).', split_part(gid, '_', 2))
-    FROM pg_prepared_xacts WHERE gid LIKE 'orochi\\_%' AND prepared < clock_timestamp() - interval '15 seconds' ORDER BY prepared LIMIT 100";
+        format('Start node %1$s, or restore the connection to it. If it is permanently lost, call orochi.settle_transactions(%1$s).', split_part(gid, '_', 2))
+    FROM pg_prepared_xacts WHERE gid LIKE 'orochi\\_%' AND prepared < clock_timestamp() - interval '10 seconds' ORDER BY prepared LIMIT 100";
+
+const EXHAUSTED: &str = "SELECT count(*)::int, 'All max_prepared_transactions slots are in use, so two-phase commits that involve the node fail.'
+    FROM pg_prepared_xacts HAVING count(*) >= current_setting('max_prepared_transactions')::int";
 
 const CHECK: &str = "distributed transactions";
 
@@ -20,17 +24,22 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     if select::one("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'", &[])
         == Ok(Some(true))
     {
-        let detail = "max_prepared_transactions is 0: transactions that write on this node and on others fail.";
-        rows.push(
-            HealthRow::new(CHECK, Status::Fail, detail).hint("Remove the setting, or raise it to max_connections."),
-        );
+        let detail = "max_prepared_transactions is 0, so two-phase commits that involve the node fail.";
+        rows.push(HealthRow::new(CHECK, Status::Fail, detail).hint(raise_limit(server::max_connections())));
         return;
+    }
+    for (limit, detail) in query::<i32>(EXHAUSTED) {
+        rows.push(HealthRow::new(CHECK, Status::Fail, detail).hint(raise_limit(limit + server::max_connections())));
     }
     let stuck = findings(STUCK);
     if stuck.is_empty() {
-        rows.push(HealthRow::new(CHECK, Status::Ok, "None waits for another node."));
+        rows.push(HealthRow::new(CHECK, Status::Ok, "No transaction is in doubt."));
     }
     for [name, detail, hint] in stuck {
         rows.push(HealthRow::new(CHECK, Status::Warn, detail).object(name).hint(hint));
     }
+}
+
+fn raise_limit(value: i32) -> String {
+    format!("Raise the setting, then restart the server. Run: ALTER SYSTEM SET max_prepared_transactions = {value};")
 }

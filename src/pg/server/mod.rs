@@ -3,6 +3,7 @@
 pub mod authentication;
 pub mod background_task;
 pub mod database;
+pub mod disk;
 pub mod function_language;
 pub mod guc;
 pub mod identity;

@@ -65,20 +65,22 @@ fn trouble(status: &Status, peer: &Peer) -> Option<Finding> {
     let report = view::beat_of(status, peer.member).map(|beat| &beat.replication);
     Some(match (peer.role, report.map(|report| report.in_recovery)) {
         (_, None) => (
-            "It is unreachable.",
+            "The server is unreachable.",
             "Run orochi_ctl prestart and start it. If it has moved, call orochi.update_replica(); if it is lost, orochi.remove_replica().",
         ),
         (Role::Primary, Some(true)) => (
-            "It is still in recovery.",
+            "The server is still in recovery.",
             "Wait until it has replayed its WAL. If it was put into recovery by hand, call pg_promote() there.",
         ),
-        (Role::Standby, Some(false)) => ("It is not in recovery.", "Stop it, run orochi_ctl prestart, and start it."),
+        (Role::Standby, Some(false)) => {
+            ("The server is not in recovery.", "Stop it, run orochi_ctl prestart, and start it.")
+        }
         (Role::Standby, _) if lag(status, peer).is_none() => (
-            "It is not streaming from the primary.",
+            "The server is not streaming from the primary.",
             "Check its log, and the replication line of the primary's pg_hba.conf. If it has diverged or lacks WAL, stop it, run orochi_ctl prestart, and start it.",
         ),
         _ if report?.missing.contains(&status.member) => {
-            ("It cannot connect to this server.", "Check pg_hba.conf here and the password file there.")
+            ("That server cannot connect to this one.", "Check pg_hba.conf here and the password file there.")
         }
         _ => return None,
     })

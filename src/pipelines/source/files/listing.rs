@@ -53,6 +53,13 @@ pub fn list(path: &str) -> Listing {
                 steps.push(Step::Name(pattern("*")));
             }
             listing.walk("/".into(), &steps);
+            // A pattern may match nothing yet, but the directory before its first wildcard must exist.
+            let base = Path::new(path).ancestors().find(|base| !is_pattern(&base.to_string_lossy()));
+            if let Some(base) = base.filter(|base| {
+                listing.errors.is_empty() && listing.entries.is_empty() && found.is_err() && !base.is_dir()
+            }) {
+                listing.errors.push(Trouble::waiting(format!("directory {} does not exist", base.display())));
+            }
         }
     }
     listing.errors.sort_unstable_by(|a, b| a.what.cmp(&b.what));

@@ -1,0 +1,67 @@
+//! Extends `orochi.health()` to the whole cluster (docs/reference/health-checks.md).
+//!
+//! The coordinator logs in to every other server ([`login`], [`probe`]), collects its findings ([`report`]) and compares the catalogs
+//! ([`drift`]). [`node`] has the local checks that only matter in a cluster.
+
+mod drift;
+mod login;
+mod node;
+mod probe;
+mod report;
+
+use super::fence::peers::{Peer, Peers, Role};
+use super::raft::directory::{Directory, Identity};
+use crate::monitor::health::{self, HealthRow, settings};
+use crate::pg::server::database;
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    report::define_setting();
+    health::register(node::check);
+    health::set_cluster_runner(run);
+}
+
+/// This server's place in its cluster.
+struct Membership {
+    identity: Identity,
+    me: Peer,
+    others: Vec<Peer>,
+}
+
+impl Membership {
+    /// `None` outside the distributed database, and on a copy of a member.
+    fn current() -> Option<Self> {
+        let identity = Directory::default().identity().ok().filter(|it| !database::is_other_than(&it.database))?;
+        let mut others = Peers::read()?.members;
+        let position = others.iter().position(|peer| peer.member == identity.member)?;
+        others.rotate_left(position);
+        Some(Self { identity, me: others.remove(0), others })
+    }
+}
+
+/// A server that has accepted the cluster's superuser.
+struct Session<'a> {
+    peer: &'a Peer,
+    probe: probe::Probe,
+}
+
+/// "node 2" for a primary; otherwise the role and member ID, such as "standby 5".
+fn label(peer: &Peer) -> String {
+    match peer.node.filter(|_| peer.role == Role::Primary) {
+        Some(node) => format!("node {node}"),
+        None => format!("{} {}", peer.role.name(), peer.member),
+    }
+}
+
+fn run() -> Vec<HealthRow> {
+    if let Some(rows) = report::serve() {
+        return rows;
+    }
+    let mut rows = health::run_local();
+    if let Some(cluster) = Membership::current().filter(|_| settings::covers_cluster()) {
+        let mut sessions = login::check(&cluster, &cluster.others, &mut rows);
+        report::collect(&cluster, &mut sessions, &mut rows);
+        drift::check(&cluster, sessions, &mut rows);
+    }
+    rows
+}
