@@ -91,6 +91,9 @@ vector-compat: ## run langchain-postgres, LlamaIndex and Django on the alias ext
 monitoring: ## test metrics, the HTTP endpoint, health checks and the audit log
 	@scripts/test server tests/monitoring
 
+mishaps: ## inject faults into a cluster: fails unless health() on another node names each within 15 s
+	@scripts/test-full -s tests/monitoring/test_mishaps.py
+
 prometheus: ## scrape three nodes with Debian's Prometheus, run promtool, and kill a node to fire an alert
 	@scripts/setup prometheus
 	@scripts/test server tests/monitoring/check_prometheus.py
