@@ -31,7 +31,7 @@ from harness import scratch, settings
 BAR = 85
 #: Reasons that are none: PostgreSQL's node was chosen, or the join is not eligible.
 CHOSEN = "PostgreSQL's node costs less"
-INELIGIBLE = "a join without an equality that is vectorized"
+INELIGIBLE = "a join without a vectorizable equality condition"
 
 
 def queries(scale):
