@@ -18,7 +18,7 @@ SELECT orochi.create_vector_index('airports', 'profile', 3);
 SELECT dest, round((profile <-> (SELECT profile FROM airports WHERE dest = 'BOS'))::numeric, 3) AS difference FROM airports ORDER BY 2, 1 LIMIT 3;
 
 -- approximate aggregates, in one pass and little memory
-SELECT orochi.approx_count_distinct(tailnum) AS aircraft, round(orochi.approx_percentile(distance, 0.9)::numeric) AS nine_of_ten_fly_less_miles FROM flights;
+SELECT orochi.approx_count_distinct(tailnum) AS aircraft, round(orochi.approx_percentile(distance, 0.9)::numeric) AS p90_miles FROM flights;
 
 -- a pipeline: exactly-once ingestion from files, Kafka or S3. First a preview of how nested JSON maps to columns
 CREATE TABLE delays (carrier text PRIMARY KEY, minutes numeric, last_flight timestamptz);

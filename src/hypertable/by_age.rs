@@ -1,4 +1,4 @@
-//! Chunks chosen by the times that they cover, or by when they were made: listing and dropping them.
+//! `show_chunks` and `drop_chunks`: select chunks by time range or creation time.
 
 use super::continuous::{retention::Dependents, storage_or_self};
 use super::created;

@@ -1,4 +1,4 @@
-//! Compressing chunks: those on the heap become columnar, and columnar ones get full and sorted stripes.
+//! Chunk compression: converts heap chunks to columnar, and recompresses columnar chunks into full, sorted stripes.
 
 use super::definition::Definition;
 use crate::audit::{self, Effect};

@@ -1,4 +1,4 @@
-//! Keeps a part of a table from passing for the whole.
+//! Placement checks, which prevent a statement from returning partial results.
 //!
 //! Under its table locks, every statement checks that exactly the shards of the cluster map are attached, or all of them on a server
 //! without a map, and that its snapshot sees the transactions that filled them.

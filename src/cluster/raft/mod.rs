@@ -1,10 +1,13 @@
-//! The consensus of the nodes: which there are, and which of them holds which shards.
+//! Raft consensus on cluster membership and shard placements.
 //!
-//! - [`state`]: what is agreed on, and the commands that change it; free of PostgreSQL.
-//! - [`log`], [`machine`], [`network`], [`types`]: what openraft needs. [`runtime`]: what it runs on. [`directory`]: the files of a member.
-//! - [`member`]: a member at work. [`worker`]: its process. [`link`]: its connections to others, which carry each [`message`].
-//! - [`client`]: how sessions ask the worker. [`membership`], [`groups`]: what they want of it. [`view`], [`sql`], [`health`]: what it tells.
-//! - [`failover`]: standbys. [`voters`]: one vote per machine. [`resume`]: how restored, copied and upgraded servers rejoin.
+//! - [`state`]: the replicated state and its commands; free of PostgreSQL.
+//! - [`log`], [`machine`], [`network`], [`types`]: openraft's traits. [`runtime`]: the async runtime. [`directory`]: a
+//!   member's files.
+//! - [`member`]: a running member. [`worker`]: its process. [`link`]: its connections, which carry each [`message`].
+//! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
+//!   status reporting.
+//! - [`failover`]: standbys. [`voters`]: one vote per machine. [`resume`]: how restored, copied and upgraded servers
+//!   rejoin.
 
 mod audit;
 pub mod client;

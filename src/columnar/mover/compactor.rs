@@ -1,4 +1,5 @@
-//! Compacting a table in processes of their own, at first several at a time: a function cannot commit, and the rows that a step has moved are locked until it does.
+//! Compacts a table in background workers, initially in parallel. A function cannot commit, and rows moved by a step
+//! stay locked until commit.
 
 use super::compact;
 use super::fill::{fill, parts};
