@@ -30,6 +30,8 @@ struct Previous {
     get_relation_info: get_relation_info_hook_type,
     get_relation_stats: get_relation_stats_hook_type,
     get_attavgwidth: get_attavgwidth_hook_type,
+    /// Whether a library watches permission checks, as pgAudit and sepgsql do.
+    checks_permissions: bool,
 }
 
 static PREVIOUS: OnceLock<Previous> = OnceLock::new();
@@ -54,6 +56,7 @@ pub fn init() {
             get_relation_info: get_relation_info_hook,
             get_relation_stats: get_relation_stats_hook,
             get_attavgwidth: get_attavgwidth_hook,
+            checks_permissions: { ExecutorCheckPerms_hook }.is_some(),
         });
         post_parse_analyze_hook = Some(session::post_parse_analyze);
         needs_fmgr_hook = Some(session::needs_fmgr);

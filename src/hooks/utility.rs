@@ -46,6 +46,18 @@ pub unsafe extern "C-unwind" fn process_utility(
             reserve::require();
             write_pause::wait((*original).type_);
         }
+        let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
+        let run = |statement| next(statement, text, read_only, context, params, environment, destination, completion);
+        // The most frequent utility statements skip the checks for DDL.
+        if (*original).type_ == NodeTag::T_TransactionStmt {
+            use TransactionStmtKind::{TRANS_STMT_COMMIT_PREPARED, TRANS_STMT_PREPARE, TRANS_STMT_ROLLBACK_PREPARED};
+            let kind = (*original.cast::<TransactionStmt>()).kind;
+            if matches!(kind, TRANS_STMT_PREPARE | TRANS_STMT_COMMIT_PREPARED | TRANS_STMT_ROLLBACK_PREPARED) {
+                reserve::require();
+                cluster::transaction::before_prepare(original.cast());
+            }
+            return run(statement);
+        }
         if ann::alias::may_concern(original) {
             reserve::require();
             if ann::alias::intercept(original) {
@@ -84,17 +96,6 @@ pub unsafe extern "C-unwind" fn process_utility(
             reserve::require();
             columnar::rewrites::check_copy(node.cast());
         }
-        if tag == NodeTag::T_TransactionStmt
-            && matches!(
-                (*node.cast::<TransactionStmt>()).kind,
-                TransactionStmtKind::TRANS_STMT_PREPARE
-                    | TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED
-                    | TransactionStmtKind::TRANS_STMT_ROLLBACK_PREPARED
-            )
-        {
-            reserve::require();
-            cluster::transaction::before_prepare(node.cast());
-        }
         if tag == NodeTag::T_IndexStmt && (*node.cast::<IndexStmt>()).concurrent {
             reserve::require();
             if indexes::create(statement, text, context) {
@@ -116,8 +117,6 @@ pub unsafe extern "C-unwind" fn process_utility(
             reserve::require();
             named = renames::before();
         }
-        let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
-        let run = |statement| next(statement, text, read_only, context, params, environment, destination, completion);
         let execute = || run(statement);
         let run_with_any_keys = |statement| {
             if !single_shard::execute_with_any_keys(statement, &alter_table::Next(&run)) {
@@ -214,7 +213,7 @@ unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
     }
 }
 
-/// Executes a TRUNCATE that we rather do than PostgreSQL, under the same condition as [`copies`]; true if it is done.
+/// Executes a TRUNCATE in place of PostgreSQL, unless an earlier library hooks utility statements; true if it is done.
 ///
 /// # Safety
 /// `statement` must be valid.
@@ -250,8 +249,8 @@ unsafe extern "C-unwind" fn after_roles(statement: *mut Node) {
     }
 }
 
-/// Executes a COPY that we rather do than PostgreSQL; true if it is done. Where a library comes after this one it is PostgreSQL's, for
-/// that library may want to see the statement.
+/// Executes a COPY in place of PostgreSQL; true if it is done. Libraries that were loaded earlier then do not see the statement.
+/// If there are any, parallel COPY is therefore off, and an auditing library also gets COPY into local hypertables.
 ///
 /// # Safety
 /// The arguments must be those of the hook, the statement a COPY.
@@ -275,10 +274,11 @@ unsafe fn copies(
             }
         }
         let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
-        if !alone || !statement.fills_table() {
+        let is_audited = PREVIOUS.get().is_some_and(|previous| previous.checks_permissions);
+        if !alone && is_audited || !statement.fills_table() {
             return false;
         }
-        let rows = copy_from(statement);
+        let rows = copy_from(statement, alone);
         let Ok(rows) = u64::try_from(rows) else { return false };
         report_copied(completion, rows);
         true
@@ -307,10 +307,11 @@ unsafe extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
 
 /// The number of rows, or -1 if the statement is left to PostgreSQL. What its input functions and constraints report keeps all fields.
 #[pg_guard]
-unsafe extern "C-unwind" fn copy_from(statement: Statement) -> i64 {
+unsafe extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: bool) -> i64 {
     error_fields::keep(|| {
-        let rows = hypertable::copy::execute(&statement)
-            .or_else(|| columnar::copy::is_wanted().then(|| columnar::copy::execute(&statement)).flatten());
+        let rows = hypertable::copy::execute(&statement).or_else(|| {
+            (may_use_workers && columnar::copy::is_wanted()).then(|| columnar::copy::execute(&statement)).flatten()
+        });
         rows.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
     })
 }
