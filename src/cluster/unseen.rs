@@ -8,6 +8,7 @@
 use super::map::{self, NodeId};
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::tracked_local;
 use crate::pg::qualified_name;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{pg_extern, pg_guard};
@@ -27,7 +28,7 @@ struct Writes {
     others: BTreeSet<(Told, Option<NodeId>)>,
 }
 
-thread_local! {
+tracked_local! {
     static WRITES: RefCell<Option<Writes>> = const { RefCell::new(None) };
 }
 
@@ -37,7 +38,9 @@ fn change<R>(change: impl FnOnce(&mut Writes) -> R) -> R {
 
 /// The transaction is over. Raises nothing.
 pub fn forget() {
-    WRITES.take();
+    if WRITES.is_used() {
+        WRITES.take();
+    }
 }
 
 /// Whether others have told of writes. Raises nothing.

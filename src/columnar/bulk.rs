@@ -18,6 +18,7 @@ use crate::pg::access::in_place;
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrRaise;
 use crate::pg::ffi::infallible;
+use crate::pg::memory::tracked_local;
 use crate::pg::transaction::snapshot::DirtySnapshot;
 use hashbrown::HashMap;
 use pgrx::pg_sys;
@@ -61,9 +62,12 @@ struct Open {
     room: usize,
 }
 
-thread_local! {
+tracked_local! {
     #[allow(clippy::vec_box, reason = "one is taken out and put back for each row")]
     static STATEMENTS: RefCell<Vec<Box<Statement>>> = const { RefCell::new(Vec::new()) };
+}
+
+thread_local! {
     /// The row that has been updated last.
     static UPDATED: Cell<Option<(FileId, RowNumber)>> = const { Cell::new(None) };
 }
@@ -71,7 +75,7 @@ thread_local! {
 /// Whether there is anything to forget.
 #[inline]
 pub fn is_active() -> bool {
-    STATEMENTS.with_borrow(|statements| !statements.is_empty())
+    STATEMENTS.is_used() && STATEMENTS.with_borrow(|statements| !statements.is_empty())
 }
 
 /// A command is over, and with it the snapshot that has kept its stripes.

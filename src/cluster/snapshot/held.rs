@@ -4,6 +4,7 @@ use super::gate;
 use crate::cluster::part;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::tracked_local;
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use pgrx::pg_sys::{QueryDesc, RangeTblEntry};
 use pgrx::prelude::*;
@@ -21,13 +22,13 @@ struct Held {
     marks: u64,
 }
 
-thread_local! {
+tracked_local! {
     static HELD: RefCell<Held> = RefCell::default();
 }
 
 /// Whether there are any.
 pub fn is_any() -> bool {
-    HELD.with_borrow(|held| !held.snapshots.is_empty())
+    HELD.is_used() && HELD.with_borrow(|held| !held.snapshots.is_empty())
 }
 
 /// The transaction is about to commit, or is over.

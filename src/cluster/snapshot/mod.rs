@@ -27,6 +27,7 @@ use super::part;
 use crate::cluster::settings;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::tracked_local;
 use crate::pg::server;
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
@@ -70,18 +71,21 @@ pub struct Point {
     nodes: RefCell<BTreeSet<NodeId>>,
 }
 
-thread_local! {
+tracked_local! {
     /// This process has planned a query that reads other nodes.
     static PLANNED: Cell<bool> = const { Cell::new(false) };
     /// It has planned one for its part of a table.
     static PLANNED_PART: Cell<bool> = const { Cell::new(false) };
+    /// A query of this transaction has started.
+    static HAS_READ: Cell<bool> = const { Cell::new(false) };
+}
+
+thread_local! {
     /// Queries that are being started, by their snapshots.
     static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<Point>>)>> = const { RefCell::new(Vec::new()) };
     /// Of queries that may still ask other nodes.
     static POINTS: RefCell<Vec<Weak<Point>>> = const { RefCell::new(Vec::new()) };
     static LAST: Cell<i64> = const { Cell::new(0) };
-    /// A query of this transaction has started.
-    static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Registers the callbacks of this process, and who knows what queries read. Once, in `_PG_init`.
@@ -95,7 +99,7 @@ pub fn register(reader: Reader) {
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    if !super::map::is_absent() || HAS_READ.get() || held::is_any() || gate::is_asking() {
+    if !super::map::is_absent() || HAS_READ.is_used() && HAS_READ.get() || held::is_any() || gate::is_asking() {
         end_transaction(event);
     }
 }
@@ -136,7 +140,11 @@ pub fn note_import() {
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
     flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
-        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first() || orphans::may_exist())
+        && (PLANNED.is_used() && PLANNED.get()
+            || PLANNED_PART.is_used() && PLANNED_PART.get()
+            || held::is_any()
+            || is_first()
+            || orphans::may_exist())
 }
 
 /// Gives a query that is about to start its snapshots. What it returns is for [`after_start`].

@@ -4,6 +4,7 @@ use super::Store;
 use crate::pg::executor::owned_values::OwnedValues;
 use crate::pg::executor::values;
 use crate::pg::memory::ContextOwned;
+use crate::pg::memory::tracked_local;
 use pgrx::pg_sys;
 use pgrx::prelude::*;
 use std::cell::Cell;
@@ -69,7 +70,7 @@ pub fn ops() -> *const pg_sys::TupleTableSlotOps {
         .0
 }
 
-thread_local! {
+tracked_local! {
     static HANDED_OUT: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -82,7 +83,7 @@ pub fn hand_out_ops() -> *const pg_sys::TupleTableSlotOps {
 /// True once after core has asked for the slot operations of a columnar table, as it does for every node that scans one.
 #[inline]
 pub fn took_ops() -> bool {
-    HANDED_OUT.take()
+    HANDED_OUT.is_used() && HANDED_OUT.take()
 }
 
 fn is_ours(slot: *mut pg_sys::TupleTableSlot) -> bool {

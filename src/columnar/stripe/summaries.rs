@@ -7,6 +7,7 @@ use super::Described;
 use super::cache::{self, Entry, Part};
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
+use crate::pg::memory::tracked_local;
 use lru::LruCache;
 use pgrx::pg_sys::Oid;
 use std::cell::RefCell;
@@ -38,7 +39,7 @@ struct Known {
     lists: HashMap<Oid, Rc<[Described]>>,
 }
 
-thread_local! {
+tracked_local! {
     static KNOWN: RefCell<Known> = RefCell::new(Known::default());
 }
 
@@ -48,7 +49,11 @@ pub fn listed(table: Oid) -> Option<Rc<[Described]>> {
 }
 
 /// A query has been planned. Raises nothing.
+#[inline]
 pub fn forget_lists() {
+    if !KNOWN.is_used() {
+        return;
+    }
     KNOWN.with_borrow_mut(|known| {
         if !known.lists.is_empty() {
             known.lists = HashMap::new();
@@ -94,8 +99,9 @@ impl Generation {
 }
 
 /// Whether a relation had stripes when it was last planned for.
+#[inline]
 pub fn is_noted(table: Oid) -> bool {
-    KNOWN.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
+    KNOWN.is_used() && KNOWN.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
 }
 
 fn generation(table: Oid) -> Option<Generation> {

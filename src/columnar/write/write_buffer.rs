@@ -18,6 +18,7 @@ use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
+use crate::pg::memory::tracked_local;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, Rel};
 use pgrx::pg_sys;
@@ -53,7 +54,7 @@ struct Buffer {
     content: Content,
 }
 
-thread_local! {
+tracked_local! {
     static BUFFERS: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -272,7 +273,7 @@ fn finish(position: usize, table: Rel) -> Option<ToWrite> {
 /// True if no buffer exists; the cheap test that hooks make.
 #[inline]
 pub fn is_empty() -> bool {
-    BUFFERS.with_borrow(Vec::is_empty)
+    !BUFFERS.is_used() || BUFFERS.with_borrow(Vec::is_empty)
 }
 
 fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, pg_sys::Oid)> {

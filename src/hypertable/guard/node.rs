@@ -10,6 +10,7 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::ffi::unguarded;
+use crate::pg::memory::tracked_local;
 use crate::pg::partition::Routing;
 use pgrx::pg_sys::*;
 use pgrx::{pg_guard, pg_sys};
@@ -27,14 +28,14 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ..custom_node::NO_METHODS
 });
 
-thread_local! {
+tracked_local! {
     /// A guard has begun, and does not know its statement yet.
     static BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether guards have begun since the last call, so that [`bind`] has to be called.
 pub fn begun() -> bool {
-    BEGUN.replace(false)
+    BEGUN.is_used() && BEGUN.replace(false)
 }
 
 /// What the node knows besides core's part.

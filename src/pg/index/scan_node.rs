@@ -4,6 +4,7 @@
 //! keys that they later pass to `amrescan`.
 
 use crate::pg::memory::ContextOwned;
+use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
 use crate::pg::{Rel, compat};
 use pgrx::pg_sys::{
@@ -14,8 +15,11 @@ use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::ptr::null_mut;
 
-thread_local! {
+tracked_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
+}
+
+thread_local! {
     /// Without a destructor, because memory contexts may be reset while the process exits.
     static NODES: RefCell<ManuallyDrop<BTreeMap<ScanKey, ScanNode>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
 }
@@ -27,7 +31,7 @@ pub(super) fn note_use() {
 /// Whether this process has opened a vector index.
 #[inline]
 pub fn is_in_use() -> bool {
-    IS_IN_USE.get()
+    IS_IN_USE.is_used() && IS_IN_USE.get()
 }
 
 /// Removes a node from the registry when its query's memory is freed.

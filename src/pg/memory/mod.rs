@@ -2,6 +2,10 @@
 
 pub mod reserve;
 pub mod stack;
+mod tracked_local;
+
+pub use tracked_local::TrackedLocal;
+pub(crate) use tracked_local::tracked_local;
 
 use super::unwinding;
 use pgrx::pg_sys;

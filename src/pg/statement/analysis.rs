@@ -9,6 +9,7 @@
 
 use super::privileges::{self, CheckAs};
 use crate::pg::ffi::externs::guarded;
+use crate::pg::memory::tracked_local;
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, function_language, identity::CurrentUser};
 use pgrx::pg_guard;
@@ -36,8 +37,11 @@ struct Analysis {
     calls: usize,
 }
 
-thread_local! {
+tracked_local! {
     static ACTIVE: RefCell<Vec<Analysis>> = const { RefCell::new(Vec::new()) };
+}
+
+thread_local! {
     /// The user and the hook to restore, while names are resolved with USAGE on all schemas.
     static ELEVATED: Cell<Option<(CurrentUser, pg_sys::object_access_hook_type)>> = const { Cell::new(None) };
 }
@@ -84,7 +88,7 @@ pub(super) fn begin(text: *const c_char, check_as: CheckAs) {
 
 /// Whether a deparsed statement is being analyzed. Raises nothing.
 pub fn is_active() -> bool {
-    ACTIVE.with_borrow(|active| !active.is_empty())
+    ACTIVE.is_used() && ACTIVE.with_borrow(|active| !active.is_empty())
 }
 
 /// Leaves the environment, unless `query` is a statement of user code that the analysis has called.

@@ -4,19 +4,22 @@ use super::Form;
 use super::rewrite::GROUPED;
 use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
+use crate::pg::memory::tracked_local;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, EquivalenceClass, EquivalenceMember, PlannerInfo, RTEKind, RangeTblEntry, RelOptInfo};
 use std::cell::Cell;
 use std::ffi::CStr;
 
-thread_local! {
+tracked_local! {
     /// What stands in the place of subqueries in the query that is being planned.
     static FORM: Cell<Option<Form>> = const { Cell::new(None) };
 }
 
 /// Says what the next query to be planned has in the place of its subqueries.
 pub fn plan_as(form: Option<Form>) {
-    FORM.set(form);
+    if form.is_some() || FORM.is_used() {
+        FORM.set(form);
+    }
 }
 
 /// Whether a relation is the groups of a subquery, of which more rows are expected than there are.
@@ -26,7 +29,8 @@ pub fn plan_as(form: Option<Form>) {
 pub unsafe fn is_grouped(entry: *mut RangeTblEntry) -> bool {
     // SAFETY: the caller's promise.
     unsafe {
-        matches!(FORM.get(), Some(Form::Grouped | Form::Restricted))
+        FORM.is_used()
+            && matches!(FORM.get(), Some(Form::Grouped | Form::Restricted))
             && (*entry).rtekind == RTEKind::RTE_SUBQUERY
             && !(*entry).alias.is_null()
             && CStr::from_ptr((*(*entry).alias).aliasname) == GROUPED

@@ -31,7 +31,7 @@ use std::ffi::c_char;
 pub unsafe fn may_have(query: *mut Query) -> bool {
     // SAFETY: the caller's promise; range tables hold their entries.
     unsafe {
-        if (*query).commandType == CmdType::CMD_UTILITY || !settings::enable_joined_subqueries() {
+        if (*query).commandType == CmdType::CMD_UTILITY {
             return false;
         }
         let entries = (*query).rtable;
@@ -40,7 +40,7 @@ pub unsafe fn may_have(query: *mut Query) -> bool {
                 let entry = (*(*entries).elements.add(i)).ptr_value.cast::<pg_sys::RangeTblEntry>();
                 (*entry).rtekind == RTEKind::RTE_SUBQUERY
             });
-        (*query).hasSubLinks || nested || !(*query).cteList.is_null()
+        ((*query).hasSubLinks || nested || !(*query).cteList.is_null()) && settings::enable_joined_subqueries()
     }
 }
 

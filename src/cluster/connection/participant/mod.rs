@@ -17,6 +17,7 @@ use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::tracked_local;
 use crate::pg::node::plan_tree;
 use crate::pg::server::identity::role_oid;
 use crate::pg::server::{self, authentication, locked_settings};
@@ -26,11 +27,14 @@ use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};
 
+tracked_local! {
+    /// The origin of the current statement; `None` unless this backend is a participant.
+    static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
+}
+
 thread_local! {
     /// The challenge that awaits its answer. It is valid for one attempt.
     static PENDING_CHALLENGE: Cell<Option<String>> = const { Cell::new(None) };
-    /// The origin of the current statement; `None` unless this backend is a participant.
-    static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
     /// The coordinator and this node, as of the handshake.
     static ENDS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
     static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
@@ -43,7 +47,7 @@ pub fn wants_consistent_reads() -> bool {
 
 /// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
 pub fn is_active() -> bool {
-    ORIGIN.get().is_some()
+    ORIGIN.is_used() && ORIGIN.get().is_some()
 }
 
 /// Whether the current top-level statement is one of the coordinator's own, such as propagated DDL.

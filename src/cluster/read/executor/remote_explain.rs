@@ -3,6 +3,7 @@
 use crate::cluster::connection::Link;
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
+use crate::pg::memory::tracked_local;
 use crate::pg::node::Ref;
 use pgrx::pg_sys::{self, ExplainState, InstrumentOption, QueryDesc};
 use pgrx::prelude::*;
@@ -10,11 +11,14 @@ use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString};
 use std::ptr;
 
-thread_local! {
+tracked_local! {
     /// The instrumentation options for the next query of this session.
     static WANTED: Cell<i32> = const { Cell::new(0) };
     /// The instrumented query.
     static NOTING: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
+}
+
+thread_local! {
     static NOTED: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
@@ -48,7 +52,7 @@ pub fn property(name: &str, text: &str, out: Ref<ExplainState>) {
 
 /// Whether the query that starts has to be told to [`begin`]. Raises nothing.
 pub fn is_wanted() -> bool {
-    WANTED.get() != 0
+    WANTED.is_used() && WANTED.get() != 0
 }
 
 /// Has a query that is about to start note how it is executed. Raises nothing.
@@ -63,7 +67,7 @@ pub unsafe fn begin(query: *mut QueryDesc) {
 
 /// Whether [`end`] has to be called for a query that is complete. Raises nothing.
 pub fn is_noting(query: *mut QueryDesc) -> bool {
-    !query.is_null() && NOTING.get() == query
+    !query.is_null() && NOTING.is_used() && NOTING.get() == query
 }
 
 /// Keeps what a query has noted.

@@ -1,6 +1,7 @@
 //! Statement scopes on the node that executes fragments: a level of the AFTER trigger queue, and a command ID.
 
 use crate::pg::error::OrochiError;
+use crate::pg::memory::tracked_local;
 use crate::pg::memory::{ContextOwned, new_context};
 use crate::pg::statement;
 use pgrx::pg_sys::{self, CommandId, MemoryContext, QueryDesc};
@@ -14,11 +15,14 @@ pub struct Join {
     pub defers_triggers: bool,
 }
 
+tracked_local! {
+    /// The fragment that joins next, with its text if this node is the coordinator. Planning it may run other queries first.
+    static EXPECTED: RefCell<Option<(Option<String>, Join)>> = const { RefCell::new(None) };
+}
+
 thread_local! {
     /// Innermost last. Each has a memory context, which is deleted when it ends or its subtransaction aborts.
     static SCOPES: RefCell<Vec<(MemoryContext, CommandId)>> = const { RefCell::new(Vec::new()) };
-    /// The fragment that joins next, with its text if this node is the coordinator. Planning it may run other queries first.
-    static EXPECTED: RefCell<Option<(Option<String>, Join)>> = const { RefCell::new(None) };
     static STARTING: Cell<Option<(*mut QueryDesc, CommandId)>> = const { Cell::new(None) };
 }
 
@@ -80,7 +84,7 @@ pub fn expect_local(sql: &str, join: Join) -> Expectation {
 /// Whether [`join_statement`] has to see the queries that start. Raises nothing.
 #[inline]
 pub fn is_joining() -> bool {
-    EXPECTED.with_borrow(Option::is_some)
+    EXPECTED.is_used() && EXPECTED.with_borrow(Option::is_some)
 }
 
 /// Adds a query to its scope if it is the expected fragment, and returns its executor flags.
