@@ -8,7 +8,7 @@ const MILLISECONDS_OF_DAY: i64 = 86_400_000;
 /// Monday, 3 January 2000, in days from PostgreSQL's epoch: weeks begin as `time_bucket` and ISO 8601 have them.
 const MONDAY: i64 = 2;
 /// PostgreSQL's epoch, 1 January 2000, in days from that of Unix.
-const EPOCH: i64 = 10_957;
+const EPOCH: i64 = crate::pg::types::POSTGRES_EPOCH_SECONDS / 86_400;
 
 /// What a tick is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

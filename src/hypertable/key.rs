@@ -23,7 +23,7 @@ const DATES: Span = Span { first: -EPOCH_JULIAN, last: 2_147_483_494 - EPOCH_JUL
 const TIMESTAMPS: Span = Span { first: -211_813_488_000_000_000, last: 9_223_371_331_200_000_000 - 1 };
 
 /// Milliseconds from 1970, where UUIDs begin to count, to 2000.
-const UNIX_EPOCH: i64 = 946_684_800_000;
+const UNIX_EPOCH: i64 = 1000 * crate::pg::types::POSTGRES_EPOCH_SECONDS;
 
 /// Milliseconds that fit in a UUID.
 const UUID_TIMES: Span = Span { first: 0, last: (1 << 48) - 1 };

@@ -2,7 +2,8 @@
 //! role.
 
 use super::as_keeper;
-use super::sql::{check, done};
+use super::sql::check;
+use crate::pg::error::done;
 use crate::pg::server;
 use crate::workers;
 use pgrx::prelude::*;

@@ -1,9 +1,9 @@
 //! Applies DROP ROLE, REASSIGN OWNED and DROP OWNED to jobs, in the current database only.
 
 use super::as_keeper;
-use super::sql::done;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::server::database;
 use crate::workers;
 use pgrx::pg_sys::{self, NodeTag};

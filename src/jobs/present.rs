@@ -1,7 +1,7 @@
 //! Calls a hypertable's `integer_now` function, which gives the current time for an integer time column.
 
-use super::sql::done;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};

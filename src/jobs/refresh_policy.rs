@@ -1,7 +1,7 @@
 //! `add_continuous_aggregate_policy`, whose offsets can have any type. The rest is in `refresh_policy.sql`.
 
-use super::sql::done;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::server;
 use pgrx::datum::DatumWithOid;

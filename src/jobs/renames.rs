@@ -2,10 +2,10 @@
 //! stored by name so that they survive pg_dump.
 
 use super::as_keeper;
-use super::sql::done;
 use crate::pg::OpenRel;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::server::database;
 use crate::workers;
 use pgrx::PgMemoryContexts;

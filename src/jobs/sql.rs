@@ -1,7 +1,8 @@
 //! Functions that add, change and remove jobs.
 
 use super::as_keeper;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, top_level};
 use crate::pg::types::jsonb::JsonbArgument;
@@ -9,11 +10,6 @@ use crate::workers;
 use pgrx::datum::{Interval, TimestampWithTimeZone};
 use pgrx::prelude::*;
 use std::ffi::CString;
-
-/// Raises what SQL that was run here says besides errors, which raise by themselves.
-pub fn done<T>(result: Result<T, spi::Error>) -> T {
-    result.map_err(|error| OrochiError::Internal(format!("could not access the job catalog: {error}"))).or_raise()
-}
 
 /// What the names of policies begin with. Their owner is that of a table, who need not log in, and their code is ours.
 const POLICY: &str = "orochi.policy_";

@@ -3,7 +3,6 @@
 use crate::columnar::am;
 use crate::columnar::write::write_buffer;
 use crate::pg::OpenRel;
-use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::partition::repartition::inherit_foreign_key;
 use crate::pg::partition::repartition::{self, Strategy};
@@ -61,9 +60,4 @@ pub fn one(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Optio
 /// The OIDs in the first column of a query's rows.
 pub fn oids(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Vec<Oid>, spi::Error> {
     Spi::connect(|client| client.select(query, None, arguments)?.filter_map(|row| row.get(1).transpose()).collect())
-}
-
-/// Raises what SQL that was run here says besides errors, which raise by themselves.
-pub fn done<T>(result: Result<T, spi::Error>) -> T {
-    result.map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
 }

@@ -1,7 +1,8 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
-use super::{as_superuser, done};
+use super::as_superuser;
 use crate::audit::{self, Effect};
+use crate::pg::error::done;
 use crate::pg::server;
 use pgrx::prelude::*;
 use serde_json::{Value, json};

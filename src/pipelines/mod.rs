@@ -25,9 +25,8 @@ mod supervisor;
 mod transform;
 mod write;
 
-use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
-use pgrx::{pg_sys, spi};
+use pgrx::pg_sys;
 
 /// Registers the supervisor and the health check. Called from `_PG_init`.
 pub fn init() {
@@ -38,9 +37,4 @@ pub fn init() {
 /// Runs `body` as a superuser, to access the pipeline tables. It must not evaluate user code.
 fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
     server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
-}
-
-/// Raises the errors that SPI returns as values.
-fn done<T>(result: Result<T, spi::Error>) -> T {
-    result.map_err(|error| OrochiError::Internal(format!("could not access the pipeline catalog: {error}"))).or_raise()
 }

@@ -10,7 +10,7 @@ use pgrx::prelude::*;
 use serde_json::json;
 
 /// From the Unix epoch to PostgreSQL's.
-const EPOCH_OFFSET_MS: i64 = 946_684_800_000;
+const EPOCH_OFFSET_MS: i64 = 1000 * crate::pg::types::POSTGRES_EPOCH_SECONDS;
 
 fn invalid(what: String, hint: &str) -> ! {
     OrochiError::InvalidOption { what, hint: hint.into() }.raise()

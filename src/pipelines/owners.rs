@@ -1,9 +1,10 @@
 //! Statements on roles that have to reach their pipelines, as they reach jobs.
 
-use super::{as_superuser, catalog, done};
+use super::{as_superuser, catalog};
 use crate::audit;
 use crate::jobs::owners::{Change, change};
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::server::identity::role_name;
 use crate::pg::server::{self, database};
 use crate::workers;

@@ -3,10 +3,11 @@
 use super::catalog::{self, Definition, invalid};
 use super::format::Encoding;
 use super::options::{OptionError, Options};
-use super::{done, process};
+use super::process;
 use crate::audit::{self, Effect, Operation};
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;

@@ -1,6 +1,7 @@
 //! The look of the maintenance worker at pipelines: it starts the processes of those that have to run and have none.
 
-use super::{as_superuser, done, owners, process};
+use super::{as_superuser, owners, process};
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};

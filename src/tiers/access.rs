@@ -3,7 +3,8 @@
 //! Queries pay nothing for this. Each call compares the chunk's row counters in PostgreSQL's cumulative statistics with those of the
 //! previous call, and takes any difference for an access now.
 
-use super::{as_keeper, done, tables_of};
+use super::{as_keeper, tables_of};
+use crate::pg::error::done;
 use crate::pg::server;
 use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;

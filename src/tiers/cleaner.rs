@@ -6,12 +6,13 @@
 //! database references them ([`holders`]).
 
 use super::retention::{self, EXPIRED};
-use super::{done, holders, publisher};
+use super::{holders, publisher};
 use crate::columnar::am;
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::objects::ask::Objects;
 use crate::objects::{blob, fault::Fault, settings as objects};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::horizon;
 use crate::pg::{OpenRel, server};

@@ -5,13 +5,13 @@
 //! database's list is deleted. Copies must not share a list. A database starts a new one if its location differs from
 //! the writer's, or if the list has contents that it did not write, which indicates a disk clone.
 
-use super::done;
 use super::retention::{self, EXPIRED};
 use crate::objects::ask::Objects;
 use crate::objects::blob;
 use crate::objects::fault::Fault;
 use crate::objects::settings;
 use crate::pg::error::OrRaise;
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::server::{self, random};
 use crate::workers::EXTENSION;

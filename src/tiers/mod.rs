@@ -78,13 +78,5 @@ fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
     server::as_user(Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
 }
 
-/// What SQL that was run here says besides errors, which raise by themselves.
-fn done<T>(result: Result<T, pgrx::spi::Error>) -> T {
-    match result {
-        Ok(value) => value,
-        Err(error) => OrochiError::Internal(format!("could not access the tiering catalog: {error}")).raise(),
-    }
-}
-
 pgrx::extension_sql_file!("schema.sql", name = "tiers", requires = ["jobs"]);
 pgrx::extension_sql_file!("policy.sql", name = "tiering_policies", requires = ["tiers", "policies", "move_chunk"]);

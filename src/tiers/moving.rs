@@ -2,7 +2,7 @@
 
 use super::publisher::Publication;
 use super::status::Placement;
-use super::{Tier, as_keeper, done, tables_of};
+use super::{Tier, as_keeper, tables_of};
 use crate::audit::{self, Effect};
 use crate::cluster::moves::capture;
 use crate::columnar::am;
@@ -10,6 +10,7 @@ use crate::columnar::mover::haul::{self, Hauled};
 use crate::objects;
 use crate::objects::fault::Fault;
 use crate::pg::OpenRel;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::shmem;

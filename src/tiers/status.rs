@@ -1,10 +1,11 @@
 //! `tier_status`: the storage tier of each chunk.
 
-use super::{Tier, as_keeper, done, tables_of};
+use super::{Tier, as_keeper, tables_of};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;

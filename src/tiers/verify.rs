@@ -1,12 +1,13 @@
 //! `verify_objects`: checks that the objects of cold stripes exist and are intact. It bypasses all caches.
 
-use super::{done, tables_of};
+use super::tables_of;
 use crate::columnar::am;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, far};
 use crate::objects::ask::Objects;
 use crate::objects::blob::{self, Block, PART};
 use crate::objects::{fault::Fault, settings};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::transaction::snapshot::LatestMvcc;

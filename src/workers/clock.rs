@@ -1,14 +1,12 @@
 //! Timestamps in the worker registry.
 
+use crate::pg::types::POSTGRES_EPOCH_SECONDS;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// Seconds from 1970-01-01, the epoch of Unix, to 2000-01-01, PostgreSQL's.
-const POSTGRES_EPOCH_S: i64 = 946_684_800;
 
 /// Now, in PostgreSQL's unit: microseconds since 2000-01-01 UTC. Safe in a signal handler.
 pub fn now() -> i64 {
     let since_unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    micros(since_unix) - POSTGRES_EPOCH_S * 1_000_000
+    micros(since_unix) - POSTGRES_EPOCH_SECONDS * 1_000_000
 }
 
 /// A duration in the registry's unit.

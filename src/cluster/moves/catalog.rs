@@ -2,7 +2,7 @@
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::moves::Move;
-use crate::partitioning::convert::done;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{select, values};
 use crate::pg::{OpenRel, Rel, partition, server};

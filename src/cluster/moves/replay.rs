@@ -2,8 +2,8 @@
 
 use super::capture::Change;
 use super::catalog;
-use crate::partitioning::convert::done;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::{OpenRel, server};
 use pgrx::Spi;
 use pgrx::pg_sys::{self, Oid};

@@ -2,10 +2,11 @@
 
 use super::catalog::{self, Definition};
 use crate::columnar::am;
-use crate::partitioning::convert::{done, partition_table};
+use crate::partitioning::convert::partition_table;
 use crate::partitioning::{identity, part};
 use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};

@@ -7,7 +7,7 @@ use crate::cluster::map::moves::{Ending, MoveResult};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::placement::cutover::has_committed;
 use crate::cluster::raft::state::moves::Change;
-use crate::partitioning::convert::done;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;

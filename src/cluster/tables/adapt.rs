@@ -2,9 +2,9 @@
 
 use super::added;
 use super::named::{self, Kind};
-use crate::partitioning::convert::done;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::server;
 use pgrx::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
 use pgrx::{PgSqlErrorCode, Spi};

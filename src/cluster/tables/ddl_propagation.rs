@@ -4,6 +4,7 @@ use super::{adapt, added};
 use crate::cluster::connection::{self, Link, participant};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::transaction::ddl_lock;
+use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
@@ -142,7 +143,7 @@ fn run_here(statements: &str, search_path: &str) {
 fn run_locally(statements: &str, search_path: &str) {
     let path = CString::new(search_path).unwrap_or_default();
     let result = server::with_setting(c"search_path", Some(&path), || here(|| Spi::run(statements)));
-    crate::partitioning::convert::done(result);
+    done(result);
 }
 
 /// Executes a statement that a user has given to another node, with his rights. What functions name may not be here.

@@ -5,8 +5,8 @@
 use super::maintenance::name_of;
 use super::{ddl_propagation, named};
 use crate::cluster::definition;
-use crate::partitioning::convert::done;
 use crate::pg::compat::pointers;
+use crate::pg::error::done;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::subtransaction;
 use pgrx::pg_sys::{self, ProcessUtilityContext};

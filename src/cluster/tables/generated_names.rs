@@ -3,8 +3,8 @@
 use super::ddl_propagation::{AllNodes, ask_rows, run_on};
 use super::maintenance::name_of;
 use super::{SYSTEM, partitions, table_ddl};
-use crate::partitioning::convert::done;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::server;
 use pgrx::pg_sys::Oid;
 use pgrx::{Spi, spi};

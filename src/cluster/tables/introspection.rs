@@ -5,10 +5,10 @@
 //! table names from `pg_class` and `pg_namespace`. psql reads the columns about partitions, and sees everything. [`dump`] handles pg_dump.
 
 use super::dump;
-use crate::partitioning::convert::done;
 use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::memory::stack;
 use crate::pg::node::Ref;

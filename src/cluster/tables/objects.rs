@@ -6,7 +6,7 @@ use super::views::Reads;
 use super::{schema_sync, table_ddl};
 use crate::cluster::map;
 use crate::cluster::settings;
-use crate::partitioning::convert::done;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;

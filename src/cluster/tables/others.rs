@@ -3,8 +3,9 @@
 use super::SYSTEM;
 use super::ddl_propagation::{self, AllNodes};
 use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::{done, one};
+use crate::partitioning::convert::one;
 use crate::pg::error::OrRaise;
+use crate::pg::error::done;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};

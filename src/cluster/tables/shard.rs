@@ -1,8 +1,8 @@
 //! Creates the shards of a hash-partitioned table.
 
 use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::done;
 use crate::partitioning::part;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::types::regclass::RegClass;

@@ -4,7 +4,7 @@ use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
 use super::{convert, pending_keys, reference, single_shard, undistribute};
 use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::done;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::types::regclass::RegClass;

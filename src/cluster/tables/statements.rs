@@ -15,10 +15,10 @@ use super::{
 };
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
-use crate::partitioning::convert::done;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::commands::truncate::triggers::Suspended;
 use crate::pg::compat::pointers;
+use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, server};

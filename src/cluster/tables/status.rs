@@ -5,6 +5,7 @@ use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::OpenRel;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
 use pgrx::prelude::*;
@@ -64,7 +65,7 @@ fn shard_status(
     let mut found: BTreeMap<NodeId, Option<BTreeMap<i32, Size>>> = BTreeMap::new();
     for node in &places {
         found.entry(*node).or_insert_with(|| match *node == me {
-            true => Some(crate::partitioning::convert::done(found_here(&name))),
+            true => Some(done(found_here(&name))),
             false => found_at(*node, &name).ok(),
         });
     }

@@ -2,7 +2,7 @@
 
 use crate::cluster::map;
 use crate::cluster::settings;
-use crate::partitioning::convert::done;
+use crate::pg::error::done;
 use crate::pg::server;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;

@@ -2,7 +2,7 @@
 
 use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::OrochiError;
 use crate::pg::transaction::commit_guard;
 use crate::pg::{OpenRel, server};
 use pgrx::prelude::*;
@@ -51,15 +51,6 @@ pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(
 pub fn read(map: &ClusterMap, node: NodeId, name: &str) -> Result<Option<bool>, OrochiError> {
     let query = "SELECT is_committed::text FROM orochi_internal.distributed_transaction WHERE name = $1";
     Ok(node_query::run(map, node, query, &[name])?.pop().map(|is_committed| is_committed == "true"))
-}
-
-/// Raises what SQL that was run here says besides errors, which raise by themselves.
-pub fn done<T>(result: Result<T, spi::Error>) -> T {
-    result
-        .map_err(|error| {
-            OrochiError::Internal(format!("could not access orochi_internal.distributed_transaction: {error}"))
-        })
-        .or_raise()
 }
 
 extension_sql!(

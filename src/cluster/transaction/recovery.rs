@@ -3,12 +3,13 @@
 //! As a participant, a node asks the coordinator about each prepared transaction that is orphaned or overdue. As a coordinator, it deletes the decisions that all
 //! participants have applied. An answer counts only once the synchronous standby of the answering node has the WAL behind it.
 
-use super::decision::{self, done};
+use super::decision;
 use super::{name, supervisor};
 use crate::cluster::connection::{self, credentials, failover, node_query, standby};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::snapshot::orphans;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
 use crate::pg::transaction::subtransaction;

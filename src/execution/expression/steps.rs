@@ -3,6 +3,7 @@
 
 use crate::execution::batch::{bounds, multiples_below};
 use crate::pg::error::OrochiError;
+use crate::pg::types::POSTGRES_EPOCH_SECONDS;
 use pgrx::pg_sys::{self, Oid};
 
 /// The result for all arguments of an interval, ends included.
@@ -61,8 +62,6 @@ const MAX_KNOWN: usize = 32;
 /// So many batches go without attempts after one in which these did not pay.
 const PAUSE: u32 = 32;
 
-/// Second 0 of timestamps, in seconds since 1970.
-const EPOCH: i64 = 946_684_800;
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
 /// A Monday, when weeks begin.
@@ -249,7 +248,7 @@ impl Steps {
         if !self.local {
             return Some(Change { at: USUAL.end, before: 0, after: 0 });
         }
-        let seconds = moment.div_euclid(SECOND) + EPOCH;
+        let seconds = moment.div_euclid(SECOND) + POSTGRES_EPOCH_SECONDS;
         let (mut ahead, mut summer, mut change, mut ahead_after, mut summer_after) = (0, 0, 0, 0, 0);
         // SAFETY: the zone is that of the session, which stays as long as it is not changed.
         let found = unsafe {
@@ -266,7 +265,7 @@ impl Steps {
         let (before, after) = (ahead * SECOND, ahead_after * SECOND);
         match found {
             0 => Some(Change { at: USUAL.end, before, after: before }),
-            1 => Some(Change { at: (change - EPOCH).saturating_mul(SECOND), before, after }),
+            1 => Some(Change { at: (change - POSTGRES_EPOCH_SECONDS).saturating_mul(SECOND), before, after }),
             _ => None,
         }
     }

@@ -32,8 +32,8 @@ pub mod view_ddl;
 
 pub(super) use aggregate::storage_or_self;
 
-use crate::partitioning::convert::done;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::server;
 use pgrx::datum::DatumWithOid;

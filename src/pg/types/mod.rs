@@ -7,3 +7,6 @@ pub mod regclass;
 pub mod time_zone;
 pub mod varlena;
 pub mod wire;
+
+/// PostgreSQL's epoch, 2000-01-01, in seconds since the Unix epoch.
+pub const POSTGRES_EPOCH_SECONDS: i64 = 946_684_800;

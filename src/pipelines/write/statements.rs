@@ -7,10 +7,10 @@ use crate::columnar::write::write_buffer;
 use crate::hypertable;
 use crate::pg::catalog::columns::Column;
 use crate::pg::copy::{Feed, Statement};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_feed::{self, Selection};
 use crate::pg::server;
-use crate::pipelines::done;
 use pgrx::prelude::*;
 use std::ops::Range;
 

@@ -2,10 +2,10 @@
 
 use crate::cluster::placement;
 use crate::pg::catalog::columns::{self, Column};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::{OpenRel, Rel, server};
-use crate::pipelines::done;
 use pgrx::datum::DatumWithOid;
 use pgrx::{PgSqlErrorCode, pg_sys};
 

@@ -6,9 +6,10 @@
 use super::{DUMP, Layout, guards, layout, transaction_start};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
-use crate::partitioning::convert::{done, one};
+use crate::partitioning::convert::one;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use crate::pg::node::Ref;
 use crate::pg::server;
 use pgrx::pg_sys::{self, Oid, Query};

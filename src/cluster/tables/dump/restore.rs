@@ -3,8 +3,9 @@
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::tables::ddl_propagation::{AllNodes, here};
 use crate::cluster::tables::{maintenance::name_of, others, sequences};
-use crate::partitioning::convert::{done, one};
+use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
 use pgrx::pg_sys::{self, ObjectType, Oid};

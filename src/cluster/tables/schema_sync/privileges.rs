@@ -4,8 +4,9 @@ use crate::cluster::connection::Link;
 use crate::cluster::settings;
 use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
-use crate::partitioning::convert::{done, one};
+use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
+use crate::pg::error::done;
 use std::ffi::CString;
 
 const PRIVILEGES: &str = include_str!("privileges.sql");

@@ -7,8 +7,8 @@
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
-use crate::partitioning::convert::done;
 use crate::pg::client::remote::Remote;
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;
 use crate::pg::server::shmem::Area;
