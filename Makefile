@@ -95,12 +95,10 @@ mishaps: ## inject faults into a cluster: fails unless health() on another node 
 	@scripts/test-full -s tests/monitoring/test_mishaps.py
 
 prometheus: ## scrape three nodes with Debian's Prometheus, run promtool, and kill a node to fire an alert
-	@scripts/setup prometheus
-	@scripts/test server tests/monitoring/check_prometheus.py
+	@scripts/test server tests/monitoring/test_prometheus.py
 
 status-page: ## test the status page in headless Chromium; screenshots go to .build/screenshots
-	@scripts/setup chromium
-	@scripts/test server tests/monitoring/check_browser.py
+	@scripts/test server tests/monitoring/test_browser.py
 
 fuzz-parsers: ## fuzz each pipeline parser for FUZZ_SECONDS (default 600)
 	@scripts/fuzz-parsers

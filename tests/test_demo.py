@@ -71,7 +71,7 @@ def test_parts(server, database, tmp_path, monkeypatch, capsys):
         both.copy(table, tmp_path)
     demo.parts(both)
     shown = capsys.readouterr().out
-    assert all(word in shown for word in ("flights_before_march", "miles", "difference", "nine_of_ten", "upsert", "tier"))
+    assert all(word in shown for word in ("flights_before_march", "miles", "difference", "p90_miles", "upsert", "tier"))
     carriers = both.run("SELECT count(DISTINCT carrier) FROM flights")[0][0][0]
     worst, minutes = both.run("SELECT carrier, round(avg(dep_delay), 1) FROM flights GROUP BY 1 ORDER BY 2 DESC, 1")[0][0]
     first = shown.split("rows_loaded\n")[1].splitlines()[0].split()

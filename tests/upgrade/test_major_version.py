@@ -1,4 +1,4 @@
-"""The runbook's "Upgrading a cluster to a new major version", step by step."""
+"""The installation guide's "Upgrading a cluster to a new major version", step by step."""
 
 import os
 from contextlib import closing
@@ -113,6 +113,7 @@ def test_cluster(installation, copies):
         "waiting for resume_node() on node 1, node 2", "waiting for resume_node() on node 2", "node 2 is active"]
     compare(new, twin)
     assert new[2].query(PLACEMENTS) == placements
+    assert new[2].query("SELECT result FROM orochi.audit_log WHERE action = 'add_node'") == [("succeeded",)] * 2
 
     # Steps 6 and 7.
     standbys = [add_standby(server, node, machine=node % 3 + 1) for node, server in enumerate(new, 1)]

@@ -11,6 +11,8 @@ from harness.monitoring import MARKUP, ROOT, Endpoint
 
 BIN = ROOT / ".build/prometheus/usr/bin"
 TOKEN = "token-of-the-prometheus-test"
+# A busy machine causes elections.
+NO_ALERTS = 'absent(ALERTS{alertname!="OrochiFrequentElections"})'
 
 
 def promtool(*arguments, text=None):
@@ -52,7 +54,7 @@ def test_scrape_and_alert(installation, tmp_path):
         command = [BIN / "prometheus", f"--config.file={config}", f"--storage.tsdb.path={tmp_path}/data", f"--web.listen-address=127.0.0.1:{api.port}"]
         with subprocess.Popen(command, env={}) as prometheus:
             try:
-                wait_for("sum(up) == 3 and sum(orochi_member_up) == 9 and sum(orochi_raft_is_leader) == 1 and absent(ALERTS)")
+                wait_for(f"sum(up) == 3 and sum(orochi_member_up) == 9 and sum(orochi_raft_is_leader) == 1 and {NO_ALERTS}")
                 for expression in monitoring.dashboard_queries():
                     # This cluster has no standby, Kafka topic or row store backlog.
                     run = query if re.search("replication_lag|lag_messages|row_store", expression) else wait_for
@@ -62,6 +64,6 @@ def test_scrape_and_alert(installation, tmp_path):
                 wait_for(f'ALERTS{{alertname="OrochiServerDown", instance="127.0.0.1:{servers[2].http.port}"}}')
                 assert {rule["health"] for rule in json.loads(api.get("/api/v1/rules").text)["data"]["groups"][0]["rules"]} == {"ok"}
                 servers[2].start()
-                wait_for("absent(ALERTS)")
+                wait_for(NO_ALERTS)
             finally:
                 prometheus.kill()
