@@ -14,4 +14,4 @@ def test_copy_creates_chunks(installation, make_server, libraries):
     server = make_server(preload=libraries)
     server.query("CREATE EXTENSION orochi; CREATE TABLE m (step int NOT NULL); SELECT orochi.create_hypertable('m', 'step', 10)")
     server.psql("COPY m FROM STDIN;\n1\n11\n21\n\\.\n")
-    assert server.query("SELECT sum(step), count(DISTINCT tableoid) FROM m") == [(33, 3)]
+    assert server.query("SELECT sum(step), count(DISTINCT tableoid) FROM m") == [("33", "3")]
