@@ -47,10 +47,10 @@ CREATE FUNCTION @extschema@.replication_status()
 REVOKE EXECUTE ON FUNCTION @extschema@.add_standby(text, int), @extschema@.add_witness(text, int), @extschema@.remove_replica(bigint),
     @extschema@.update_node(int, text, int), @extschema@.update_replica(bigint, text, int), @extschema@.switchover(int) FROM PUBLIC;
 COMMENT ON FUNCTION @extschema@.add_standby(text, int) IS 'registers a standby of this node before it is cloned; called by orochi_ctl create-standby';
-COMMENT ON FUNCTION @extschema@.add_witness(text, int) IS 'makes a server a voter that holds no data';
+COMMENT ON FUNCTION @extschema@.add_witness(text, int) IS 'adds a witness: a Raft voter that holds no data';
 COMMENT ON FUNCTION @extschema@.remove_replica(bigint) IS 'removes a standby or a witness from the cluster';
-COMMENT ON FUNCTION @extschema@.update_node(int, text, int) IS 'changes the address of a node, also without a quorum';
-COMMENT ON FUNCTION @extschema@.update_replica(bigint, text, int) IS 'changes the address of a standby or a witness, also without a quorum';
+COMMENT ON FUNCTION @extschema@.update_node(int, text, int) IS 'changes the address of a node, even without a quorum';
+COMMENT ON FUNCTION @extschema@.update_replica(bigint, text, int) IS 'changes the address of a standby or a witness, even without a quorum';
 COMMENT ON FUNCTION @extschema@.switchover(int) IS 'promotes the in-sync standby of a node and shuts its primary down';
 COMMENT ON FUNCTION @extschema@.replication_status() IS 'each primary, standby and witness, its lag, and whether failover is safe';
 
@@ -65,7 +65,7 @@ CREATE FUNCTION orochi_internal.cluster_request(request text) RETURNS text
 CREATE FUNCTION @extschema@.resume_node(host text DEFAULT NULL, port int DEFAULT NULL) RETURNS text
     LANGUAGE c AS 'MODULE_PATHNAME', 'resume_node_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.cluster_request(text), @extschema@.resume_node(text, int) FROM PUBLIC;
-COMMENT ON FUNCTION @extschema@.resume_node(text, int) IS 'makes this restored, copied, promoted or upgraded server its node again';
+COMMENT ON FUNCTION @extschema@.resume_node(text, int) IS 'rejoins this restored, copied, promoted or upgraded server to the cluster as its original node';
 
 -- Every restore point name that has been used. The other columns are null if the point was dropped or not completed.
 CREATE TABLE orochi_internal.restore_point (
@@ -105,7 +105,7 @@ BEGIN
     PERFORM orochi.delete_job(job_id) FROM orochi.jobs WHERE proc = 'orochi.restore_point_job';
     RETURN orochi.add_job('orochi.restore_point_job', schedule_interval, jsonb_build_object('keep_for', keep_for));
 END $$;
-COMMENT ON FUNCTION orochi.schedule_restore_points(interval, interval) IS 'adds or replaces the job that creates restore points, and returns its number';
+COMMENT ON FUNCTION orochi.schedule_restore_points(interval, interval) IS 'adds or replaces the job that creates restore points, and returns its job ID';
 
 REVOKE EXECUTE ON ROUTINE orochi.create_restore_point(text), orochi.drop_restore_point(text), orochi.restore_point_job(int, jsonb),
     orochi.schedule_restore_points(interval, interval) FROM PUBLIC;
@@ -114,11 +114,11 @@ CREATE FUNCTION orochi.settle_transactions(node int, gid text DEFAULT NULL, outc
     RETURNS TABLE (transaction text, prepared_on int[], decision text)
     LANGUAGE c AS 'MODULE_PATHNAME', 'settle_transactions_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi.settle_transactions(int, text, text) FROM PUBLIC;
-COMMENT ON FUNCTION orochi.settle_transactions(int, text, text) IS 'decides the in-doubt transactions of a node that is lost for good';
+COMMENT ON FUNCTION orochi.settle_transactions(int, text, text) IS 'resolves the in-doubt transactions of a permanently lost node';
 
 CREATE FUNCTION orochi.distribute_schema(schema_name regnamespace, colocate_with text DEFAULT 'default') RETURNS SETOF regclass
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'distribute_schema_wrapper';
-COMMENT ON FUNCTION orochi.distribute_schema(regnamespace, text) IS 'makes all local tables of a schema single-shard tables, and returns them';
+COMMENT ON FUNCTION orochi.distribute_schema(regnamespace, text) IS 'converts all local tables of a schema to single-shard tables, and returns them';
 CREATE FUNCTION orochi_internal.create_shard_chunk(table_name regclass, shard int, access_method text, suffix text) RETURNS regclass
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'create_shard_chunk_wrapper';
 CREATE FUNCTION orochi_internal.attach_shard_chunk(table_name regclass, shard int, chunk regclass, range_start text, range_end text) RETURNS void
@@ -129,7 +129,7 @@ CREATE FUNCTION orochi_internal.pending_foreign_key() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE feature_not_supported USING MESSAGE = format('cannot check foreign key "%s" for this %s', TG_ARGV[0], TG_OP),
-        DETAIL = format('It links a table of the cluster with %s, which is local to node %s.', TG_ARGV[1], TG_ARGV[2]),
+        DETAIL = format('It links a distributed or reference table with %s, which is local to node %s.', TG_ARGV[1], TG_ARGV[2]),
         HINT = 'On that node, distribute the local table too, or drop the foreign key.';
 END $$;
 CREATE OR REPLACE VIEW orochi.distributed_tables AS
@@ -171,11 +171,11 @@ COMMENT ON FUNCTION orochi.rebalance_shards IS 'moves shards until the nodes are
 
 CREATE FUNCTION orochi.drain_node(node int, wait boolean DEFAULT true) RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'drain_node_wrapper';
-COMMENT ON FUNCTION orochi.drain_node IS 'moves all shards off a node, keeps new ones away, and returns the number of moves';
+COMMENT ON FUNCTION orochi.drain_node IS 'moves all shards off a node, excludes it from new placements, and returns the number of moves';
 
 CREATE FUNCTION orochi.undrain_node(node int) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'undrain_node_wrapper';
-COMMENT ON FUNCTION orochi.undrain_node IS 'lets a drained node take shards again';
+COMMENT ON FUNCTION orochi.undrain_node IS 'allows shards to be placed on a drained node again';
 
 CREATE FUNCTION orochi.cancel_shard_moves() RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'cancel_shard_moves_wrapper';
@@ -417,7 +417,7 @@ CREATE FUNCTION orochi.ivfflat_bit_support(internal) RETURNS int LANGUAGE c AS '
 CREATE FUNCTION orochi.vector_index_recall(index regclass, k int DEFAULT 10, samples int DEFAULT 100)
     RETURNS TABLE (index_name regclass, queries int, recall float8, min_recall float8, index_ms float8, exact_ms float8)
     LANGUAGE c STRICT ROWS 1 AS 'MODULE_PATHNAME', 'vector_index_recall_wrapper';
-COMMENT ON FUNCTION orochi.vector_index_recall IS 'compares searches in a vector index with exact searches, using sampled rows as queries';
+COMMENT ON FUNCTION orochi.vector_index_recall IS 'measures the recall of a vector index against exact search, using sampled rows as queries';
 
 -- Returns {queries, recall, min_recall, index_ms, exact_ms} for a leaf index, or NULL if no sampled row has a neighbour.
 CREATE FUNCTION orochi_internal.sample_recall(index regclass, k int, samples int) RETURNS float8[] LANGUAGE plpgsql STRICT
@@ -533,9 +533,9 @@ DECLARE
     before oid[];
 BEGIN
     IF table_name IS NULL OR column_name IS NULL OR dimensions IS NULL OR dimensions < 1 THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'table_name, column_name and dimensions must be given, and dimensions be at least 1';
+        RAISE invalid_parameter_value USING MESSAGE = 'table_name, column_name and dimensions must not be null, and dimensions must be at least 1';
     ELSIF index_type IS NULL OR index_type NOT IN ('hnsw', 'ivfflat') THEN
-        RAISE invalid_parameter_value USING MESSAGE = format('unknown type of vector index: %L', index_type), HINT = 'Use hnsw or ivfflat.';
+        RAISE invalid_parameter_value USING MESSAGE = format('unknown vector index type: %L', index_type), HINT = 'Use hnsw or ivfflat.';
     ELSIF distance_type IS NULL OR NOT classes ? distance_type THEN
         RAISE invalid_parameter_value USING MESSAGE = format('unknown distance: %L', distance_type), HINT = 'Use l2, cosine, inner_product or l1; for type bit, hamming or jaccard.';
     END IF;
@@ -628,7 +628,7 @@ BEGIN ATOMIC
     SELECT p.source, p.position, p.end_position, p.end_position - LEAST(p.position, p.end_position)
         FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id ORDER BY p.source;
 END;
-COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'how far a pipeline is behind in each file, object or partition';
+COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'lag of a pipeline in each file, object or partition';
 
 CREATE OR REPLACE FUNCTION orochi_internal.restore_pipeline_for(dumped jsonb, reader oid) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -643,15 +643,15 @@ BEGIN
         PERFORM setval('orochi_internal.pipeline_dead_letter_letter_id_seq', (SELECT max(letter_id) FROM orochi_internal.pipeline_dead_letter));
         RETURN;
     ELSIF new_target IS NULL THEN
-        RAISE WARNING 'pipeline % was left out because its target % does not exist', id, dumped ->> 'target';
+        RAISE WARNING 'skipping pipeline % because its target % does not exist', id, dumped ->> 'target';
         RETURN;
     ELSIF new_owner IS NULL OR NOT pg_has_role(reader, new_owner, 'USAGE') THEN
-        RAISE WARNING 'pipeline % was that of role "%"', id, dumped ->> 'owner';
+        RAISE WARNING 'could not restore ownership of pipeline % to role "%"', id, dumped ->> 'owner';
         new_owner := reader;
     END IF;
     INSERT INTO orochi_internal.pipeline (pipeline_id, name, owner, source_type, target, format, options, missing, state, created_at, trouble)
         SELECT id, p.name, new_owner, p.source_type, new_target, p.format, p.options, p.missing, CASE p.state WHEN 'running' THEN 'paused' ELSE p.state END, p.created_at,
-            CASE p.state WHEN 'running' THEN 'it ran when it was dumped, and has been paused since it was restored' END
+            CASE p.state WHEN 'running' THEN 'paused after being restored from a dump' END
         FROM jsonb_populate_record(NULL::orochi_internal.pipeline, dumped - '{owner,target}'::text[]) p;
     INSERT INTO orochi_internal.pipeline_checkpoint SELECT c.* FROM jsonb_populate_recordset(NULL::orochi_internal.pipeline_checkpoint, dumped -> 'checkpoints') c
         WHERE c.pipeline_id = id;
@@ -686,7 +686,7 @@ COMMENT ON FUNCTION orochi.replay_dead_letters(bigint, bigint[]) IS 'queues dead
 COMMENT ON VIEW orochi.pipeline_dead_letters IS 'messages that pipelines could not load';
 COMMENT ON FUNCTION orochi.pipeline_status(bigint) IS 'the status of a pipeline, its error and its missing options';
 COMMENT ON FUNCTION orochi.pipeline_checkpoints(bigint) IS 'the committed position of a pipeline in each file, object or partition';
-COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative counts of a pipeline';
+COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative statistics of a pipeline';
 COMMENT ON FUNCTION orochi.create_pipeline(text, text, regclass, text, jsonb) IS 'creates a pipeline that loads a table from files, Kafka or S3';
 COMMENT ON FUNCTION orochi.alter_pipeline(bigint, jsonb) IS 'changes the options of a pipeline';
 COMMENT ON FUNCTION orochi.start_pipeline(bigint) IS 'starts a pipeline at its checkpoints';
@@ -849,7 +849,7 @@ BEGIN
     ELSIF TG_OP = 'UPDATE' THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
     END IF;
-    RAISE WARNING 'left out a job of %: %', NEW.proc, problem;
+    RAISE WARNING 'skipping job for %: %', NEW.proc, problem;
     RETURN NULL;
 END $$;
 
@@ -872,7 +872,7 @@ BEGIN
         RETURN orochi.add_job('orochi.policy_' || policy, schedule_interval, jsonb_build_object(option, age, 'hypertable', hypertable::oid::bigint),
             initial_start, timezone => timezone);
     ELSIF if_not_exists IS NOT TRUE THEN
-        RAISE duplicate_object USING MESSAGE = format('hypertable "%s" has a %s policy already', hypertable, policy);
+        RAISE duplicate_object USING MESSAGE = format('hypertable "%s" already has a %s policy', hypertable, policy);
     END IF;
     RETURN known;
 END $$;
@@ -1025,7 +1025,7 @@ DECLARE
     active regclass[] := '{}';
 BEGIN
     IF hypertable IS NULL THEN
-        RAISE NOTICE 'hypertable % is gone', config ->> 'hypertable';
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
         RETURN;
     END IF;
     -- Young chunks are observed too, so that their idle time is known when they come of age.
@@ -1065,6 +1065,443 @@ END $$;
 COMMENT ON FUNCTION orochi.set_idle_tiering_policy(regclass, interval, int, int, int, int, interval, timestamptz, text) IS
     'like set_tiering_policy, but moves only chunks that have not been accessed for min_idle';
 
+-- Monitoring.
+-- This node's finished audit events. pg_dump omits them, because restoring them would be a way to forge them.
+CREATE TABLE orochi_internal.audit_event (
+    -- JSON in ASCII. The other columns repeat its members.
+    event text NOT NULL,
+    event_id text COLLATE "C" PRIMARY KEY,
+    started_at bigint NOT NULL,
+    user_name text COLLATE "C" NOT NULL
+) USING heap;
+-- Without a policy, this also keeps out pg_read_all_data and pg_write_all_data.
+ALTER TABLE orochi_internal.audit_event ENABLE ROW LEVEL SECURITY;
+
+CREATE FUNCTION orochi_internal.audit_events(all_servers boolean) RETURNS SETOF text
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'audit_events_wrapper';
+
+CREATE VIEW orochi.audit_log AS
+    SELECT e.event_id, timestamptz 'epoch' + e.started_at * interval '1 microsecond' AS started_at,
+        timestamptz 'epoch' + e.finished_at * interval '1 microsecond' AS finished_at,
+        e.node, e.action, e.object, e.result, e.user_name, e.role_name, e.backend_type, e.application_name, e.details, e.sqlstate, e.error
+    FROM orochi_internal.audit_events(true) j (event), jsonb_to_record(j.event::jsonb) e (event_id text, started_at bigint, finished_at bigint, node int,
+        action text, object text, result text, user_name text, role_name text, backend_type text, application_name text, details jsonb, sqlstate text, error text);
+COMMENT ON VIEW orochi.audit_log IS 'administrative operations on all nodes: who did what, when, and with what result';
+GRANT SELECT ON orochi.audit_log TO PUBLIC;
+
+CREATE OR REPLACE FUNCTION orochi_internal.pipeline_to_start(OUT pipeline bigint, OUT role oid) RETURNS record
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    LOOP
+        -- One whose process keeps ending is not started all the time.
+        UPDATE orochi_internal.pipeline p SET next_start = clock_timestamp() + interval '3 seconds'
+            WHERE p.pipeline_id = (SELECT s.pipeline_id FROM orochi_internal.pipeline s
+                WHERE s.state = 'running' AND s.missing = '{}' AND s.next_start <= clock_timestamp() AND NOT orochi_internal.pipeline_lives(s.pid, s.started_at)
+                ORDER BY s.next_start, s.pipeline_id LIMIT 1 FOR UPDATE SKIP LOCKED)
+            RETURNING p.pipeline_id, p.owner::oid INTO pipeline, role;
+        EXIT WHEN pipeline IS NULL OR EXISTS (SELECT FROM pg_roles r WHERE r.oid = role AND r.rolcanlogin);
+        UPDATE orochi_internal.pipeline p SET trouble = format('pipeline owner "%s" is not permitted to log in', pg_get_userbyid(role)),
+            trouble_at = COALESCE(p.trouble_at, clock_timestamp()), waiting = false WHERE p.pipeline_id = pipeline;
+    END LOOP;
+END $$;
+
+COMMENT ON EXTENSION orochi IS 'HTAP for PostgreSQL: columnar storage, hypertables, sharding with failover, S3 tiering, pipelines and vector search';
+
+ALTER FUNCTION orochi.metrics() PARALLEL UNSAFE;
+CREATE FUNCTION orochi.prometheus_metrics() RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'prometheus_metrics_wrapper';
+COMMENT ON FUNCTION orochi.prometheus_metrics() IS 'counters and gauges in the Prometheus text format';
+
+-- Reworded messages and comments.
+CREATE OR REPLACE PROCEDURE orochi.policy_compression(IN job_id integer, IN config jsonb)
+ LANGUAGE plpgsql
+AS $procedure$
+DECLARE
+    chunk pg_catalog.regclass;
+    busy pg_catalog.int4 := 0;
+BEGIN
+    FOR chunk IN SELECT orochi_internal.chunks_to_compress(config) LOOP
+        IF NOT orochi_internal.compress_old_chunk(chunk) THEN
+            busy := busy OPERATOR(pg_catalog.+) 1;
+        END IF;
+        COMMIT;
+    END LOOP;
+    IF busy OPERATOR(pg_catalog.>) 0 THEN
+        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not compress %s chunks of hypertable "%s" because they are in use by other sessions', busy,
+            orochi_internal.policy_hypertable(config));
+    END IF;
+END $procedure$;
+
+CREATE OR REPLACE PROCEDURE orochi.policy_retention(IN job_id integer, IN config jsonb)
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET lock_timeout TO '5s'
+AS $procedure$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+    ago bigint;
+BEGIN
+    PERFORM orochi_internal.check_age('drop_after', config -> 'drop_after');
+    IF hypertable IS NULL THEN
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+    ELSIF jsonb_typeof(config -> 'drop_after') = 'number' THEN
+        ago := orochi_internal.integer_ago(hypertable, config -> 'drop_after');
+        IF ago IS NOT NULL THEN
+            PERFORM orochi.drop_chunks(hypertable, older_than => ago);
+        END IF;
+    ELSE
+        PERFORM orochi.drop_chunks(hypertable, older_than => (config ->> 'drop_after')::interval);
+    END IF;
+END $procedure$;
+
+CREATE OR REPLACE PROCEDURE orochi.policy_tiering(IN job_id integer, IN config jsonb)
+ LANGUAGE plpgsql
+AS $procedure$
+DECLARE
+    move pg_catalog.record;
+    busy pg_catalog.int4 := 0;
+BEGIN
+    FOR move IN SELECT m.chunk, m.tier FROM orochi_internal.chunks_to_move(config) m LOOP
+        IF NOT orochi_internal.move_old_chunk(move.chunk, move.tier) THEN
+            busy := busy OPERATOR(pg_catalog.+) 1;
+        END IF;
+        COMMIT;
+    END LOOP;
+    IF busy OPERATOR(pg_catalog.>) 0 THEN
+        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not move %s chunks of hypertable "%s" because they are in use by other sessions', busy,
+            orochi_internal.policy_hypertable(config));
+    END IF;
+END $procedure$;
+
+CREATE OR REPLACE FUNCTION orochi.set_tiering_policy(hypertable regclass, hot_threshold_hours integer DEFAULT NULL::integer, warm_threshold_days integer DEFAULT NULL::integer, cold_threshold_days integer DEFAULT NULL::integer, frozen_threshold_days integer DEFAULT NULL::integer, schedule_interval interval DEFAULT '01:00:00'::interval, initial_start timestamp with time zone DEFAULT NULL::timestamp with time zone, timezone text DEFAULT NULL::text)
+ RETURNS integer
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    thresholds jsonb := jsonb_strip_nulls(jsonb_build_object('hot_threshold_hours', hot_threshold_hours, 'warm_threshold_days', warm_threshold_days,
+        'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days));
+    problem text := orochi_internal.thresholds_problem(thresholds);
+    known int;
+BEGIN
+    PERFORM orochi_internal.require_owner(hypertable);
+    IF problem IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = problem,
+            HINT = 'Specify each threshold as a chunk age between 0 and 1000000. Use -1 to disable the cold or frozen tier.';
+    END IF;
+    -- Says what is wrong with the table before a job finds out.
+    PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
+        warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
+    known := orochi_internal.policy_job('tiering', hypertable);
+    IF known IS NULL THEN
+        RETURN orochi.add_job('orochi.policy_tiering', schedule_interval, jsonb_build_object('thresholds', thresholds, 'hypertable', hypertable::oid::bigint),
+            initial_start, timezone => timezone);
+    END IF;
+    PERFORM orochi.alter_job(known, schedule_interval => schedule_interval, config => jsonb_build_object('thresholds', thresholds));
+    RETURN known;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.check_age(option text, age jsonb)
+ RETURNS void
+ LANGUAGE plpgsql
+ STABLE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    problem text := orochi_internal.age_problem(option, age);
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = problem, HINT = 'Specify the minimum age of a chunk, measured from the end of its time range, such as INTERVAL ''30 days''.';
+    END IF;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.chunks_to_compress(config jsonb)
+ RETURNS SETOF regclass
+ LANGUAGE plpgsql
+ STABLE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+BEGIN
+    PERFORM orochi_internal.check_age('compress_after', config -> 'compress_after');
+    IF hypertable IS NULL THEN
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+        RETURN;
+    END IF;
+    RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> 'compress_after');
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.end_lost_runs()
+ RETURNS void
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    known record;
+BEGIN
+    FOR known IN SELECT r.*, j.max_runtime, EXISTS (SELECT FROM pg_stat_activity a
+            WHERE a.pid = r.pid AND a.backend_type = 'orochi job' AND a.backend_start <= r.started_at) AS alive
+        FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.status IN ('starting', 'running') FOR UPDATE OF j SKIP LOCKED
+    LOOP
+        IF known.status = 'starting' AND known.started_at < clock_timestamp() - interval '1 minute' THEN
+            PERFORM orochi_internal.end_run(known.run_id, '57P03', 'job worker failed to start', 'See the server log for details.');
+        ELSIF known.started_at < pg_postmaster_start_time() OR (known.status = 'running' AND NOT known.alive) THEN
+            PERFORM orochi_internal.end_run(known.run_id, '57P01', 'job worker exited before the job finished', NULL);
+        ELSIF known.status = 'running' AND known.max_runtime > interval '0' AND clock_timestamp() - known.started_at > known.max_runtime THEN
+            PERFORM pg_terminate_backend(known.pid);
+            PERFORM orochi_internal.end_run(known.run_id, '57014', format('job exceeded max_runtime (%s)', known.max_runtime), NULL);
+        END IF;
+    END LOOP;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.integer_ago(hypertable regclass, age jsonb)
+ RETURNS bigint
+ LANGUAGE plpgsql
+ STABLE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    known record;
+    present bigint;
+BEGIN
+    SELECT h.integer_now_func, h.time_type INTO known FROM orochi.hypertables h WHERE h.hypertable = integer_ago.hypertable;
+    IF known.integer_now_func IS NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = format('hypertable "%s" has no integer_now function', hypertable),
+            HINT = 'Set one with orochi.set_integer_now_func().';
+    END IF;
+    present := orochi_internal.integer_now(hypertable);
+    -- No less than the least number of the type: nothing is older than that.
+    RETURN CASE WHEN present IS NOT NULL THEN greatest(present - age::numeric,
+        CASE known.time_type WHEN 'smallint'::regtype THEN -32768 WHEN 'integer'::regtype THEN -2147483648 ELSE -9223372036854775808 END) END;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.restore_job_for(dumped jsonb, reader oid)
+ RETURNS integer
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    job orochi_internal.job := jsonb_populate_record(NULL::orochi_internal.job, dumped - '{owner,hypertable}'::text[]);
+    restored int;
+BEGIN
+    IF job.proc LIKE 'orochi.policy_%' THEN
+        -- It gets the owner of its hypertable, whose rights the role has to have.
+        job.owner := reader;
+    ELSE
+        job.owner := to_regrole(quote_ident(dumped ->> 'owner'));
+        IF job.owner IS NULL OR NOT pg_has_role(reader, job.owner, 'USAGE') THEN
+            job.owner := reader;
+            job.scheduled := false;
+            RAISE WARNING 'job % was restored unscheduled because its ownership could not be assigned to role "%"', job.job_id, dumped ->> 'owner';
+        END IF;
+    END IF;
+    INSERT INTO orochi_internal.job SELECT job.* RETURNING job_id INTO restored;
+    RETURN restored;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.schedule(OUT run bigint, OUT owner oid)
+ RETURNS record
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    due orochi_internal.job;
+    may_connect boolean;
+BEGIN
+    -- Policies go with their hypertable.
+    DELETE FROM orochi_internal.job j WHERE j.job_id IN (SELECT g.job_id FROM orochi_internal.job g
+        WHERE g.hypertable IS NOT NULL AND pg_table_is_visible(g.hypertable) IS NULL FOR UPDATE SKIP LOCKED);
+    PERFORM orochi_internal.end_lost_runs();
+    LOOP
+        SELECT * INTO due FROM orochi_internal.next_job();
+        IF due.job_id IS NULL THEN
+            RETURN;
+        END IF;
+        INSERT INTO orochi_internal.job_run (job_id, status) VALUES (due.job_id, 'starting') RETURNING run_id INTO run;
+        owner := orochi_internal.job_owner(due);
+        may_connect := (SELECT r.rolcanlogin FROM pg_roles r WHERE r.oid = owner);
+        IF may_connect THEN
+            RETURN;
+        ELSIF due.hypertable IS NOT NULL THEN
+            owner := 0;
+            RETURN;
+        END IF;
+        PERFORM orochi_internal.end_run(run, '28000', CASE WHEN may_connect IS NULL THEN 'job owner does not exist'
+            ELSE format('job owner "%s" is not permitted to log in', pg_get_userbyid(owner)) END, NULL);
+        run := NULL;
+    END LOOP;
+END $function$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.wait_for_distribution()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+    other text;
+BEGIN
+    SELECT k.confrelid::regclass::text INTO other FROM pg_constraint k
+        JOIN pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
+        WHERE k.conrelid = TG_RELID AND k.contype = 'f' AND l.label <> 'reference' LIMIT 1;
+    IF other IS NOT NULL AND EXISTS (SELECT FROM orochi_internal.nodes() OFFSET 1) THEN
+        RAISE feature_not_supported USING MESSAGE = format('cannot write to local table %s, because it references distributed table %s', TG_RELID::regclass, other),
+            HINT = 'Distribute the local table with orochi.create_distributed_table(), or drop the foreign key.';
+    END IF;
+    RETURN NULL;
+END $function$;
+
+COMMENT ON ACCESS METHOD columnar IS
+    'columnar table access method with heap semantics';
+COMMENT ON AGGREGATE orochi.histogram(double precision, double precision, double precision, integer) IS
+    'counts of values below min, in each of nbuckets equal-width buckets, and at or above max';
+COMMENT ON AGGREGATE orochi.reservoir_sample(anyelement, integer) IS
+    'uniform random sample of the values (reservoir sampling)';
+COMMENT ON FUNCTION orochi.add_compression_policy(regclass, bigint, boolean, interval, timestamptz, text) IS
+    'adds a policy that compresses chunks older than an integer age, for integer time columns; new chunks are created columnar';
+COMMENT ON FUNCTION orochi.add_compression_policy(regclass, interval, boolean, interval, timestamptz, text) IS
+    'adds a policy that compresses chunks older than an interval; new chunks are created columnar';
+COMMENT ON FUNCTION orochi.add_compression_policy(regclass, text, boolean, interval, timestamptz, text) IS
+    'adds a policy that compresses chunks older than an age given as a string literal; new chunks are created columnar';
+COMMENT ON FUNCTION orochi.add_job(text, interval, jsonb, timestamptz, boolean, text, boolean) IS
+    'schedules a background job and returns its ID';
+COMMENT ON FUNCTION orochi.add_node(text, integer) IS
+    'adds a server to the cluster as a node; the first call creates the cluster';
+COMMENT ON FUNCTION orochi.add_retention_policy(regclass, bigint, boolean, interval, timestamptz, text, regclass) IS
+    'adds a policy that drops chunks older than an integer age, for integer time columns';
+COMMENT ON FUNCTION orochi.add_retention_policy(regclass, interval, boolean, interval, timestamptz, text, regclass) IS
+    'adds a policy that drops chunks older than an interval';
+COMMENT ON FUNCTION orochi.add_retention_policy(regclass, text, boolean, interval, timestamptz, text, regclass) IS
+    'adds a policy that drops chunks older than an age given as a string literal';
+COMMENT ON FUNCTION orochi.alter_job(integer, interval, interval, integer, interval, boolean, jsonb, timestamptz, text, boolean) IS
+    'changes the schedule or configuration of a job';
+COMMENT ON FUNCTION orochi.approximate_row_count(regclass) IS
+    'estimated row count of a table and its partitions, as of the last ANALYZE or VACUUM';
+COMMENT ON FUNCTION orochi.by_range(name, bigint) IS
+    'specifies the time column and integer chunk interval of a hypertable';
+COMMENT ON FUNCTION orochi.by_range(name, interval) IS
+    'specifies the time column and chunk interval of a hypertable';
+COMMENT ON FUNCTION orochi.chunks_detailed_size(regclass) IS
+    'disk usage of each chunk of a hypertable, in bytes';
+COMMENT ON FUNCTION orochi.cluster_health() IS
+    'Raft leader, quorum and reachability of each node';
+COMMENT ON FUNCTION orochi.columnar_check(regclass) IS
+    'verifies all stripes of a columnar table and reports corruption';
+COMMENT ON FUNCTION orochi.columnar_compact_goal(regclass) IS
+    'starts compacting a columnar table and returns the goal to pass to columnar_compact_step';
+COMMENT ON FUNCTION orochi.columnar_compact_step(regclass, bigint) IS
+    'runs one compaction step on a columnar table; returns true if more work may remain';
+COMMENT ON FUNCTION orochi.columnar_handler(internal) IS
+    'columnar table access method handler';
+COMMENT ON FUNCTION orochi.columnar_salvage(anyelement) IS
+    'returns the readable rows of a corrupted columnar table: SELECT * FROM orochi.columnar_salvage(NULL::my_table)';
+COMMENT ON FUNCTION orochi.columnar_stats(regclass) IS
+    'statistics per stripe and column of a columnar table: null count, distinct values, size and encodings';
+COMMENT ON FUNCTION orochi.columnar_stripes(regclass) IS
+    'stripes of a columnar table, with row count, deleted row count and size';
+COMMENT ON FUNCTION orochi.compress_chunk(regclass, boolean, boolean, regclass) IS
+    'converts a chunk to columnar storage, or recompresses a columnar chunk into full, sorted stripes';
+COMMENT ON FUNCTION orochi.create_distributed_table(regclass, text, integer, text) IS
+    'shards a table across the nodes by the hash of its distribution column';
+COMMENT ON FUNCTION orochi.create_hypertable(regclass, orochi.time_range, "any", boolean, boolean, boolean) IS
+    'converts a table to a hypertable, with a time dimension from by_range';
+COMMENT ON FUNCTION orochi.create_hypertable(regclass, text, "any", boolean, boolean, boolean, text, integer, regclass, text) IS
+    'converts a table to a hypertable, which is partitioned by time into automatically created chunks';
+COMMENT ON FUNCTION orochi.create_reference_table(regclass) IS
+    'converts a table to a reference table, which is replicated to every node';
+COMMENT ON FUNCTION orochi.decompress_chunk(regclass, boolean, regclass) IS
+    'converts a columnar chunk to heap storage';
+COMMENT ON FUNCTION orochi.get_shard_for_value(regclass, "any") IS
+    'shard number for a value of the distribution column';
+COMMENT ON FUNCTION orochi.hash_value("any") IS
+    'distribution hash of a value; the shard number is this hash modulo the shard count';
+COMMENT ON FUNCTION orochi.health() IS
+    'runs the health checks: one row per finding, with its repair';
+COMMENT ON FUNCTION orochi.hypertable_detailed_size(regclass) IS
+    'table, index, TOAST and total size of a hypertable and its chunks, in bytes';
+COMMENT ON FUNCTION orochi.hypertable_size(regclass) IS
+    'total disk usage of a hypertable, including chunks and indexes, in bytes';
+COMMENT ON FUNCTION orochi.move_chunk_to_tier(regclass, text) IS
+    'moves a chunk to a storage tier: hot (heap), warm (columnar), cold (S3) or frozen (S3, readable only with orochi.read_frozen)';
+COMMENT ON FUNCTION orochi.raft_node_status() IS
+    'Raft state of this node';
+COMMENT ON FUNCTION orochi.raft_step_down() IS
+    'transfers Raft leadership to another node if this node is the leader';
+COMMENT ON FUNCTION orochi.remove_node(integer) IS
+    'removes a node that holds no shards from the cluster';
+COMMENT ON FUNCTION orochi.remove_tiering_policy(regclass, boolean) IS
+    'removes the tiering policy of a hypertable; chunks stay in their current tiers';
+COMMENT ON FUNCTION orochi.set_chunk_time_interval(regclass, "any") IS
+    'sets the time interval of new chunks of a hypertable';
+COMMENT ON FUNCTION orochi.set_integer_now_func(regclass, text, boolean) IS
+    'sets the function that returns the current time for a hypertable with an integer time column';
+COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, integer, integer, integer, integer, interval, timestamptz, text) IS
+    'sets a policy that moves chunks to colder storage tiers as they age, and returns its job ID';
+COMMENT ON FUNCTION orochi.shard_status(regclass) IS
+    'node, size and status of each shard of a distributed table';
+COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", regclass) IS
+    'lists the chunks of a hypertable in time order';
+COMMENT ON FUNCTION orochi.simd_level() IS
+    'SIMD instruction set that this session uses';
+COMMENT ON FUNCTION orochi.start_workers() IS
+    'terminates unresponsive workers and starts the worker of this database at commit; CREATE EXTENSION calls it';
+COMMENT ON FUNCTION orochi.tier_status(regclass) IS
+    'storage tier of each chunk of a table, with its local and object store sizes';
+COMMENT ON FUNCTION orochi.time_bucket(bigint, bigint, bigint) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(integer, integer, integer) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, date) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, date, interval) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, date, date) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamptz) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamptz, interval) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamptz, text, timestamptz, interval) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamptz, timestamptz) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamp) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamp, interval) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(interval, timestamp, timestamp) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.time_bucket(smallint, smallint, smallint) IS
+    'start of the bucket that contains a timestamp, date or integer';
+COMMENT ON FUNCTION orochi.undistribute_table(regclass) IS
+    'converts a distributed or reference table to a local table on this node, keeping all rows';
+COMMENT ON FUNCTION orochi.workers() IS
+    'background workers of Orochi in all databases; error messages are shown to members of pg_monitor';
+COMMENT ON PROCEDURE orochi.columnar_compact(regclass) IS
+    'compacts a columnar table into full stripes, in short transactions';
+COMMENT ON PROCEDURE orochi.policy_tiering(integer, jsonb) IS
+    'moves the chunks of config.hypertable between storage tiers according to config.thresholds';
+COMMENT ON SCHEMA orochi_internal IS
+    'internal tables and support functions of Orochi; not for direct use';
+COMMENT ON TABLE orochi_internal.distributed_transaction IS
+    'two-phase commit decisions, kept until all participants have applied them';
+COMMENT ON TYPE orochi.time_range IS
+    'time dimension that by_range builds for create_hypertable';
+COMMENT ON VIEW orochi.chunks IS
+    'chunks of hypertables with their time ranges (start inclusive, end exclusive)';
+COMMENT ON VIEW orochi.distributed_tables IS
+    'distributed, single-shard and reference tables, with distribution column, shard count and co-location group';
+COMMENT ON VIEW orochi.job_runs IS
+    'history of job runs, including runs in progress';
+COMMENT ON VIEW orochi.jobs IS
+    'background jobs of the database';
+COMMENT ON VIEW orochi.nodes IS
+    'nodes of the cluster and their shard counts; a standalone server lists only itself';
+COMMENT ON VIEW orochi.shards IS
+    'shard placements of distributed tables; a standalone server is node 1';
+COMMENT ON VIEW orochi.tier_transitions IS
+    'history of tier moves for the chunks that the current user owns';
 
 -- Must come last. Fills orochi_internal.node_identity on a cluster node, so that pg_upgrade can follow at once.
 SELECT orochi_internal.cluster_request('"SaveRecord"');
