@@ -119,8 +119,11 @@ REFUSED = [
 @pytest.mark.parametrize("columns, column, code", REFUSED)
 def test_refused(db, columns, column, code):
     """What a partitioned table cannot have, and keys whose hash is another one elsewhere, are errors that leave the table as it was."""
-    ok(db, """CREATE TYPE mood AS ENUM ('good'); CREATE TYPE holder AS (n int, m mood);
-        CREATE COLLATION loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false)""")
+    ok(db, "CREATE TYPE mood AS ENUM ('good'); CREATE TYPE holder AS (n int, m mood)")
+    if "loose" in columns:
+        if not ok(db, "SELECT 1 FROM pg_collation WHERE collprovider = 'i' AND collname = 'und-x-icu'"):
+            pytest.skip("the server has no ICU")
+        ok(db, "CREATE COLLATION loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
     ok(db, f"CREATE TABLE t ({columns})")
     outcome = perform(db, f"SELECT orochi.create_distributed_table('t', '{column}')")
     assert outcome.error[0] == code, outcome
