@@ -10,6 +10,7 @@ use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, Rel};
 use crate::workers::settings;
 use pgrx::pg_sys::{self, Oid};
@@ -50,12 +51,16 @@ pub fn compact_elsewhere(table: Oid) -> Result<bool, Failure> {
     let before = stripe_ids(open().rel());
     fill_elsewhere(open().rel())?;
     COMPACTOR.run([table.to_u32().into(), 0])?;
-    Ok(stripe_ids(open().rel()) != before)
+    Ok(before.is_none() || stripe_ids(open().rel()) != before)
 }
 
-fn stripe_ids(table: Rel) -> Vec<u32> {
-    let stripes = Store::open(table).map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
-    stripes.iter().flatten().map(|described| described.meta.stripe_id).collect()
+/// `None` if they cannot be read now. Releases its lock on the storage index, which would keep the compactor from rebuilding it.
+fn stripe_ids(table: Rel) -> Option<Vec<u32>> {
+    let read = || {
+        let stripes = Store::open(table).map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
+        stripes.iter().flatten().map(|described| described.meta.stripe_id).collect()
+    };
+    subtransaction::look(read).ok()
 }
 
 /// Has several processes fill stripes at the same time, if there are processors for them and rows for several stripes. What is left, which may be all, is for whoever compacts the table next.
