@@ -105,6 +105,26 @@ pub fn bits<T>(values: &[T; 64], holds: impl Fn(&T) -> bool) -> u64 {
     values.iter().enumerate().fold(0, |word, (bit, value)| word | u64::from(holds(value)) << bit)
 }
 
+/// Collects values inside a kernel. `Iterator::collect` is not inlined, so its loop would be compiled for the baseline.
+#[inline(always)]
+pub fn collect<T>(values: impl ExactSizeIterator<Item = T>) -> Vec<T> {
+    let mut list = Vec::with_capacity(values.len());
+    let mut len = 0;
+    for (slot, value) in list.spare_capacity_mut().iter_mut().zip(values) {
+        slot.write(value);
+        len += 1;
+    }
+    // SAFETY: the loop initialized the first `len` slots of the spare capacity.
+    unsafe { list.set_len(len) };
+    list
+}
+
+/// Starts loading an element of a slice. The index may be out of bounds.
+#[inline(always)]
+pub fn prefetch_element<T>(values: &[T], index: usize) {
+    prefetch_line(values.as_ptr().wrapping_add(index).cast());
+}
+
 /// Makes a function once for each [`Level`].
 ///
 /// What the body calls has to be inlined to be compiled for the level: small generic functions, closures and iterators are.

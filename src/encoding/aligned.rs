@@ -2,12 +2,12 @@
 
 use super::{EncodingError, Result};
 
-/// Alignment of the first byte, PostgreSQL's largest.
-const ALIGN: usize = 8;
+/// A cache line, so that wide SIMD loads do not straddle two. PostgreSQL needs 8.
+const ALIGN: usize = 64;
 
-/// A reusable byte buffer whose first byte lies at an address divisible by 8.
+/// A reusable byte buffer whose first byte lies at the start of a cache line.
 ///
-/// The allocation is up to seven bytes larger than its contents, and these start at the first aligned byte: moving the
+/// The allocation is slightly larger than its contents, and these start at the first aligned byte: moving the
 /// buffer does not move the allocation.
 #[derive(Debug, Default)]
 pub struct AlignedBuf {
@@ -28,7 +28,9 @@ impl AlignedBuf {
         let needed = len.checked_add(ALIGN - 1).ok_or_else(out_of_memory)?;
         self.len = 0;
         if self.bytes.len() < needed {
-            self.bytes.clear();
+            // Sizes vary from vector to vector, and each reallocation clears the whole buffer.
+            let needed = if self.bytes.is_empty() { needed } else { needed.saturating_add((needed / 4).min(16 << 10)) };
+            self.bytes = Vec::new();
             self.bytes.try_reserve_exact(needed).map_err(|_| out_of_memory())?;
             self.bytes.resize(needed, 0);
             self.start = self.bytes.as_ptr().align_offset(ALIGN);

@@ -266,7 +266,7 @@ fn ill_formed() -> EncodingError {
 /// Copies the NULL bitmap, which has to have as many bits as there are NULLs.
 fn take_nulls(nulls: &mut Vec<u8>, payload: &[u8], len: usize, rows: usize, null_count: usize) -> Result<()> {
     let bitmap = payload.get(..len).ok_or_else(|| EncodingError::truncated(WHAT, len, payload.len()))?;
-    let count: usize = bitmap.iter().map(|byte| byte.count_ones() as usize).sum();
+    let count = if len == 0 { 0 } else { super::Selection::from_bytes(bitmap).count() };
     if len > 0 && (count != null_count || (rows..len * 8).any(|row| is_set(bitmap, row))) {
         return Err(EncodingError::inconsistent(WHAT, "null bitmap does not match the null count"));
     }

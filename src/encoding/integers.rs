@@ -4,6 +4,7 @@
 use super::bytes::{Cursor, put_varint, reserve};
 use super::frame::{self, Frame, unzigzag, zigzag};
 use super::{EncodingError, Result};
+use crate::simd::kernel;
 
 const WHAT: &str = "integers";
 
@@ -252,15 +253,29 @@ fn decode_runs(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut IntegerSc
     reserve(&mut scratch.second, heads.len())?;
     scratch.second.resize(heads.len(), 0);
     frame::decode(cursor, &mut scratch.second)?;
-    let mut rest = out;
-    for (head, length) in heads.iter().zip(&scratch.second) {
-        let length = usize::try_from(*length).ok().and_then(|length| length.checked_add(1));
-        let split = length.and_then(|length| std::mem::take(&mut rest).split_at_mut_checked(length));
-        let (run, behind) = split.ok_or(EncodingError::inconsistent(WHAT, "run extends past the end of the vector"))?;
-        run.fill(*head);
-        rest = behind;
+    match expand_runs(heads, &scratch.second, out) {
+        None => Err(EncodingError::inconsistent(WHAT, "run extends past the end of the vector")),
+        Some(end) if end < out.len() => Err(EncodingError::inconsistent(WHAT, "runs do not cover the vector")),
+        Some(_) => Ok(()),
     }
-    if rest.is_empty() { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "runs do not cover the vector")) }
+}
+
+kernel! {
+    /// Returns the number of values written, or `None` if they do not fit. Lengths are stored minus one.
+    fn expand_runs(heads: &[i64], lengths: &[i64], out: &mut [i64]) -> Option<usize> {
+        const SHORT: usize = 16;
+        let mut end = 0;
+        for (head, length) in heads.iter().zip(lengths) {
+            let (rest, last) = (&mut out[end..], *length as usize);
+            match rest.first_chunk_mut() {
+                // A fixed-size store avoids a mispredicted branch per run. The next run overwrites the excess.
+                Some(block) if last < SHORT => *block = [*head; SHORT],
+                _ => rest.get_mut(..=last)?.fill(*head),
+            }
+            end += last + 1;
+        }
+        Some(end)
+    }
 }
 
 fn decode_dictionary(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut IntegerScratch) -> Result<()> {

@@ -58,6 +58,7 @@ mod tests;
 pub use aligned::AlignedBuf;
 pub use bloom::{equality_hash, has_equality_hash};
 pub use bytes::checksum;
+pub use compress::Method;
 pub use decimal::{Decimal, canonical as canonical_numeric};
 pub use decode::Decoder;
 pub use delete_bitmap::DeleteBitmap;

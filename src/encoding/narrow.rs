@@ -4,7 +4,7 @@ use super::selection::{Selection, Test};
 use super::types::Order;
 use super::values::value_at;
 use super::vector::{Decimals, Nulls, Vector};
-use super::zone::{Zone, is_set, order_keys, scaled_zone};
+use super::zone::{Zone, order_keys, scaled_zone};
 
 impl Vector {
     /// Takes out of `rows` those whose value cannot pass the test. `order` is that of the column, and of the test's keys.
@@ -17,7 +17,7 @@ impl Vector {
             _ => match self.nulls() {
                 Nulls::None => {}
                 Nulls::All => return *rows = Selection::first(0),
-                Nulls::Some(bitmap) => rows.retain(|row| !is_set(bitmap, row)),
+                Nulls::Some(bitmap) => *rows = rows.and_not(&Selection::from_bytes(bitmap)),
             },
         }
         if !test.needs_order() {
@@ -33,13 +33,8 @@ impl Vector {
         };
         if let Some((codes, entries)) = self.dictionary().filter(|(_, entries)| entries.len() <= rows.count()) {
             let value = |start: &u32| value_at(physical, self.data().get(*start as usize..)?);
-            if entries.len() <= 64 {
-                let passing =
-                    entries.iter().rev().fold(0u64, |word, start| word << 1 | u64::from(passes(value(start))));
-                return rows.keep(codes, |code| passing >> (code & 63) & 1 != 0);
-            }
-            let passes: Vec<bool> = entries.iter().map(|start| passes(value(start))).collect();
-            return rows.keep(codes, |code| passes.get(usize::from(*code)).is_none_or(|passes| *passes));
+            let passing = Selection::first(entries.len()).filter(|entry| passes(value(&entries[entry])));
+            return *rows = rows.with_codes(codes, &passing);
         }
         let integer = |key: u64| (key ^ (1 << 63)) as i64;
         match (self.fixed(), test) {

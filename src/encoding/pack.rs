@@ -61,7 +61,7 @@ impl Unpacked for u16 {
 
 /// Packs and unpacks 1,024 numbers of one width by way of the narrowest word that holds them.
 macro_rules! lanes {
-    ($word:ty, $pack:ident, $unpack:ident, $widen:ident, $($width:literal)*) => {
+    ($word:ty, $pack:ident, $unpack:ident,  $($width:literal)*) => {
         fn $pack(values: &[u64; MAX_VECTOR_ROWS], width: u8, out: &mut [u8]) {
             const WORD: usize = size_of::<$word>();
             let narrow: [$word; MAX_VECTOR_ROWS] = std::array::from_fn(|i| values[i] as $word);
@@ -77,36 +77,32 @@ macro_rules! lanes {
             }
         }
 
-        fn $unpack<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T; MAX_VECTOR_ROWS]) {
-            const WORD: usize = size_of::<$word>();
-            let mut values = [0 as $word; MAX_VECTOR_ROWS];
-            match width {
-                $($width => {
-                    let mut words = [0 as $word; MAX_VECTOR_ROWS * $width / (8 * WORD)];
-                    for (word, bytes) in words.iter_mut().zip(bytes.as_chunks::<WORD>().0) {
-                        *word = <$word>::from_le_bytes(*bytes);
-                    }
-                    <$word>::unpack::<$width, { MAX_VECTOR_ROWS * $width / (8 * WORD) }>(&words, &mut values);
-                })*
-                _ => {}
-            }
-            $widen(&values, base, out);
-        }
-
         kernel! {
-            fn $widen<T: Unpacked>(values: &[$word; MAX_VECTOR_ROWS], base: T, out: &mut [T; MAX_VECTOR_ROWS]) {
-                for (out, value) in out.iter_mut().zip(values) {
-                    *out = base.plus(u64::from(*value));
+            /// Unlike the crate's unpacking, this uses the CPU's widest instructions, and needs no aligned input or narrow output.
+            fn $unpack<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T; MAX_VECTOR_ROWS]) {
+                const BITS: usize = <$word>::BITS as usize;
+                const LANES: usize = MAX_VECTOR_ROWS / BITS;
+                let (blocks, _) = bytes.as_chunks::<{ BITS / 8 }>().0.as_chunks::<LANES>();
+                let Some(last) = blocks.last() else { return out.fill(base) };
+                let mask = <$word>::MAX >> (BITS - usize::from(width));
+                for row in 0..BITS {
+                    let (block, shift) = (row * usize::from(width) / BITS, row * usize::from(width) % BITS);
+                    let (low, high) = (blocks.get(block).unwrap_or(last), blocks.get(block + 1).unwrap_or(last));
+                    let start = fastlanes::FL_ORDER[row / 8] * 16 + row % 8 * 128;
+                    for ((out, low), high) in out[start..start + LANES].iter_mut().zip(low).zip(high) {
+                        let (low, high) = (<$word>::from_le_bytes(*low), <$word>::from_le_bytes(*high));
+                        *out = base.plus(u64::from((low >> shift | high << 1 << (BITS - 1 - shift)) & mask));
+                    }
                 }
             }
         }
     };
 }
 
-lanes!(u8, pack_8, unpack_8, widen_8, 1 2 3 4 5 6 7 8);
-lanes!(u16, pack_16, unpack_16, widen_16, 9 10 11 12 13 14 15 16);
-lanes!(u32, pack_32, unpack_32, widen_32, 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32);
-lanes!(u64, pack_64, unpack_64, widen_64, 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64);
+lanes!(u8, pack_8, unpack_8,  1 2 3 4 5 6 7 8);
+lanes!(u16, pack_16, unpack_16,  9 10 11 12 13 14 15 16);
+lanes!(u32, pack_32, unpack_32,  17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32);
+lanes!(u64, pack_64, unpack_64,  33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64);
 
 /// Appends `values`, each of which has at most `width` bits.
 pub(super) fn pack(values: &[u64], width: u8, out: &mut Vec<u8>) -> Result<()> {
@@ -165,16 +161,36 @@ pub(super) fn unpack<T: Unpacked>(cursor: &mut Cursor<'_>, width: u8, base: T, o
 }
 
 fn unpack_stream<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T]) {
-    let mut bytes = bytes.iter();
-    let (mut pending, mut bits) = (0u128, 0u32);
-    let mask = (1u128 << width) - 1;
-    for out in out {
-        while bits < u32::from(width) {
-            pending |= u128::from(bytes.next().copied().unwrap_or(0)) << bits;
-            bits += 8;
+    let (mask, width) = (((1u128 << width) - 1) as u64, usize::from(width));
+    if width == 0 {
+        return out.fill(base);
+    }
+    let mut done = 0;
+    if width <= 16 {
+        // Eight values start at a byte boundary, and four of them fit in a word.
+        for group in out.as_chunks_mut::<8>().0 {
+            let window = load_padded(&bytes[done / 8 * width..]);
+            for (half, mut word) in
+                group.as_chunks_mut::<4>().0.iter_mut().zip([window as u64, (window >> (4 * width)) as u64])
+            {
+                for out in half {
+                    *out = base.plus(word & mask);
+                    word >>= width;
+                }
+            }
+            done += 8;
         }
-        *out = base.plus((pending & mask) as u64);
-        pending >>= width;
-        bits -= u32::from(width);
+    }
+    for (index, out) in out.iter_mut().enumerate().skip(done) {
+        *out = base.plus((load_padded(&bytes[index * width / 8..]) >> (index * width % 8)) as u64 & mask);
+    }
+}
+
+/// The first 16 bytes, padded with zeros.
+#[inline(always)]
+fn load_padded(bytes: &[u8]) -> u128 {
+    match bytes.first_chunk() {
+        Some(window) => u128::from_le_bytes(*window),
+        None => bytes.iter().rev().fold(0, |window, byte| window << 8 | u128::from(*byte)),
     }
 }

@@ -85,11 +85,9 @@ impl Selection {
     /// The rows whose bits are set in bytes, the first in the lowest bit of the first one.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let mut set = Self::none();
-        for (word, bytes) in set.words.iter_mut().zip(bytes.chunks(8)) {
-            let mut whole = [0; 8];
-            whole.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
-            *word = u64::from_le_bytes(whole);
-        }
+        let len = bytes.len().min(WORDS * 8);
+        bytemuck::bytes_of_mut(&mut set.words)[..len].copy_from_slice(&bytes[..len]);
+        set.words = set.words.map(u64::from_le);
         set
     }
 
@@ -100,16 +98,19 @@ impl Selection {
     }
 
     /// The rows that are in both.
+    #[inline]
     pub fn and(&self, other: &Self) -> Self {
         Selection { words: std::array::from_fn(|index| self.words[index] & other.words[index]) }
     }
 
     /// The rows that are in this one only.
+    #[inline]
     pub fn and_not(&self, other: &Self) -> Self {
         Selection { words: std::array::from_fn(|index| self.words[index] & !other.words[index]) }
     }
 
     /// The rows that are in either.
+    #[inline]
     pub fn or(&self, other: &Self) -> Self {
         Selection { words: std::array::from_fn(|index| self.words[index] | other.words[index]) }
     }
@@ -143,8 +144,9 @@ impl Selection {
     }
 
     /// How many rows there are.
+    #[inline]
     pub fn count(&self) -> usize {
-        self.words.iter().map(|word| word.count_ones() as usize).sum()
+        count_bits(&self.words)
     }
 
     /// The first row at or behind `row`.
@@ -172,31 +174,54 @@ impl Selection {
         Some(index * 64 + 63 - word.leading_zeros() as usize)
     }
 
-    /// All rows in order.
+    /// All rows in order. `for_each` and `fold` are faster than a `for` loop if most rows are selected.
+    #[inline(always)]
     pub fn iter(&self) -> impl Iterator<Item = usize> + '_ {
-        let (mut words, mut start, mut word) = (self.words.iter(), 0usize, 0u64);
-        std::iter::from_fn(move || {
-            while word == 0 {
-                word = *words.next()?;
-                start += 64;
+        Rows { words: self.words.iter(), end: 0, word: 0 }
+    }
+
+    /// The selected rows that pass a test, which is called in row order. Does not branch on its result.
+    #[inline(always)]
+    pub fn filter(&self, mut passes: impl FnMut(usize) -> bool) -> Self {
+        let mut words = self.words;
+        for (index, word) in words.iter_mut().enumerate() {
+            let mut rest = std::mem::take(word);
+            if rest == u64::MAX {
+                *word = (0..64).fold(0u64, |kept, bit| kept * 2 + u64::from(passes(index * 64 + bit))).reverse_bits();
+                continue;
             }
-            let bit = word.trailing_zeros() as usize;
-            word &= word - 1;
-            Some(start - 64 + bit)
-        })
+            while rest != 0 {
+                let bit = rest.trailing_zeros() as usize;
+                *word |= u64::from(passes(index * 64 + bit)) << bit;
+                rest &= rest - 1;
+            }
+        }
+        Self { words }
+    }
+
+    /// The selected rows whose dictionary code is among `entries`.
+    pub fn with_codes(&self, codes: &[u16], entries: &Self) -> Self {
+        let mut rows = *self;
+        match entries.before(MAX_VECTOR_ROWS) {
+            None => return Self::none(),
+            Some(only) if entries.at_or_after(0) == Some(only) => rows.keep(codes, |code| *code == only as u16),
+            Some(0..64) => {
+                let word = entries.words[0];
+                rows.keep(codes, |code| (*code < 64) & (word >> (code & 63) & 1 == 1));
+            }
+            Some(_) => return self.filter(|row| codes.get(row).is_some_and(|code| entries.contains((*code).into()))),
+        }
+        rows
     }
 
     /// Keeps the rows whose values pass, of a vector that has these. All of them are looked at, which costs less than asking which ones are still of interest.
-    pub(super) fn keep<T>(&mut self, values: &[T], passes: impl Fn(&T) -> bool) {
+    pub fn keep<T>(&mut self, values: &[T], passes: impl Fn(&T) -> bool) {
         keep(&mut self.words, values, passes);
     }
 
     /// Keeps the rows for which `keep` is true.
     pub(super) fn retain(&mut self, keep: impl Fn(usize) -> bool) {
-        for (index, word) in self.words.iter_mut().enumerate().filter(|(_, word)| **word != 0) {
-            let kept = (0..64).fold(0, |kept, bit| kept | u64::from(keep(index * 64 + bit)) << bit);
-            *word &= kept;
-        }
+        *self = self.filter(keep);
     }
 }
 
@@ -211,6 +236,60 @@ kernel! {
                 }
                 None => 0,
             };
+        }
+    }
+}
+
+kernel! {
+    fn count_bits(words: &[u64; WORDS]) -> usize {
+        words.iter().map(|word| word.count_ones() as usize).sum()
+    }
+}
+
+/// Iterates over a selection. Row numbers are masked so that the compiler drops the bounds checks of batch-sized arrays.
+struct Rows<'a> {
+    words: std::slice::Iter<'a, u64>,
+    /// The first row after the current word.
+    end: usize,
+    word: u64,
+}
+
+impl Rows<'_> {
+    #[inline(always)]
+    fn pop(&mut self) -> usize {
+        let bit = self.word.trailing_zeros() as usize;
+        self.word &= self.word - 1;
+        (self.end - 64 + bit) % MAX_VECTOR_ROWS
+    }
+}
+
+impl Iterator for Rows<'_> {
+    type Item = usize;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<usize> {
+        while self.word == 0 {
+            self.word = *self.words.next()?;
+            self.end += 64;
+        }
+        Some(self.pop())
+    }
+
+    #[inline(always)]
+    fn fold<T, F: FnMut(T, usize) -> T>(mut self, mut result: T, mut step: F) -> T {
+        loop {
+            if self.word == u64::MAX {
+                let start = (self.end / 64 - 1) % WORDS * 64;
+                for bit in 0..64 {
+                    result = step(result, start + bit);
+                }
+            } else {
+                while self.word != 0 {
+                    result = step(result, self.pop());
+                }
+            }
+            let Some(word) = self.words.next() else { return result };
+            (self.word, self.end) = (*word, self.end + 64);
         }
     }
 }

@@ -67,6 +67,14 @@ impl ColumnType {
         ColumnType { physical: Physical::Fixed { len }, order }
     }
 
+    /// The type as which batches decode a vector. Packed signed integers unpack to 64 bits, which batches use anyway.
+    pub fn widened(self, encoding: super::Encoding) -> Self {
+        match (self.physical, self.order, encoding) {
+            (Physical::Fixed { len: 2 | 4 }, Order::Signed, super::Encoding::Integers) => Self::fixed(8, Order::Signed),
+            _ => self,
+        }
+    }
+
     /// A variable-length type with PostgreSQL's header.
     pub const fn varlena(align: u8, order: Order) -> Self {
         ColumnType { physical: Physical::Varlena { align }, order }

@@ -57,7 +57,7 @@ pub fn check(store: &Store, described: Described, findings: &mut Vec<Finding>) {
 }
 
 fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Result<(), OrochiError> {
-    let found = stripe.vector(store, column, vector, Keep::Nowhere, None)?;
+    let found = stripe.vector(store, column, vector, Keep::Nowhere, None, None)?;
     let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
     let directory = stripe.directory(store, column)?;
     let zone = directory.entries().get(vector).and_then(|entry| entry.zone);

@@ -2,6 +2,7 @@
 
 mod gap;
 mod parts;
+mod slices;
 
 use super::reader::RowReader;
 use crate::columnar::store::bulk_tombstone::rows_of_word;
@@ -21,6 +22,7 @@ use std::rc::Rc;
 use gap::Gap;
 use parts::PlacesCursor;
 pub use parts::{Part, RowSink};
+use slices::Slice;
 
 /// Virtual blocks of the row store that one unit of a scan covers, at least.
 const UNIT_BLOCKS: u32 = 64;
@@ -43,6 +45,8 @@ pub enum Unit {
 pub struct Plan {
     stripes: Vec<stripe::Described>,
     units: Vec<Unit>,
+    /// The slice that each unit covers. Empty if stripes are not split.
+    slices: Vec<Slice>,
 }
 
 impl Plan {
@@ -51,7 +55,7 @@ impl Plan {
         // A table without row numbers has no rows. TRUNCATE rebuilds indexes while that of the storage relation is still the old one.
         let stripes = if next_block == 0 { Vec::new() } else { stripe::list(store, snapshot)? };
         let firsts: Vec<u64> = stripes.iter().map(|described| described.meta.first_row).collect();
-        Ok(Self { units: divide(&firsts, next_block), stripes })
+        Ok(Self { units: divide(&firsts, next_block), stripes, slices: Vec::new() })
     }
 
     /// Number of units.
@@ -98,6 +102,16 @@ pub trait Filter {
         Ok(true)
     }
 
+    /// Whether parallel processes may share a stripe. All processes of a scan must give the same answer.
+    fn allows_slices(&self) -> bool {
+        false
+    }
+
+    /// Like [`Self::wants_stripe`], for the slices after the first. Does not count the stripe again.
+    fn wants_slice(&mut self, _store: &Store, _stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        Ok(true)
+    }
+
     /// The vectors of a later stripe that the scan is expected to read.
     fn predict(&self, _store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
         Ok((0..stripe.footer().vector_count() as u32).collect())
@@ -127,6 +141,14 @@ pub struct All;
 impl Filter for All {}
 
 impl Filter for Box<dyn Filter> {
+    fn allows_slices(&self) -> bool {
+        (**self).allows_slices()
+    }
+
+    fn wants_slice(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        (**self).wants_slice(store, stripe)
+    }
+
     fn wants_stripe(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
         (**self).wants_stripe(store, stripe)
     }
@@ -346,16 +368,23 @@ impl<F: Filter> Cursor<F> {
             self.writer = dirty.inserter().unwrap_or(pg_sys::InvalidTransactionId);
         }
         let stripe = stripe::open_described(store, described)?;
-        if !self.filter.wants_stripe(store, &stripe)? {
-            counters::add(Counter::StripesSkipped, 1);
+        let slice = self.plan.slices.get(self.unit as usize).copied().unwrap_or(Slice::WHOLE);
+        let is_wanted = match slice.is_first() {
+            true => self.filter.wants_stripe(store, &stripe)?,
+            false => self.filter.wants_slice(store, &stripe)?,
+        };
+        counters::add(
+            if is_wanted { Counter::StripesScanned } else { Counter::StripesSkipped },
+            slice.is_first().into(),
+        );
+        if !is_wanted {
             return Ok(None);
         }
-        counters::add(Counter::StripesScanned, 1);
         if forward && described.meta.far.is_some() {
             let prefetch = |next, budget| prefetch_stripe(store, self.plan.describe(next), &self.filter, budget);
             self.lookahead.advance(index..self.plan.stripes.len(), prefetch)?;
         }
-        Ok(Some(StripeCursor::new(store, stripe, self.snapshot, &mut self.filter, forward)?))
+        Ok(Some(StripeCursor::new(store, stripe, slice, self.snapshot, &mut self.filter, forward)?))
     }
 }
 
@@ -384,14 +413,16 @@ impl StripeCursor {
     fn new(
         store: &Store,
         stripe: Rc<OpenStripe>,
+        slice: Slice,
         snapshot: Snap,
         filter: &mut impl Filter,
         forward: bool,
     ) -> Result<Self, OrochiError> {
         let dead = known_tombstones::of_stripe(store, &stripe.meta, snapshot.for_metadata());
-        let count = stripe.footer().vector_count();
+        let range = slice.of(stripe.footer().vector_count());
+        let count = range.len();
         let mut vectors = Vec::new();
-        for vector in 0..count {
+        for vector in range {
             if filter.wants_vector(store, &stripe, vector)? {
                 vectors.push(vector as u32);
             }

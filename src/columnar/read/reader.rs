@@ -6,6 +6,7 @@ mod single;
 
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, System};
+use crate::columnar::stripe::column_scan::ColumnScan;
 use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
 use crate::encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use crate::pg::error::OrochiError;
@@ -41,6 +42,8 @@ pub struct RowReader {
     filled: usize,
     /// Columns that [`Self::narrow`] has decoded already.
     narrowed: Held,
+    /// By column, for batches and predicates.
+    scans: Vec<ColumnScan>,
     wanted: Option<Rc<[bool]>>,
     keep: Keep,
     /// Whether its scan prefetches cold vectors.
@@ -70,6 +73,7 @@ impl RowReader {
             loaded: false,
             filled: 0,
             narrowed: Held::default(),
+            scans: Vec::new(),
             wanted,
             keep: Keep::Nowhere,
             is_prefetched: false,
@@ -158,7 +162,12 @@ impl RowReader {
             return Ok(found.clone());
         }
         let recycled = self.recycled.take(column);
-        let found = self.stripe.vector(store, column, vector as usize, self.keep, recycled)?;
+        let found = if self.keep == Keep::Nowhere && self.stripe.meta.far.is_none() {
+            self.scans.resize_with(self.scans.len().max(column + 1), ColumnScan::default);
+            self.scans[column].vector(store, &self.stripe, column, vector, recycled)?
+        } else {
+            self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
+        };
         self.narrowed.put(column, found.clone());
         Ok(found)
     }
@@ -253,7 +262,7 @@ impl RowReader {
             Some(found) => found,
             None => {
                 let recycled = self.recycled.take(column);
-                self.stripe.vector(store, column, vector as usize, self.keep, recycled)?
+                self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
             }
         };
         self.stripe.finish(store, column, found, &self.selected)

@@ -274,7 +274,8 @@ unsafe fn ready<'a>(scan: pg_sys::TableScanDesc) -> Result<Option<Ready<'a>>, Or
             None => {
                 let filter = filter.take().unwrap_or_else(|| Box::new(All));
                 let next_block = units.as_ref().map_or(*blocks, Shared::next_block);
-                cursor.insert(Cursor::new(store, *snapshot, filter, next_block)?)
+                let whole = Cursor::new(store, *snapshot, filter, next_block)?;
+                cursor.insert(if units.is_some() { whole.with_slices() } else { whole })
             }
         };
         Ok(Some((store, cursor, units)))

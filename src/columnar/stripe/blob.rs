@@ -10,6 +10,7 @@ use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
+use crate::simd::kernel;
 use pgrx::pg_sys;
 
 /// Bytes of one piece.
@@ -166,7 +167,7 @@ impl Reading<'_> {
         let target = (start + from as u64 - self.offset) as usize;
         let source = bytes.get(from..to).ok_or(ReadError::Missing { piece })?;
         let target = self.into.get_mut(target..target + source.len()).ok_or(ReadError::Missing { piece })?;
-        target.copy_from_slice(source);
+        copy_uncached(source, target);
         Ok(())
     }
 }
@@ -221,5 +222,19 @@ impl ByteSource for BlobSource<'_> {
             next += 1;
         }
         if next == last + 1 { Ok(()) } else { Err(ReadError::Missing { piece: next }) }
+    }
+}
+
+kernel! {
+    /// Copies bytes that are not in the CPU cache. For whole pages `memcpy` uses `rep movsb`, which is slower on AMD processors.
+    fn copy_uncached(source: &[u8], target: &mut [u8]) {
+        const LINE: usize = 64;
+        const DISTANCE: usize = 16 * LINE;
+        let ((lines, rest), (targets, target_rest)) = (source.as_chunks::<LINE>(), target.as_chunks_mut::<LINE>());
+        for (line, target) in lines.iter().zip(targets) {
+            crate::simd::prefetch_element(line, DISTANCE);
+            *target = *line;
+        }
+        target_rest.copy_from_slice(rest);
     }
 }

@@ -25,6 +25,8 @@ pub enum Part {
     Permutation,
     /// A vector of a column.
     Vector(u32, u32),
+    /// Marks a column that a scan has read.
+    Scanned(u32),
     /// Quantized embeddings of a vector of a column.
     Codes(u32, u32),
     /// The delete bitmap that the blob is.
@@ -56,6 +58,8 @@ pub enum Entry {
     Permutation(Rc<Permutation>),
     /// See [`Part::Vector`].
     Vector(Rc<Vector>),
+    /// See [`Part::Scanned`].
+    Scanned,
     /// See [`Part::Codes`].
     Codes(Codes),
     /// See [`Part::Deleted`].
@@ -77,6 +81,7 @@ impl Entry {
             Self::Rows(rows) => rows.memory(),
             Self::Permutation(permutation) => permutation.memory(),
             Self::Vector(vector) => vector.memory(),
+            Self::Scanned => 0,
             Self::Codes(codes) => codes.memory(),
             Self::Deleted(deleted) => deleted.rows() as usize / 8,
             Self::Tombstones(known) => known.memory(),
@@ -91,10 +96,12 @@ type Key = (FileId, u32, Part);
 struct Cache {
     entries: LruCache<Key, Entry>,
     bytes: usize,
+    /// The stripes with an entry of tombstones. Each parallel scan lists them.
+    with_tombstones: hashbrown::HashSet<(FileId, u32)>,
 }
 
 thread_local! {
-    static CACHE: RefCell<Cache> = RefCell::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
+    static CACHE: RefCell<Cache> = RefCell::new(Cache { entries: LruCache::unbounded(), bytes: 0, with_tombstones: Default::default() });
 }
 
 /// Looks an entry up.
@@ -106,8 +113,9 @@ pub fn get(file: FileId, blob: u32, part: Part) -> Option<Entry> {
 /// What is known of the tombstones on a table's stripes, with the blobs of these.
 pub fn tombstones(file: FileId) -> Vec<(u32, Known)> {
     CACHE.with_borrow(|cache| {
-        let known = cache.entries.iter().filter_map(|((of, blob, _), entry)| match entry {
-            Entry::Tombstones(known) if *of == file => Some((*blob, known.clone())),
+        let stripes = cache.with_tombstones.iter().filter(|(of, _)| *of == file);
+        let known = stripes.filter_map(|(_, blob)| match cache.entries.peek(&(file, *blob, Part::Tombstones))? {
+            Entry::Tombstones(known) => Some((*blob, known.clone())),
             _ => None,
         });
         known.collect()
@@ -125,9 +133,15 @@ pub fn put(file: FileId, blob: u32, part: Part, entry: Entry) {
         if let Some((_, old)) = cache.entries.push((file, blob, part), entry) {
             cache.bytes = cache.bytes.saturating_sub(old.weight());
         }
+        if part == Part::Tombstones {
+            cache.with_tombstones.insert((file, blob));
+        }
         cache.bytes += weight;
         while cache.bytes > limit {
-            let Some((_, old)) = cache.entries.pop_lru() else { break };
+            let Some(((file, blob, part), old)) = cache.entries.pop_lru() else { break };
+            if part == Part::Tombstones {
+                cache.with_tombstones.remove(&(file, blob));
+            }
             cache.bytes = cache.bytes.saturating_sub(old.weight());
         }
     });

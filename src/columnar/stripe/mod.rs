@@ -3,6 +3,7 @@
 pub mod blob;
 mod cache;
 pub mod codes;
+pub mod column_scan;
 pub mod columns;
 pub mod far;
 pub mod known_tombstones;
@@ -12,6 +13,7 @@ mod recent;
 mod ring;
 pub mod shared_cache;
 pub mod summaries;
+mod window;
 
 use super::store::key::{Item, KeyRange, RowNumber};
 use super::store::{Store, Stored, metapage, tid};
@@ -35,6 +37,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use window::Window;
 
 /// No vector is longer than this when decompressed.
 const MAX_RAW: usize = MAX_VECTOR_BYTES;
@@ -501,6 +504,7 @@ impl OpenStripe {
         vector: usize,
         keep: Keep,
         recycled: Option<Rc<Vector>>,
+        window: Option<&mut Window>,
     ) -> Result<Rc<Vector>, OrochiError> {
         let part = Part::Vector(column as u32, vector as u32);
         let is_kept = keep != Keep::Nowhere;
@@ -515,9 +519,14 @@ impl OpenStripe {
         let mut place = recycled.unwrap_or_default();
         let memory = Rc::get_mut(&mut place).map(std::mem::take).unwrap_or_default();
         let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
-            let found = match self.meta.far {
-                None => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
-                Some(_) => far::read(store, self, column, directory.entries(), vector, bytes)
+            let found = match (self.meta.far, window) {
+                (None, Some(window)) if Window::suits(entry) => {
+                    window.read(&mut source, entry, &directory.entries()[vector + 1..]).and_then(|stored| {
+                        Ok(decoder.decode(&column_type.widened(entry.encoding), entry, stored, MAX_RAW, memory)?)
+                    })
+                }
+                (None, _) => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
+                (Some(_), _) => far::read(store, self, column, directory.entries(), vector, bytes)
                     .and_then(|()| Ok(decoder.decode(column_type, entry, bytes.as_slice(), MAX_RAW, memory)?)),
             };
             if bytes.capacity() + decoder.memory() > KEPT_SCRATCH {

@@ -382,6 +382,19 @@ impl Filter for SharedFilter {
         Ok(wanted)
     }
 
+    fn allows_slices(&self) -> bool {
+        // A summary covers whole stripes. Whether there is one depends only on the plan.
+        self.0.borrow().summary.is_none()
+    }
+
+    fn wants_slice(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        let mut filter = self.0.borrow_mut();
+        filter.ahead.clear();
+        Ok(all_can_pass(filter.all(), store, stripe, None)?
+            && filter.can_have_keys(store, stripe, None)?
+            && all_can_have(filter.all(), store, stripe)?)
+    }
+
     fn wants_vector(&mut self, store: &Store, stripe: &OpenStripe, vector: usize) -> Result<bool, OrochiError> {
         let mut filter = self.0.borrow_mut();
         let wanted = all_can_pass(filter.all(), store, stripe, Some(vector))?

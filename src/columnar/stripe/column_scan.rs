@@ -1,0 +1,83 @@
+//! Reads one column of a local stripe for batches and predicates.
+
+use super::cache::{self, Entry, Part};
+use super::window::Window;
+use super::{Keep, OpenStripe};
+use crate::columnar::settings;
+use crate::columnar::store::Store;
+use crate::encoding::{Encoding, Method, Physical, Vector};
+use crate::pg::error::OrochiError;
+use pgrx::pg_sys;
+use std::cell::Cell;
+use std::rc::Rc;
+
+const PREFETCH_BYTES: usize = 8 << 10;
+
+thread_local! {
+    /// The start time of the latest statement, and the bytes of cached vectors that it has used.
+    static USED: Cell<(pg_sys::TimestampTz, usize)> = const { Cell::new((0, 0)) };
+}
+
+/// Decompressing strings costs more than most operators do, so a session caches the string vectors that it scans repeatedly.
+/// A statement adds no more once it has used three quarters of the cache. A larger scan thus keeps its first vectors instead of cycling through the cache.
+#[derive(Default)]
+pub struct ColumnScan {
+    window: Window,
+    is_repeated: Option<bool>,
+}
+
+impl ColumnScan {
+    pub fn vector(
+        &mut self,
+        store: &Store,
+        stripe: &OpenStripe,
+        column: usize,
+        vector: u32,
+        recycled: Option<Rc<Vector>>,
+    ) -> Result<Rc<Vector>, OrochiError> {
+        let (file, blob, part) = (stripe.file, stripe.meta.blob.id, Part::Vector(column as u32, vector));
+        let is_cacheable = is_compressed_text(store, stripe, column, vector)?
+            && *self.is_repeated.get_or_insert_with(|| mark_scanned(stripe, column));
+        if is_cacheable && let Some(Entry::Vector(found)) = cache::get(file, blob, part) {
+            crate::simd::prefetch(&found.data()[..found.data().len().min(PREFETCH_BYTES)]);
+            charge(found.memory());
+            return Ok(found);
+        }
+        let found = stripe.vector(store, column, vector as usize, Keep::Nowhere, recycled, Some(&mut self.window))?;
+        if is_cacheable && charge(found.memory()) {
+            cache::put(file, blob, part, Entry::Vector(found.clone()));
+        }
+        Ok(found)
+    }
+}
+
+/// Decimals are excluded because other users of the cache expect finished vectors.
+fn is_compressed_text(store: &Store, stripe: &OpenStripe, column: usize, vector: u32) -> Result<bool, OrochiError> {
+    let physical = stripe.footer().columns().get(column).map(|entry| entry.column_type.physical);
+    Ok(matches!(physical, Some(Physical::Varlena { .. }))
+        && stripe.directory(store, column)?.entries().get(vector as usize).is_some_and(|entry| {
+            entry.encoding == Encoding::Fsst
+                || (entry.encoding != Encoding::Decimal && entry.compression != Method::None)
+        }))
+}
+
+/// Returns whether the session has scanned the column before. Parallel workers exit too soon to gain from a cache.
+fn mark_scanned(stripe: &OpenStripe, column: usize) -> bool {
+    let (file, blob, part) = (stripe.file, stripe.meta.blob.id, Part::Scanned(column as u32));
+    let was_scanned = cache::get(file, blob, part).is_some();
+    // SAFETY: reads a global that is set once, when a worker starts.
+    if !was_scanned && unsafe { pg_sys::ParallelWorkerNumber } < 0 {
+        cache::put(file, blob, part, Entry::Scanned);
+    }
+    was_scanned
+}
+
+/// Counts bytes against the statement's share of the cache, and returns whether they fit.
+fn charge(bytes: usize) -> bool {
+    // SAFETY: only returns a global of this backend.
+    let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+    let (latest, used) = USED.get();
+    let used = bytes.saturating_add(if latest == statement { used } else { 0 });
+    USED.set((statement, used));
+    used <= settings::cache_size_bytes() / 4 * 3
+}
