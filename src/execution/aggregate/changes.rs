@@ -2,7 +2,7 @@
 
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, MAX_ROWS, Values};
-use crate::simd::{bits, kernel};
+use crate::simd::kernel;
 
 /// Rows of which one is asked for its group, if so many next to each other have the same keys on average.
 const SHORT_RUN: usize = 4;
@@ -34,6 +34,10 @@ impl Changes {
             Values::Truth(truth) => self.edges = self.edges.or(&edges(truth)),
             Values::Bytes(bytes) => match &bytes.codes {
                 Some(codes) => mark(codes, &mut self.differs),
+                // A join repeats build rows by their offsets.
+                None if bytes.starts.windows(2).take(32).any(|pair| pair[0] == pair[1] && pair[0] != 0) => {
+                    mark(&bytes.starts, &mut self.differs)
+                }
                 None => return false,
             },
         }
@@ -51,12 +55,11 @@ impl Changes {
         if most == 0 {
             return None;
         }
-        let mut differs = [0; MAX_ROWS / 64];
-        let chunks = self.differs.as_chunks().0;
-        differs.iter_mut().zip(chunks).for_each(|(word, differs)| *word = bits(differs, |differs| *differs));
+        let mut differs = *rows;
+        differs.keep(&self.differs, |differs| *differs);
         // A row whose neighbour does not count has nothing to be compared with.
         let alone = rows.and_not(&behind(rows));
-        let heads = Selection::from_words(differs).or(&self.edges).and(rows).or(&alone);
+        let heads = differs.or(&self.edges).and(rows).or(&alone);
         (heads.count() <= most).then_some(heads)
     }
 }
@@ -79,8 +82,8 @@ fn edges(set: &Selection) -> Selection {
 
 kernel! {
     fn mark<T: PartialEq>(values: &[T], differs: &mut [bool; MAX_ROWS]) {
-        for (differs, pair) in differs.iter_mut().skip(1).zip(values.windows(2)) {
-            *differs |= pair[0] != pair[1];
+        for ((differs, previous), value) in differs[1..].iter_mut().zip(values).zip(values.get(1..).unwrap_or_default()) {
+            *differs |= previous != value;
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Exact sums of integers and numerics.
 
-use super::members::{Members, side_by_side};
+use super::members::Members;
+use super::members::prefetch_states;
+use super::wide_decimal;
 use super::wire::{Reader, put};
 use super::{OutOfMemory, grow};
 use crate::encoding::{Decimal, Selection};
@@ -85,19 +87,25 @@ impl Sums {
     pub fn add(&mut self, column: &Column, rows: &Selection, members: Members<'_>, server: &mut dyn Server) {
         match (&column.values, members) {
             (Values::Words(_), Members::One(group)) => {
-                let total = column.words().map_or(0, |words| total(words, rows, None));
+                let total = column.words().map_or(0, |words| total(words, rows));
                 self.put(group, total, 0, 0, rows.count() as u64, server);
             }
             (Values::Decimals(decimals), _) if decimals.shown.is_some() => {
+                let (integers, shown) = (&decimals.integers[..], decimals.shown.as_deref().unwrap_or_default());
                 for row in rows.iter() {
-                    let decimal = decimals.decimal(column.place(row));
-                    self.put(members.of(row), decimal.value.into(), decimal.scale, decimal.scale, 1, server);
+                    let (group, value, shown) =
+                        (members.of(row), integers[column.place(row)], shown[column.place(row)]);
+                    match self.sums.get_mut(group as usize) {
+                        Some(sum) if sum.scale == decimals.scale && sum.total.unsigned_abs() < 1 << 126 => {
+                            (sum.total, sum.count, sum.shown) =
+                                (sum.total + i128::from(value), sum.count + 1, sum.shown.max(shown));
+                        }
+                        _ => self.put(group, value.into(), decimals.scale, shown, 1, server),
+                    }
                 }
             }
             (Values::Decimals(decimals), Members::One(group)) => {
-                let (low, high) = decimals.bounds();
-                let bound = low.unsigned_abs().max(high.unsigned_abs());
-                let total = column.decimals().map_or(0, |(_, values)| total(values, rows, Some(bound)));
+                let total = column.decimals().map_or(0, |(_, values)| total(values, rows));
                 if !rows.is_empty() {
                     self.put(group, total, decimals.scale, decimals.scale, rows.count() as u64, server);
                 }
@@ -112,7 +120,11 @@ impl Sums {
             }
             (Values::Bytes(bytes), _) => {
                 for row in rows.iter() {
-                    self.put_other(members.of(row), bytes.value(bytes.entry(column.place(row))), 1, server);
+                    let numeric = bytes.value(bytes.entry(column.place(row)));
+                    match wide_decimal::parse(numeric) {
+                        Some((value, scale)) => self.put(members.of(row), value, scale, scale, 1, server),
+                        None => self.put_other(members.of(row), numeric, 1, server),
+                    }
                 }
             }
             (Values::Truth(_), _) => {}
@@ -123,11 +135,13 @@ impl Sums {
         if self.sums.len() <= FEW {
             return self.add_few(values, scale, rows, groups, server);
         }
+        prefetch_states(&self.sums, rows, groups);
         for row in rows.iter() {
             let (group, value) = (groups[row], values.get(row));
             match self.sums.get_mut(group as usize) {
                 // Sums of up to 2^64 values of 64 bits fit.
-                Some(sum) if sum.scale == scale && sum.shown == scale && scale <= 18 => {
+                Some(sum) if ((sum.count == 0) | (sum.scale == scale)) && scale <= 18 => {
+                    (sum.scale, sum.shown) = (scale, scale);
                     sum.total = sum.total.wrapping_add(value.into());
                     sum.count += 1;
                 }
@@ -295,42 +309,33 @@ fn empty(sums: &[Sum]) -> Selection {
 }
 
 kernel! {
-    fn sum_of_all(values: &[i64]) -> i64 {
-        values.iter().fold(0, |sum, value| sum.wrapping_add(*value))
-    }
-}
-
-kernel! {
-    /// The sum of the values whose bits are set.
-    fn sum_of_some(values: &[i64], rows: &[u64; 16]) -> i64 {
-        let mut sum = 0i64;
-        for (values, bits) in values.chunks(64).zip(rows) {
-            for (bit, value) in values.iter().enumerate() {
-                sum = sum.wrapping_add(value & ((bits >> bit & 1) as i64).wrapping_neg());
+    /// The sum of the selected values. The wrapped sum and the sum of the upper halves determine it exactly.
+    fn masked_sum(blocks: &[[i64; 64]], rows: &[u64; 16]) -> i128 {
+        let (mut wrapped, mut upper) = (0i64, 0i64);
+        let mut add = |value: i64| (wrapped, upper) = (wrapped.wrapping_add(value), upper.wrapping_add(value >> 32));
+        if rows.iter().fold(u64::MAX, |all, bits| all & bits) == u64::MAX {
+            blocks.as_flattened().iter().for_each(|value| add(*value));
+        } else {
+            for (block, bits) in blocks.iter().zip(rows).filter(|(_, bits)| **bits != 0) {
+                for (bit, value) in block.iter().enumerate() {
+                    add(if bits & 1 << bit != 0 { *value } else { 0 });
+                }
             }
         }
-        sum
+        (i128::from(upper) << 32) + i128::from(wrapped.wrapping_sub(upper << 32))
     }
 }
 
-/// The sum of words; `bound` is one for their magnitude, if one is known.
-fn total(values: Operand<'_>, rows: &Selection, bound: Option<u64>) -> i128 {
-    let fits = |values: &[i64]| bound.map_or_else(|| !any_wide(values), |bound| bound < 1 << 52);
-    if let Some(values) = side_by_side(values, rows).filter(|values| fits(values)) {
-        return sum_of_all(values).into();
-    }
-    match values {
-        Operand::Same(value) => i128::from(value) * rows.count() as i128,
-        Operand::Each(values) if fits(values) => {
-            let sum = if rows.count() * 8 > values.len() {
-                sum_of_some(values, rows.words())
-            } else {
-                rows.iter().fold(0, |sum, row| sum + values.get(row).copied().unwrap_or(0))
-            };
-            sum.into()
-        }
-        Operand::Each(values) => rows.iter().map(|row| i128::from(values.get(row).copied().unwrap_or(0))).sum(),
-    }
+/// The sum of the selected values.
+fn total(values: Operand<'_>, rows: &Selection) -> i128 {
+    let values = match values {
+        Operand::Same(value) => return i128::from(value) * rows.count() as i128,
+        Operand::Each(values) => values,
+    };
+    let blocks = if rows.count() * 16 > values.len() { values.as_chunks().0 } else { &[] };
+    let rest = rows.and_not(&Selection::first(blocks.len() * 64));
+    masked_sum(blocks, rows.words())
+        + rest.iter().map(|row| i128::from(values.get(row).copied().unwrap_or(0))).sum::<i128>()
 }
 
 /// A numeric of any size that an integer with decimal places can have, with a header of four bytes.

@@ -1,7 +1,7 @@
 //! The `min` and `max` aggregates.
 
 use super::exact::{Server, wide_numeric};
-use super::members::{Members, each_run, side_by_side};
+use super::members::{Members, each_run, prefetch_states, side_by_side};
 use super::wire::{Reader, put};
 use super::{OutOfMemory, grow};
 use crate::encoding::{Selection, canonical_numeric};
@@ -80,6 +80,20 @@ impl Extremes {
         aggregate: usize,
         server: &mut dyn Server,
     ) {
+        if let (Order::Words, Some(Operand::Each(words)), Members::Each(groups)) = (self.order, column.words(), members)
+        {
+            let (kept, is_max) = (self.kept.as_mut_slice(), self.wanted.is_gt());
+            prefetch_states(kept, rows, groups);
+            return rows.iter().for_each(|row| match &mut kept[groups[row] as usize] {
+                Kept::Word(best) => *best = if is_max { words[row].max(*best) } else { words[row].min(*best) },
+                empty => *empty = Kept::Word(words[row]),
+            });
+        }
+        if let Some((decimals, integers)) = column.decimals().filter(|(decimals, _)| decimals.shown.is_none()) {
+            return self.add_words(integers, Order::Words, rows, members, |extremes, group, integer| {
+                extremes.consider(group, Candidate::Decimal(integer, decimals.scale), aggregate, server);
+            });
+        }
         if let Some(words) = column.words() {
             // Floats without NaN and minus zero have the order of integers, and compare much faster so.
             let floats = match (self.order, words, members) {
@@ -138,6 +152,11 @@ impl Extremes {
         }
         if let (Order::Words, Operand::Each(words)) = (order, words) {
             let is_greatest = self.wanted.is_gt();
+            if let Members::One(group) = members {
+                let selected = rows.iter().map(|row| words[row]);
+                let best = if is_greatest { selected.reduce(i64::max) } else { selected.reduce(i64::min) };
+                return best.into_iter().for_each(|best| consider(self, group, best));
+            }
             let mut best = |run: Range<usize>, group: u32| {
                 let words = words.get(run).unwrap_or_default().iter().copied();
                 if let Some(best) = if is_greatest { words.max() } else { words.min() } {

@@ -5,9 +5,11 @@ use super::changes::Changes;
 use super::index::{Direct, Hashed, UNKNOWN};
 use super::interner::Equality;
 use super::key::{Key, KeyValue, mix};
+use super::lookup::{self, Rows, hash, is_group};
 use super::members::Run;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind, MAX_ROWS, Values};
+use crate::simd::{self, Level};
 use std::ops::Range;
 
 /// The groups found so far: their numbers by their keys.
@@ -58,7 +60,10 @@ const MAX_DENSE: usize = 1 << 14;
 impl Dense {
     /// Gets ready for keys of so many words each; false if there are too many.
     fn prepare(&mut self, sizes: impl Iterator<Item = Option<usize>>) -> bool {
-        let sizes: Option<Vec<usize>> = sizes.map(|size| size.map(|size| size + 1)).collect();
+        // Rounded up, because each change empties the array.
+        let sizes: Option<Vec<usize>> = sizes
+            .map(|size| size.map(|size| if size < 16 { size + 1 } else { (size + 1).next_power_of_two() }))
+            .collect();
         let Some(sizes) = sizes else { return false };
         let Some(all) =
             sizes.iter().try_fold(1usize, |all, size| all.checked_mul(*size)).filter(|all| *all <= MAX_DENSE)
@@ -81,7 +86,7 @@ impl Groups {
         let scratch = vec![[0; MAX_ROWS]; if keys.is_empty() { 0 } else { keys.len() + 1 }];
         let count = u32::from(keys.is_empty());
         let index = match keys.as_slice() {
-            [key] if key.words_used().is_none() => Index::Direct(Direct::default()),
+            [_] => Index::Direct(Direct::default()),
             _ => Index::Hashed(Hashed::default()),
         };
         Self {
@@ -151,7 +156,7 @@ impl Groups {
         self.keys.iter().enumerate().fold(0, |hash, (number, key)| mix(hash, key.hash(self.key(group, number))))
     }
 
-    /// The groups of the last batch with their rows, if each has many next to each other: all rows of the batch are in one of them. Otherwise nothing.
+    /// The groups of the last batch with their rows, if they are few or form long runs: all rows of the batch are in one of them. Otherwise nothing.
     pub fn runs(&self) -> &[(Selection, u32)] {
         &self.runs
     }
@@ -179,7 +184,25 @@ impl Groups {
             self.runs.push((Selection::first(MAX_ROWS), group));
             return Ok(());
         }
-        self.assign_each(columns, rows, groups)
+        self.assign_each(columns, rows, groups)?;
+        self.split_by_group(rows, groups);
+        Ok(())
+    }
+
+    /// With very few groups, one masked SIMD pass per group is faster than a scatter per row.
+    fn split_by_group(&mut self, rows: &Selection, groups: &[u32; MAX_ROWS]) {
+        let limit = match simd::level() {
+            Level::Avx512 => 8,
+            Level::Avx2 => 4,
+            Level::Baseline => 1,
+        };
+        if self.count <= limit && self.runs.is_empty() && self.short_runs.is_empty() && rows.count() >= MAX_ROWS / 2 {
+            for group in 0..self.count {
+                let mut members = *rows;
+                members.keep(groups, |found| *found == group);
+                self.runs.push((members, group));
+            }
+        }
     }
 
     fn assign_each(
@@ -242,7 +265,7 @@ impl Groups {
 
     /// The same for rows whose words are in the scratch space.
     fn assign_words(&mut self, rows: &Selection, groups: &mut [u32; MAX_ROWS]) -> Result<(), OutOfMemory> {
-        if self.dense.prepare(self.keys.iter().map(Key::words_used)) {
+        if self.keys.len() > 1 && self.dense.prepare(self.keys.iter().map(Key::words_used)) {
             return self.assign_dense(rows, groups);
         }
         self.assign_by_index(rows, groups)
@@ -255,7 +278,7 @@ impl Groups {
         let any_null = self.any_null;
         for (key, (column, size)) in words.iter().zip(&self.dense.sizes).enumerate() {
             let (size, null) = (*size as u32, *size as u32 - 1);
-            let add = |number: &mut u32, word: u64, nulls: u64| {
+            let add = move |number: &mut u32, word: u64, nulls: u64| {
                 // Rows that do not count have words of other batches.
                 let word = if any_null && nulls >> key & 1 == 1 { null } else { (word as u32).min(null) };
                 *number = number.wrapping_mul(size) + word;
@@ -263,17 +286,12 @@ impl Groups {
             if rows.count() <= MAX_ROWS / 16 {
                 rows.iter().for_each(|row| add(&mut numbers[row], column[row], nulls[row]));
             } else {
-                let rows = numbers.iter_mut().zip(column).zip(nulls);
-                rows.for_each(|((number, word), nulls)| add(number, *word, *nulls));
+                lookup::update_each(&mut numbers, column, nulls, add);
             }
         }
-        let mut unknown = Selection::none();
-        for row in rows.iter() {
-            groups[row] = self.dense.groups.get(numbers[row] as usize).copied().unwrap_or(UNKNOWN);
-            if groups[row] == UNKNOWN {
-                unknown.insert(row);
-            }
-        }
+        let dense = self.dense.groups.as_slice();
+        rows.iter().for_each(|row| groups[row] = dense.get(numbers[row] as usize).copied().unwrap_or(UNKNOWN));
+        let unknown = lookup::unassigned(rows, groups);
         if unknown.is_empty() {
             return Ok(());
         }
@@ -290,11 +308,17 @@ impl Groups {
     fn assign_by_index(&mut self, rows: &Selection, groups: &mut [u32; MAX_ROWS]) -> Result<(), OutOfMemory> {
         let rows = &self.follow(rows, groups);
         let Some(last) = rows.before(MAX_ROWS) else { return Ok(()) };
-        self.prepare_index(rows)?;
-        let Self { words, index, count, scratch, .. } = self;
-        match index {
-            Index::Direct(direct) => assign_direct(direct, words, count, scratch, rows, groups)?,
-            Index::Hashed(hashed) => assign_hashed(hashed, words, count, scratch, rows, groups)?,
+        let rest = match &self.index {
+            Index::Direct(direct) => lookup::find_direct(direct, &self.scratch, rows, groups),
+            Index::Hashed(_) => *rows,
+        };
+        if !rest.is_empty() {
+            self.prepare_index(&rest)?;
+            let mut rows = Rows::new(&mut self.words, &mut self.count, &self.scratch, &rest)?;
+            match &mut self.index {
+                Index::Direct(direct) => rows.assign_direct(direct, groups),
+                Index::Hashed(hashed) => rows.assign_hashed(hashed, groups),
+            }
         }
         self.next = groups[last] + 1;
         Ok(())
@@ -376,88 +400,6 @@ fn bounds(words: impl Iterator<Item = (u64, u64)>) -> Option<(i64, i64)> {
     let words = words.filter(|(_, null)| *null == 0).map(|(word, _)| word as i64);
     let bounds = words.fold((i64::MAX, i64::MIN), |(low, high), word| (low.min(word), high.max(word)));
     (bounds.0 <= bounds.1).then_some(bounds)
-}
-
-fn hash(words: impl Iterator<Item = u64>) -> u64 {
-    words.fold(0, mix)
-}
-
-fn assign_direct(
-    direct: &mut Direct,
-    known: &mut Vec<u64>,
-    count: &mut u32,
-    scratch: &[[u64; MAX_ROWS]],
-    rows: &Selection,
-    groups: &mut [u32; MAX_ROWS],
-) -> Result<(), OutOfMemory> {
-    let [words, nulls] = scratch else { return Ok(()) };
-    for row in rows.iter() {
-        let (word, null) = (words[row] as i64, nulls[row] != 0);
-        let mut group = direct.get(word, null);
-        if group == UNKNOWN {
-            group = add_group(known, count, scratch, row)?;
-            direct.put(word, null, group);
-        }
-        groups[row] = group;
-    }
-    Ok(())
-}
-
-fn assign_hashed(
-    hashed: &mut Hashed,
-    known: &mut Vec<u64>,
-    count: &mut u32,
-    scratch: &[[u64; MAX_ROWS]],
-    rows: &Selection,
-    groups: &mut [u32; MAX_ROWS],
-) -> Result<(), OutOfMemory> {
-    let (mut hashes, mut entries) = ([0; MAX_ROWS], [0; MAX_ROWS]);
-    for row in rows.iter() {
-        hashes[row] = hash(scratch.iter().map(|column| column[row]));
-    }
-    // By themselves, so that the processor waits for the memory of many at a time.
-    for row in rows.iter() {
-        entries[row] = hashed.first(hashes[row]);
-    }
-    for row in rows.iter() {
-        let first = Hashed::candidate(entries[row], hashes[row]);
-        if first != UNKNOWN && is_group(known, scratch, first, row) {
-            groups[row] = first;
-            continue;
-        }
-        groups[row] = match hashed.find(hashes[row], |group| is_group(known, scratch, group, row)) {
-            Some(group) => group,
-            None => {
-                let group = add_group(known, count, scratch, row)?;
-                hashed.insert(hashes[row], group);
-                group
-            }
-        };
-    }
-    Ok(())
-}
-
-/// Whether a row has the words of a group.
-#[inline]
-fn is_group(known: &[u64], scratch: &[[u64; MAX_ROWS]], group: u32, row: usize) -> bool {
-    let start = group as usize * scratch.len();
-    let known = known.get(start..start + scratch.len());
-    known.is_some_and(|known| known.iter().zip(scratch).all(|(word, column)| *word == column[row]))
-}
-
-/// Makes a group of a row's words.
-fn add_group(
-    known: &mut Vec<u64>,
-    count: &mut u32,
-    scratch: &[[u64; MAX_ROWS]],
-    row: usize,
-) -> Result<u32, OutOfMemory> {
-    let group = *count;
-    // The greatest number stands for none.
-    *count = count.checked_add(1).ok_or(OutOfMemory)?;
-    known.try_reserve(scratch.len())?;
-    known.extend(scratch.iter().map(|column| column[row]));
-    Ok(group)
 }
 
 #[cfg(test)]

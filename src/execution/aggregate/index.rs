@@ -1,6 +1,7 @@
 //! Group lookup: a hash table, or a direct-mapped array for a single key with a dense range.
 
 use super::OutOfMemory;
+use crate::simd::prefetch_element;
 
 /// No group.
 pub const UNKNOWN: u32 = u32::MAX;
@@ -38,8 +39,15 @@ impl Hashed {
         let mut entries = Vec::new();
         entries.try_reserve_exact(places)?;
         entries.resize(places, 0);
-        let old = std::mem::replace(&mut self.entries, entries);
-        for entry in old.into_iter().filter(|entry| *entry != 0) {
+        let mut old = std::mem::replace(&mut self.entries, entries);
+        // Compacting first avoids an unpredictable branch per slot.
+        let mut used = 0;
+        for index in 0..old.len() {
+            let entry = old[index];
+            old[used] = entry;
+            used += usize::from(entry != 0);
+        }
+        for entry in old.into_iter().take(used) {
             let place = self.free_place(entry);
             self.entries[place] = entry;
         }
@@ -55,10 +63,39 @@ impl Hashed {
     /// The group of an entry, if that has the same hash.
     #[inline]
     pub fn candidate(entry: u64, hash: u64) -> u32 {
-        if (entry ^ hash) & HASH == 0 { (entry as u32).wrapping_sub(1) } else { UNKNOWN }
+        std::hint::select_unpredictable((entry ^ hash) & HASH == 0, (entry as u32).wrapping_sub(1), UNKNOWN)
+    }
+
+    /// Whether lookups are likely to miss the CPU cache.
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        self.entries.len() > 1 << 13
+    }
+
+    #[inline(always)]
+    pub fn prefetch(&self, hash: u64) {
+        prefetch_element(&self.entries, self.place(hash));
+    }
+
+    /// Returns the equal group, or else inserts and returns `new`. The table must have room for it.
+    #[inline(always)]
+    pub fn find_or_insert(&mut self, hash: u64, new: u32, equal: impl Fn(u32) -> bool) -> u32 {
+        let mut place = self.place(hash);
+        loop {
+            let entry = self.entries[place];
+            if entry == 0 {
+                self.entries[place] = hash & HASH | u64::from(new + 1);
+                return new;
+            }
+            if (entry ^ hash) & HASH == 0 && equal(entry as u32 - 1) {
+                return entry as u32 - 1;
+            }
+            place = (place + 1) & (self.entries.len() - 1);
+        }
     }
 
     /// The group with a hash that is equal.
+    #[inline(always)]
     pub fn find(&self, hash: u64, equal: impl Fn(u32) -> bool) -> Option<u32> {
         let mut place = self.place(hash);
         loop {

@@ -1,9 +1,10 @@
 //! Interns variable-length values as integer IDs.
 
 use super::OutOfMemory;
-use crate::encoding::{Physical, canonical_numeric};
-use crate::execution::batch::{content, unpadded};
-use hashbrown::HashTable;
+use super::index::Hashed;
+use crate::encoding::{Physical, Selection, canonical_numeric};
+use crate::execution::batch::{MAX_ROWS, content, same_bytes, unpadded};
+use crate::simd::prefetch_element;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// When two values are the same group.
@@ -43,9 +44,16 @@ impl Equality {
         }
     }
 
+    #[inline(always)]
     fn hash(self, value: &[u8]) -> u64 {
-        let (number, bytes) = self.identity(value);
+        let (number, bytes) =
+            if self == Equality::Content { (0, content(VARLENA, value)) } else { self.identity(value) };
         xxh3_64(bytes) ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+
+    #[inline(always)]
+    fn equal(self, a: &[u8], b: &[u8]) -> bool {
+        same_bytes(a, b) || self.identity(a) == self.identity(b)
     }
 }
 
@@ -63,13 +71,13 @@ pub struct Interner {
     equality: Equality,
     values: Vec<u8>,
     ends: Vec<usize>,
-    table: HashTable<u32>,
+    table: Hashed,
 }
 
 impl Interner {
     /// Without values.
     pub fn new(equality: Equality) -> Self {
-        Self { equality, values: Vec::new(), ends: Vec::new(), table: HashTable::new() }
+        Self { equality, values: Vec::new(), ends: Vec::new(), table: Hashed::default() }
     }
 
     /// How many values there are.
@@ -79,7 +87,7 @@ impl Interner {
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.values.capacity() + self.ends.capacity() * 8 + self.table.capacity() * 5
+        self.values.capacity() + self.ends.capacity() * 8 + self.table.memory()
     }
 
     /// The value of a number.
@@ -97,30 +105,70 @@ impl Interner {
         self.find_hashed(self.equality.hash(value), value)
     }
 
+    #[inline(always)]
     fn find_hashed(&self, hash: u64, value: &[u8]) -> Option<u32> {
-        let Self { equality, values, ends, table } = self;
-        let identity = equality.identity(value);
-        table.find(hash, |known| equality.identity(value_of(values, ends, *known)) == identity).copied()
+        self.table.find(hash, |known| self.equality.equal(self.value(known), value))
     }
 
     /// The number of a value, which may be a new one.
     pub fn number(&mut self, value: &[u8]) -> Result<u32, OutOfMemory> {
-        let hash = self.equality.hash(value);
-        if let Some(known) = self.find_hashed(hash, value) {
-            return Ok(known);
+        self.number_hashed(self.equality.hash(value), value)
+    }
+
+    /// Interns the values of several rows. Each step of the lookup is prefetched for all of them, so that cache misses overlap.
+    pub fn numbers<'a>(
+        &mut self,
+        rows: &Selection,
+        value: impl Fn(usize) -> &'a [u8],
+        out: &mut [u64; MAX_ROWS],
+    ) -> Result<(), OutOfMemory> {
+        let mut rows = *rows;
+        // Sparse text columns are mostly empty strings, which consist of a one-byte header.
+        let first_empty = rows.iter().take(4).find(|row| self.equality == Equality::Content && value(*row).len() == 1);
+        if let Some(first) = first_empty {
+            let (empty, number) = (rows.filter(|row| value(row).len() == 1), self.number(value(first))?);
+            empty.iter().for_each(|row| out[row] = number.into());
+            rows = rows.and_not(&empty);
         }
-        let Self { equality, values, ends, table } = self;
-        let number = u32::try_from(ends.len()).map_err(|_| OutOfMemory)?;
-        values.try_reserve(value.len())?;
-        ends.try_reserve(1)?;
-        table.try_reserve(1, |known| equality.hash(value_of(values, ends, *known))).map_err(|_| OutOfMemory)?;
-        values.extend_from_slice(value);
-        ends.push(values.len());
-        table.insert_unique(hash, number, |known| equality.hash(value_of(values, ends, *known)));
-        Ok(number)
+        for row in rows.iter() {
+            out[row] = self.equality.hash(value(row));
+            self.table.prefetch(out[row]);
+        }
+        if self.table.is_large() {
+            let previous = |row: usize| {
+                (Hashed::candidate(self.table.first(out[row]), out[row]).wrapping_sub(1) as usize)
+                    .min(self.ends.len() - 1)
+            };
+            rows.iter().for_each(|row| prefetch_element(&self.ends, previous(row)));
+            rows.iter().map(|row| self.ends[previous(row)]).for_each(|start| {
+                prefetch_element(&self.values, start);
+                prefetch_element(&self.values, start + 48);
+            });
+        }
+        for row in rows.iter() {
+            out[row] = self.number_hashed(out[row], value(row))?.into();
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn number_hashed(&mut self, hash: u64, value: &[u8]) -> Result<u32, OutOfMemory> {
+        self.find_hashed(hash, value).map_or_else(|| self.insert(hash, value), Ok)
+    }
+
+    fn insert(&mut self, hash: u64, value: &[u8]) -> Result<u32, OutOfMemory> {
+        let count = u32::try_from(self.ends.len() + 1).map_err(|_| OutOfMemory)?;
+        self.values.try_reserve(value.len())?;
+        self.ends.try_reserve(1)?;
+        self.table.reserve(count as usize)?;
+        self.values.extend_from_slice(value);
+        self.ends.push(self.values.len());
+        self.table.insert(hash, count - 1);
+        Ok(count - 1)
     }
 }
 
+#[inline(always)]
 fn value_of<'a>(values: &'a [u8], ends: &[usize], number: u32) -> &'a [u8] {
     let number = number as usize;
     let start = number.checked_sub(1).map_or(Some(0), |before| ends.get(before).copied());

@@ -4,7 +4,8 @@ use super::OutOfMemory;
 use super::interner::{Equality, Interner};
 use super::wire::{Reader, put as put_value};
 use crate::encoding::{Decimal, Selection};
-use crate::execution::batch::{Column, Kind, MAX_ROWS, Operand, Values};
+use crate::execution::batch::{Bytes, Column, Kind, MAX_ROWS, Memory, Operand, Values};
+use std::rc::{Rc, Weak};
 
 /// Turns the values of a key column into words that are the same where the values are equal.
 #[derive(Debug)]
@@ -14,6 +15,34 @@ pub struct Key {
     interner: Option<Interner>,
     /// What is known of a dictionary's entries, [`UNKNOWN`] where no row has asked yet.
     known: Vec<u64>,
+    dictionary: Option<Box<Dictionary>>,
+}
+
+/// The interned entries of the latest dictionary. All batches of a join share those of its build side.
+#[derive(Debug)]
+struct Dictionary {
+    /// Weak references keep the addresses from being reused, but not the values alive.
+    identity: (Weak<Memory>, Weak<[u32]>),
+    interned: Selection,
+    words: [u64; MAX_ROWS],
+}
+
+impl Dictionary {
+    /// The cache for the dictionary of `bytes`, emptied if it was for another one.
+    fn of<'a>(cache: &'a mut Option<Box<Self>>, bytes: &Bytes) -> &'a mut Self {
+        let (memory, starts) = (Rc::downgrade(&bytes.memory), Rc::downgrade(&bytes.starts));
+        let cache = cache.get_or_insert_with(|| {
+            Box::new(Self {
+                identity: (Weak::new(), starts.clone()),
+                interned: Selection::none(),
+                words: [0; MAX_ROWS],
+            })
+        });
+        if !cache.identity.0.ptr_eq(&memory) || !cache.identity.1.ptr_eq(&starts) {
+            (cache.identity, cache.interned) = ((memory, starts), Selection::none());
+        }
+        cache
+    }
 }
 
 const UNKNOWN: u64 = u64::MAX;
@@ -38,7 +67,7 @@ impl Key {
             Kind::Truth | Kind::Word(_) => None,
             _ => Some(Interner::new(equality)),
         };
-        Self { kind, interner, known: Vec::new() }
+        Self { kind, interner, known: Vec::new(), dictionary: None }
     }
 
     /// Whether the words are the values.
@@ -55,7 +84,26 @@ impl Key {
             out.iter_mut().zip(words).for_each(|(to, from)| *to = *from as u64);
             return Ok(());
         }
-        let Self { kind, interner, known } = self;
+        let Self { kind, interner, known, dictionary } = self;
+        if let (Some(interner), Some(bytes), false) = (interner.as_mut(), column.bytes(), column.same) {
+            let values = bytes.contents();
+            let Some(codes) = bytes.codes.as_deref() else {
+                return interner.numbers(rows, |row| values.value(row), out);
+            };
+            let dictionary = Dictionary::of(dictionary, bytes);
+            if dictionary.interned.count() < bytes.starts.len() {
+                let new = bytes.used_entries(rows).and_not(&dictionary.interned);
+                interner.numbers(&new, |entry| values.value(entry), &mut dictionary.words)?;
+                dictionary.interned = dictionary.interned.or(&new);
+            }
+            let words = &dictionary.words;
+            if rows.count() > codes.len() / 2 {
+                out.iter_mut().zip(codes).for_each(|(out, code)| *out = words[usize::from(*code) % MAX_ROWS]);
+            } else {
+                rows.iter().for_each(|row| out[row] = words[usize::from(codes[row]) % MAX_ROWS]);
+            }
+            return Ok(());
+        }
         let number = |bytes: &[u8]| match interner {
             Some(interner) => interner.number(bytes).map(u64::from),
             None => Ok(0),
@@ -65,10 +113,9 @@ impl Key {
 
     /// The same of values that were there before; which rows have such.
     pub fn known_words(&mut self, column: &Column, rows: &Selection, out: &mut [u64; MAX_ROWS]) -> Selection {
-        let Self { kind, interner, known } = self;
-        let Some(interner) = interner else {
-            let _: Result<(), OutOfMemory> =
-                each(*kind, known, column, rows, |_| Ok(0), |row, word| put(out, row, word));
+        let Self { kind, interner: Some(interner), known, .. } = self else {
+            // Only interning can fail.
+            let _: Result<(), OutOfMemory> = self.words(column, rows, out);
             return *rows;
         };
         let mut found = *rows;
@@ -84,7 +131,7 @@ impl Key {
 
     /// Adds the values of rows to their hashes, which do not depend on the values that there were before.
     pub fn add_hashes(&mut self, column: &Column, rows: &Selection, out: &mut [u64; MAX_ROWS]) {
-        let Self { kind, interner, known } = self;
+        let Self { kind, interner, known, .. } = self;
         let hash = |bytes: &[u8]| Ok(interner.as_ref().map_or(0, |interner| interner.hash(bytes)));
         let _: Result<(), OutOfMemory> = each(*kind, known, column, rows, hash, |row, word| {
             if let Some(place) = out.get_mut(row) {
@@ -191,10 +238,19 @@ fn each<E>(
             }
         }
         Values::Decimals(decimals) => {
+            // Rendering is slow, and numeric keys such as the results of `extract` repeat.
+            let mut recent = [None; 128];
             for row in rows.iter() {
-                let mut image = [0; Decimal::MAX_LEN];
-                let len = decimals.decimal(column.place(row)).render(&mut image);
-                put(row, of_bytes(image.get(..len).unwrap_or_default())?);
+                let decimal = decimals.decimal(column.place(row));
+                let word = match &mut recent[decimal.value as usize % 128] {
+                    Some((seen, word)) if *seen == decimal => *word,
+                    slot => {
+                        let mut image = [0; Decimal::MAX_LEN];
+                        let len = decimal.render(&mut image);
+                        slot.insert((decimal, of_bytes(image.get(..len).unwrap_or_default())?)).1
+                    }
+                };
+                put(row, word);
             }
         }
         Values::Bytes(bytes) if bytes.codes.is_some() && !column.same => {

@@ -60,6 +60,14 @@ pub fn side_by_side<'a>(values: Operand<'a>, rows: &Selection) -> Option<&'a [i6
     if rows.count() == last + 1 - first { words.get(first..=last) } else { None }
 }
 
+/// Starts loading the states that rows will update, if there are too many for the CPU cache.
+#[inline]
+pub fn prefetch_states<T>(states: &[T], rows: &Selection, groups: &[u32]) {
+    if size_of_val(states) > 256 << 10 {
+        rows.iter().for_each(|row| crate::simd::prefetch_element(states, groups[row] as usize));
+    }
+}
+
 #[cfg(test)]
 mod unit {
     use super::*;

@@ -8,6 +8,7 @@ mod groups;
 mod index;
 mod interner;
 mod key;
+mod lookup;
 mod members;
 #[cfg(test)]
 mod nobody;
@@ -15,6 +16,7 @@ mod side_sums;
 mod sketches;
 mod squares;
 mod state;
+mod wide_decimal;
 mod wire;
 
 pub use exact::{Server, wide_numeric};

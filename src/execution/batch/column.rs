@@ -100,6 +100,19 @@ impl Bytes {
         self.contents().get(entry)
     }
 
+    /// The entries that some non-null rows refer to.
+    pub fn used_entries(&self, rows: &Selection) -> Selection {
+        let Some(codes) = self.codes.as_deref() else { return *rows };
+        let mut entries = Selection::first(self.starts.len());
+        if self.starts.len() <= 8 {
+            return entries.filter(|entry| rows.iter().any(|row| usize::from(codes[row]) == entry));
+        }
+        let mut is_used = [false; MAX_ROWS];
+        rows.iter().for_each(|row| is_used[usize::from(codes[row]) % MAX_ROWS] = true);
+        entries.keep(&is_used, |is_used| *is_used);
+        entries
+    }
+
     /// What to read many entries with.
     #[inline]
     pub fn contents(&self) -> Contents<'_> {
@@ -116,8 +129,15 @@ pub struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
+    /// An entry with its header.
+    #[inline(always)]
+    pub fn value(&self, entry: usize) -> &'a [u8] {
+        let tail = self.starts.get(entry).and_then(|start| self.data.get(*start as usize..));
+        tail.and_then(|tail| crate::encoding::value_at(self.physical, tail)).unwrap_or_default()
+    }
+
     /// That of an entry, as [`Bytes::entry`] counts them.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, entry: usize) -> &'a [u8] {
         let start = self.starts.get(entry).map_or(usize::MAX, |start| *start as usize);
         let tail = self.data.get(start..).unwrap_or_default();

@@ -180,16 +180,24 @@ pub fn compare_decimals(
 
 /// Rows of a selection whose bytes are those of a constant, or are not.
 pub fn equal_bytes<'a>(wanted: bool, rows: &Selection, of: impl Fn(usize) -> &'a [u8], constant: &[u8]) -> Selection {
-    let mut set = Selection::none();
-    for row in rows.iter() {
-        let bytes = of(row);
-        // Most have another length, and texts are often compared with the empty one.
-        let equal = bytes.len() == constant.len() && (constant.is_empty() || bytes == constant);
-        if equal == wanted {
-            set.insert(row);
-        }
+    let mut equal = rows.filter(|row| of(row).len() == constant.len());
+    if !constant.is_empty() {
+        equal = equal.filter(|row| same_bytes(of(row), constant));
     }
-    set
+    if wanted { equal } else { rows.and_not(&equal) }
+}
+
+/// `a == b` without a call for short strings. `memcmp` is also very slow on the dangling pointer of an empty slice.
+#[inline(always)]
+pub fn same_bytes(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len()
+        && match a.len() {
+            0 => true,
+            len @ 1..4 => (a[0] == b[0]) & (a[len / 2] == b[len / 2]) & (a[len - 1] == b[len - 1]),
+            4..8 => (a.first_chunk::<4>() == b.first_chunk()) & (a.last_chunk::<4>() == b.last_chunk()),
+            8..=16 => (a.first_chunk::<8>() == b.first_chunk()) & (a.last_chunk::<8>() == b.last_chunk()),
+            _ => a == b,
+        }
 }
 
 /// Rows of a selection in which a comparison of bytes, as unsigned, is true.
@@ -199,11 +207,5 @@ pub fn compare_bytes<'a>(
     a: impl Fn(usize) -> &'a [u8],
     b: impl Fn(usize) -> &'a [u8],
 ) -> Selection {
-    let mut set = Selection::none();
-    for row in rows.iter() {
-        if op.holds(a(row).cmp(b(row))) {
-            set.insert(row);
-        }
-    }
-    set
+    rows.filter(|row| op.holds(a(row).cmp(b(row))))
 }

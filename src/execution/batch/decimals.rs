@@ -1,7 +1,7 @@
 //! Decimal arithmetic for the cases that can be computed exactly.
 
 use super::column::{Column, Decimals, Operand, Values};
-use super::integers::zip;
+use super::integers::{each, zip};
 use crate::encoding::{Decimal, Selection};
 
 /// An operation whose result is exact.
@@ -40,7 +40,7 @@ pub fn rescaled<'a>(decimals: &Decimals, values: Operand<'a>, scale: u8) -> Opti
     low.checked_mul(factor)?;
     high.checked_mul(factor)?;
     Some(match values {
-        Operand::Each(values) => Rescaled::Each(values.iter().map(|value| value * factor).collect()),
+        Operand::Each(values) => Rescaled::Each(each(values, |value| value.wrapping_mul(factor))),
         Operand::Same(value) => Rescaled::Same(value.checked_mul(factor)?),
     })
 }

@@ -1,8 +1,8 @@
 //! Integer arithmetic with PostgreSQL's errors, raised only for selected rows.
 
-use super::column::Operand;
+use super::column::{Operand, bounds};
 use crate::encoding::Selection;
-use crate::simd::kernel;
+use crate::simd::{collect, kernel};
 
 /// An operation on integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,14 +34,14 @@ pub(super) fn zip(a: Operand<'_>, b: Operand<'_>, f: impl Fn(i64, i64) -> i64) -
 
 kernel! {
     fn both<F: Fn(i64, i64) -> i64>(a: &[i64], b: &[i64], f: F) -> Vec<i64> {
-        a.iter().zip(b).map(|(a, b)| f(*a, *b)).collect()
+        collect(a.iter().zip(b).map(|(a, b)| f(*a, *b)))
     }
 }
 
 kernel! {
     /// Applies a function to values.
     pub(super) fn each<F: Fn(i64) -> i64>(values: &[i64], f: F) -> Vec<i64> {
-        values.iter().map(|value| f(*value)).collect()
+        collect(values.iter().map(|value| f(*value)))
     }
 }
 
@@ -61,7 +61,7 @@ kernel! {
             let rest = above.wrapping_sub((number as i64).wrapping_mul(length));
             value.wrapping_sub(rest.wrapping_add(length & (rest >> 63)))
         };
-        values.iter().map(below).collect()
+        collect(values.iter().map(below))
     }
 }
 
@@ -119,9 +119,12 @@ pub fn integer_arithmetic(
     let suspect = match op {
         IntegerOp::Divide | IntegerOp::Modulo => true,
         // Operands of the narrower widths do not overflow 64 bits, so that the result says it all.
-        _ if bytes < 8 => any_of_each(&out, |value| !fits(value, bytes)),
-        IntegerOp::Add => any(a, b, |a, b| a.overflowing_add(b).1),
-        IntegerOp::Subtract => any(a, b, |a, b| a.overflowing_sub(b).1),
+        _ if bytes < 8 => {
+            let (low, high) = bounds(&out);
+            !fits(low, bytes) || !fits(high, bytes)
+        }
+        IntegerOp::Add => any(a, b, |a, b| (a ^ a.wrapping_add(b)) & (b ^ a.wrapping_add(b)) < 0),
+        IntegerOp::Subtract => any(a, b, |a, b| (a ^ b) & (a ^ a.wrapping_sub(b)) < 0),
         IntegerOp::Multiply => any(a, b, |a, b| a.overflowing_mul(b).1),
     };
     if suspect {

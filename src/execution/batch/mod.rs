@@ -12,12 +12,12 @@ mod words;
 pub use column::{Bytes, Column, Decimals, Kind, Memory, Operand, Values, bounds, content, unpadded};
 pub use compare::{
     Comparison, compare_bytes, compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words,
-    double_order, equal_bytes,
+    double_order, equal_bytes, same_bytes,
 };
 pub use decimals::{Exact, combine_decimals};
 pub use floats::{FloatOp, double, double_word, float_arithmetic, float4, float4_word};
 pub use integers::{IntegerOp, integer_arithmetic, multiples_below};
-pub use take::taken;
+pub use take::{append_selected, taken};
 pub use vector::column_of;
 
 /// What a batch holds at most.

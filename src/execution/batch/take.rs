@@ -9,16 +9,9 @@ impl Column {
         if self.same {
             return self.clone();
         }
-        let mut nulls = Selection::none();
-        if !self.nulls.is_empty() {
-            insert_where(&mut nulls, rows, |row| self.nulls.contains(row));
-        }
+        let nulls = taken_bits(&self.nulls, rows);
         let values = match &self.values {
-            Values::Truth(truth) => {
-                let mut taken = Selection::none();
-                insert_where(&mut taken, rows, |row| truth.contains(row));
-                Values::Truth(taken)
-            }
+            Values::Truth(truth) => Values::Truth(taken_bits(truth, rows)),
             Values::Words(words) => Values::Words(taken(words, rows).into()),
             Values::Decimals(decimals) => Values::Decimals(Decimals {
                 integers: taken(&decimals.integers, rows).into(),
@@ -35,17 +28,33 @@ impl Column {
     }
 }
 
-fn insert_where(set: &mut Selection, rows: &[u32], holds: impl Fn(usize) -> bool) {
-    for (place, row) in rows.iter().enumerate() {
-        if holds(*row as usize) {
-            set.insert(place);
-        }
+fn taken_bits(bits: &Selection, rows: &[u32]) -> Selection {
+    if bits.is_empty() {
+        *bits
+    } else {
+        Selection::first(rows.len()).filter(|index| bits.contains(rows[index] as usize))
     }
 }
 
 /// Values by their places; nothing in particular where there is none.
 pub fn taken<T: Copy + Default>(values: &[T], rows: &[u32]) -> Vec<T> {
-    rows.iter().map(|row| values.get(*row as usize).copied().unwrap_or_default()).collect()
+    match values.len().checked_sub(1) {
+        Some(last) => rows.iter().map(|row| values[last.min(*row as usize)]).collect(),
+        None => vec![T::default(); rows.len()],
+    }
+}
+
+/// Appends the selected values. A single value stands for all rows.
+pub fn append_selected<T: Copy + Default>(list: &mut Vec<T>, values: &[T], rows: &Selection) {
+    let count = rows.count();
+    match values {
+        [value] => list.resize(list.len() + count, *value),
+        _ if rows.at_or_after(count).is_none() && count <= values.len() => list.extend_from_slice(&values[..count]),
+        _ => {
+            let mut rows = rows.iter();
+            list.extend((0..count).map(|_| rows.next().and_then(|row| values.get(row)).copied().unwrap_or_default()));
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::column::{Bytes, Column, Decimals, Kind, Memory, Values};
 use super::integers::each;
 use super::words::Words;
 use crate::encoding::{Nulls, Physical, Selection, Vector};
-use crate::simd::kernel;
+use crate::simd::{collect, kernel};
 use std::rc::Rc;
 
 /// The values of a vector as a column of a kind; `None` if they are not of that kind.
@@ -53,10 +53,8 @@ impl Column {
 
 fn truth(vector: &Vector) -> Option<Selection> {
     let (data, 1) = vector.fixed()? else { return None };
-    let mut set = Selection::none();
-    for (row, _) in data.iter().take(vector.len()).enumerate().filter(|(_, byte)| **byte != 0) {
-        set.insert(row);
-    }
+    let mut set = Selection::first(vector.len());
+    set.keep(data, |byte| *byte != 0);
     Some(set)
 }
 
@@ -82,7 +80,7 @@ fn extended<const LEN: usize>(values: &[[u8; LEN]], rows: usize, word: impl Fn([
 
 kernel! {
     fn words_of<T: Sized, F: Fn(&T) -> i64>(values: &[T], word: F) -> Vec<i64> {
-        values.iter().map(word).collect()
+        collect(values.iter().map(word))
     }
 }
 

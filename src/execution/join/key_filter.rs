@@ -2,7 +2,8 @@
 
 use crate::encoding::Selection;
 use crate::execution::aggregate::{OutOfMemory, mix};
-use crate::execution::batch::{Column, Operand};
+use crate::execution::batch::{Column, MAX_ROWS, Operand};
+use crate::simd::kernel;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -21,6 +22,9 @@ pub type SharedKeys = Rc<RefCell<Option<KeyFilter>>>;
 
 /// Words lie close enough together for a bit each if there are no more than so many between the least and the greatest for each row.
 const SPREAD: u64 = 64;
+/// Sparser keys get an exact bitmap too, as long as it fits in the second-level cache.
+const CACHED_SPREAD: u64 = 1024;
+const CACHED_BITS: u64 = 1 << 23;
 /// Otherwise there are so many bits for each row, of which it sets three.
 const HASHED_BITS: usize = 16;
 /// Bits of a filter at most: one that does not fit the processor's caches costs more than it spares.
@@ -34,7 +38,8 @@ impl KeyFilter {
             return Ok(Some(Self { bits: Vec::new(), low: Some(0), bounds: None }));
         }
         let span = high.abs_diff(low);
-        let direct = span < (rows as u64).saturating_mul(SPREAD).clamp(1 << 16, MAX_BITS);
+        let direct = span < (rows as u64).saturating_mul(SPREAD).clamp(1 << 18, MAX_BITS)
+            || span < (rows as u64 * CACHED_SPREAD).min(CACHED_BITS);
         let len = if direct { span as usize / 64 + 1 } else { (rows * HASHED_BITS / 64).next_power_of_two() };
         if len as u64 * 64 > MAX_BITS {
             return Ok(None);
@@ -43,12 +48,10 @@ impl KeyFilter {
         bits.try_reserve_exact(len)?;
         bits.resize(len, 0);
         let mut filter = Self { bits, low: direct.then_some(low), bounds: Some((low, high)) };
-        for word in words {
+        words.for_each(|word| {
             let (place, mask) = filter.place(word);
-            if let Some(bits) = filter.bits.get_mut(place) {
-                *bits |= mask;
-            }
-        }
+            filter.bits[place] |= mask;
+        });
         Ok(Some(filter))
     }
 
@@ -62,11 +65,7 @@ impl KeyFilter {
                 let place = word.wrapping_sub(low) as u64;
                 ((place / 64) as usize, 1 << (place % 64))
             }
-            None => {
-                let hash = mix(0, word as u64);
-                let mask = 1 << (hash % 64) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63);
-                ((hash >> 18) as usize & (self.bits.len() - 1), mask)
-            }
+            None => bloom_bits(word, self.bits.len()),
         }
     }
 
@@ -84,20 +83,13 @@ impl KeyFilter {
         match words {
             Operand::Same(word) if self.may_have(word) => {}
             Operand::Same(_) => *rows = Selection::none(),
-            // Of few rows each is looked at by itself.
-            Operand::Each(words) if rows.count() < words.len() / 4 => {
-                let known = *rows;
-                for row in known.iter().filter(|row| !words.get(*row).is_some_and(|word| self.may_have(*word))) {
-                    rows.remove(row);
-                }
-            }
             Operand::Each(words) => {
-                let mut found = [0; 16];
-                for (found, words) in found.iter_mut().zip(words.chunks(64)) {
-                    let all = words.iter().enumerate();
-                    *found = all.fold(0, |found, (bit, word)| found | u64::from(self.may_have(*word)) << bit);
-                }
-                *rows = rows.and(&Selection::from_words(found));
+                let (low, high) = self.bounds.unwrap_or((0, -1));
+                rows.keep(words, |word| (low <= *word) & (*word <= high));
+                *rows = match self.low {
+                    Some(low) => in_bitmap(&self.bits, low, words, rows),
+                    None => in_bloom_filter(&self.bits, words, rows),
+                };
             }
         }
     }
@@ -110,6 +102,37 @@ impl KeyFilter {
     /// Bytes held.
     pub fn memory(&self) -> usize {
         self.bits.capacity() * 8
+    }
+}
+
+/// The block and the bits of a key in a Bloom filter, whose number of blocks is a power of two.
+#[inline(always)]
+fn bloom_bits(word: i64, blocks: usize) -> (usize, u64) {
+    let hash = mix(0, word as u64);
+    ((hash >> 18) as usize & (blocks - 1), 1 << (hash % 64) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63))
+}
+
+kernel! {
+    fn in_bitmap(bitmap: &[u64], low: i64, words: &[i64], rows: &Selection) -> Selection {
+        let Some(last) = bitmap.len().checked_sub(1) else { return Selection::none() };
+        // The rows are within the key range. Clamping only replaces the bounds check.
+        let is_set = |word: &i64| {
+            let offset = word.wrapping_sub(low) as usize;
+            bitmap[(offset / 64).min(last)] >> (offset % 64) & 1 == 1
+        };
+        match <&[i64; MAX_ROWS]>::try_from(words) {
+            Ok(words) => rows.filter(|row| is_set(&words[row % MAX_ROWS])),
+            Err(_) => rows.filter(|row| words.get(row).is_some_and(is_set)),
+        }
+    }
+}
+
+kernel! {
+    fn in_bloom_filter(blocks: &[u64], words: &[i64], rows: &Selection) -> Selection {
+        rows.filter(|row| {
+            let (block, mask) = bloom_bits(words[row], blocks.len());
+            blocks[block] & mask == mask
+        })
     }
 }
 

@@ -7,7 +7,7 @@ pub use common::CommonColumn;
 use super::{Cells, NONE};
 use crate::encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use crate::execution::aggregate::{Equality, Interner, OutOfMemory};
-use crate::execution::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Memory, Values, taken};
+use crate::execution::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Memory, Values, append_selected, taken};
 use std::rc::Rc;
 
 /// Values as a column has them, but of all rows.
@@ -212,7 +212,11 @@ impl Stored {
             let nulls = self.nulls.own();
             nulls.try_reserve(self.rows + count - nulls.len())?;
             nulls.resize(self.rows, false);
-            nulls.extend(rows.iter().map(|row| null.contains(row)));
+            if null.is_empty() {
+                nulls.resize(self.rows + count, false);
+            } else {
+                nulls.extend(rows.iter().map(|row| null.contains(row)));
+            }
         }
         self.make_room_for(column, self.rows == 0)?;
         match (&mut self.held, &column.values) {
@@ -224,14 +228,13 @@ impl Stored {
             (Held::Words(held), Values::Words(words)) => {
                 let held = held.own();
                 held.try_reserve(count)?;
-                let words: &[i64] = words;
-                held.extend(rows.iter().map(|row| words.get(column.place(row)).copied().unwrap_or(0)));
+                append_selected(held, if column.same { &words[..1] } else { words }, rows);
             }
             (Held::Decimals(held), Values::Decimals(decimals)) => {
                 let integers = held.integers.own();
                 integers.try_reserve(count)?;
                 let found: &[i64] = &decimals.integers;
-                integers.extend(rows.iter().map(|row| found.get(column.place(row)).copied().unwrap_or(0)));
+                append_selected(integers, if column.same { &found[..1] } else { found }, rows);
                 let (low, high) = decimals.bounds();
                 (held.low, held.high) = (held.low.min(low), held.high.max(high));
             }
@@ -283,10 +286,12 @@ impl Stored {
 
     /// A column with the values of rows, NULL where the row is [`NONE`]. There are no more than a batch has.
     pub fn take(&self, rows: &[u32]) -> Column {
-        let mut nulls = Selection::none();
-        for (place, row) in rows.iter().enumerate() {
-            if *row == NONE || self.nulls.get(*row as usize).copied().unwrap_or(false) {
-                nulls.insert(place);
+        let mut nulls = Selection::first(rows.len());
+        match &self.nulls[..] {
+            [] => nulls.keep(rows, |row| *row == NONE),
+            // Branch-free, because unmatched rows are common.
+            flags => {
+                nulls = nulls.filter(|index| (rows[index] == NONE) | flags[(rows[index] as usize).min(flags.len() - 1)])
             }
         }
         let values = match &self.held {

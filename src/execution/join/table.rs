@@ -10,7 +10,8 @@ pub use common::CommonTable;
 use super::{Cells, KeyFilter};
 use crate::encoding::Selection;
 use crate::execution::aggregate::{Equality, Key, OutOfMemory, mix};
-use crate::execution::batch::{Column, Kind, MAX_ROWS};
+use crate::execution::batch::{Column, Kind, MAX_ROWS, append_selected};
+use crate::simd::prefetch_element;
 
 /// No row.
 pub const NONE: u32 = u32::MAX;
@@ -98,11 +99,15 @@ impl Table {
             }
             let words = words.own();
             words.try_reserve(count)?;
-            words.extend(rows.iter().map(|row| out[row]));
+            append_selected(words, out, rows);
         }
         let next = self.next.own();
         next.try_reserve(count)?;
-        next.extend(rows.iter().map(|row| if null.contains(row) { UNCHAINED } else { NONE }));
+        if plain == *rows {
+            next.resize(next.len() + count, NONE);
+        } else {
+            next.extend(rows.iter().map(|row| if null.contains(row) { UNCHAINED } else { NONE }));
+        }
         Ok(())
     }
 
@@ -123,28 +128,18 @@ impl Table {
             Some((low, places)) => Index::Direct { low, heads: heads(places)? },
             None => Index::Hashed { heads: heads(self.hashed_places())? },
         };
-        let Self { words, next, index, unique, .. } = self;
-        let next = next.own();
-        // From the last to the first, so that chains go from the first to the last.
-        for row in (0..next.len()).rev() {
-            if row % (1 << 18) == 0 {
-                pause();
+        let keys: Vec<&[u64]> = self.words.iter().map(|words| &words[..]).collect();
+        let next = self.next.own().as_mut_slice();
+        self.unique = match (&mut self.index, keys.as_slice()) {
+            (Index::Direct { low, heads }, &[key]) => {
+                link(heads.own(), next, pause, |row| key[row].wrapping_sub(*low) as usize, |_, _| true)
             }
-            if next[row] == UNCHAINED {
-                continue;
+            (Index::Direct { heads, .. } | Index::Hashed { heads }, keys) => {
+                let mask = heads.len() - 1;
+                let bucket = |row: usize| keys.iter().fold(0, |hash, key| mix(hash, key[row])) as usize & mask;
+                link(heads.own(), next, pause, bucket, |a, b| keys.iter().all(|key| key[a] == key[b]))
             }
-            let compared = matches!(index, Index::Hashed { .. });
-            let Some(head) = place_of(index, words.iter().map(|words| words[row])) else { continue };
-            if *unique {
-                let mut other = *head;
-                while compared && other != NONE && words.iter().any(|words| words[row] != words[other as usize]) {
-                    other = next[other as usize];
-                }
-                *unique = other == NONE;
-            }
-            next[row] = *head;
-            *head = row as u32;
-        }
+        };
         Ok(())
     }
 
@@ -154,15 +149,16 @@ impl Table {
             return Ok(None);
         }
         match (&self.index, self.words.get(key)) {
-            (Index::Direct { low, heads }, _) => {
+            // A shared table with a direct index does not store its keys.
+            (Index::Direct { low, heads }, Some(words)) if words.is_empty() => {
                 let used = heads.iter().enumerate().filter(|(_, head)| **head != NONE);
                 KeyFilter::new(used.map(|(place, _)| low.wrapping_add(place as u64) as i64), self.len())
             }
-            (Index::Hashed { .. }, Some(words)) => {
+            (_, Some(words)) => {
                 let chained = words.iter().zip(self.next.iter()).filter(|(_, next)| **next != UNCHAINED);
                 KeyFilter::new(chained.map(|(word, _)| *word as i64), self.len())
             }
-            (Index::Hashed { .. }, None) => Ok(None),
+            (_, None) => Ok(None),
         }
     }
 
@@ -184,32 +180,58 @@ impl Table {
             candidates = candidates.and_not(&column.null_rows());
             candidates = key.known_words(column, &candidates, out);
         }
-        let mut found = Selection::none();
         match (&self.index, self.scratch.as_slice()) {
             (Index::Direct { low, heads }, [words]) => {
-                for row in candidates.iter() {
-                    let place = words[row].wrapping_sub(*low) as usize;
-                    first[row] = heads.get(place).copied().unwrap_or(NONE);
-                }
+                let heads = &heads[..];
+                candidates.iter().for_each(|row| {
+                    first[row] = heads.get(words[row].wrapping_sub(*low) as usize).copied().unwrap_or(NONE)
+                });
             }
-            (Index::Hashed { heads }, scratch) => {
-                let mask = heads.len() - 1;
-                for row in candidates.iter() {
-                    let hash = scratch.iter().fold(0, |hash, words| mix(hash, words[row]));
-                    first[row] = heads.get(hash as usize & mask).copied().unwrap_or(NONE);
-                }
-                for row in candidates.iter() {
-                    first[row] = self.equal_from(row, first[row]);
-                }
+            (Index::Hashed { heads }, [batch]) => self.search(heads, &[(&self.words[0], batch)], &candidates, first),
+            (Index::Hashed { heads }, [a, b]) => {
+                self.search(heads, &[(&self.words[0], a), (&self.words[1], b)], &candidates, first)
+            }
+            (Index::Hashed { heads }, batch) => {
+                let keys: Vec<_> = self.words.iter().map(|words| &words[..]).zip(batch).collect();
+                self.search(heads, &keys, &candidates, first);
             }
             _ => {}
         }
-        for row in candidates.iter() {
-            if first[row] != NONE {
-                found.insert(row);
+        candidates.keep(first, |row| *row != NONE);
+        candidates
+    }
+
+    /// Follows the chains of all rows in lockstep, so that their cache misses overlap. Each key has its stored and its probed words.
+    #[inline(always)]
+    fn search(
+        &self,
+        heads: &[u32],
+        keys: &[(&[u64], &[u64; MAX_ROWS])],
+        rows: &Selection,
+        first: &mut [u32; MAX_ROWS],
+    ) {
+        let (next, mut pending, mut count) = (&self.next[..], [0u16; MAX_ROWS], 0);
+        for row in rows.iter() {
+            first[row] =
+                (keys.iter().fold(0, |hash, (_, batch)| mix(hash, batch[row])) as usize & (heads.len() - 1)) as u32;
+            prefetch_element(heads, first[row] as usize);
+        }
+        for row in rows.iter() {
+            first[row] = heads[first[row] as usize];
+            pending[count % MAX_ROWS] = row as u16;
+            count += usize::from(first[row] != NONE);
+        }
+        while count > 0 {
+            for index in 0..std::mem::take(&mut count) {
+                let row = usize::from(pending[index]) % MAX_ROWS;
+                let candidate = first[row] as usize;
+                let differs =
+                    keys.iter().fold(false, |differs, (stored, batch)| differs | (stored[candidate] != batch[row]));
+                first[row] = std::hint::select_unpredictable(differs, next[candidate], first[row]);
+                pending[count % MAX_ROWS] = row as u16;
+                count += usize::from(differs & (first[row] != NONE));
             }
         }
-        found
     }
 
     /// The next row with the same keys, of a row of the batch that [`Self::first`] was asked about last.
@@ -249,7 +271,7 @@ fn span((low, high): (i64, i64), rows: usize) -> Option<(u64, usize)> {
 
 /// How many chains there are of so many rows where they are found by a hash.
 fn hashed_places(rows: usize) -> usize {
-    (rows + rows / 2).max(1).next_power_of_two()
+    (rows + rows / 2).clamp(1, 1 << 31).next_power_of_two()
 }
 
 fn heads(places: usize) -> Result<Cells<u32>, OutOfMemory> {
@@ -259,15 +281,37 @@ fn heads(places: usize) -> Result<Cells<u32>, OutOfMemory> {
     Ok(heads.into())
 }
 
-fn place_of(index: &mut Index, mut words: impl Iterator<Item = u64>) -> Option<&mut u32> {
-    match index {
-        Index::Direct { low, heads } => heads.own().get_mut(words.next()?.wrapping_sub(*low) as usize),
-        Index::Hashed { heads } => {
-            let heads = heads.own();
-            let mask = heads.len() - 1;
-            heads.get_mut(words.fold(0, mix) as usize & mask)
+/// Links rows into chains, backwards so that each chain is in row order. Returns whether all keys are unique.
+fn link(
+    heads: &mut [u32],
+    next: &mut [u32],
+    pause: impl Fn(),
+    bucket: impl Fn(usize) -> usize,
+    equal: impl Fn(usize, usize) -> bool,
+) -> bool {
+    const BLOCK: usize = 64;
+    let mut is_unique = true;
+    let mut buckets = [0; BLOCK];
+    for start in (0..next.len()).step_by(BLOCK).rev() {
+        pause();
+        let rows = start..next.len().min(start + BLOCK);
+        for row in rows.clone() {
+            buckets[row % BLOCK] = bucket(row);
+            prefetch_element(heads, buckets[row % BLOCK]);
+        }
+        for row in rows.rev() {
+            if next[row] == UNCHAINED {
+                continue;
+            }
+            next[row] = std::mem::replace(&mut heads[buckets[row % BLOCK]], row as u32);
+            let mut other = next[row];
+            while is_unique && other != NONE {
+                is_unique = !equal(row, other as usize);
+                other = next[other as usize];
+            }
         }
     }
+    is_unique
 }
 
 #[cfg(test)]

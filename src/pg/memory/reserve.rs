@@ -6,6 +6,7 @@
 //! process has a reserve. A callback at the bottom of the error context stack releases it before the guard sees the
 //! ERROR, and the allocator releases it when a small allocation fails.
 
+use super::page_faults::advise_huge_pages;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded::{geterrcode, palloc, pfree};
 use pgrx::{PgSqlErrorCode, pg_sys};
@@ -113,7 +114,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promise.
-        asked(layout.size(), || unsafe { System.alloc(layout) })
+        advise_huge_pages(asked(layout.size(), || unsafe { System.alloc(layout) }), layout.size())
     }
 
     #[inline]
@@ -125,7 +126,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller's promise; what is refused leaves the memory as it is.
-        asked(size, || unsafe { System.realloc(memory, layout, size) })
+        advise_huge_pages(asked(size, || unsafe { System.realloc(memory, layout, size) }), size)
     }
 
     #[inline]

@@ -1,0 +1,24 @@
+//! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
+
+use crate::encoding::{canonical_numeric, varlena_content};
+
+/// Leaves room for sums.
+const MAX_DIGITS: u32 = 32;
+
+/// The integer and its scale; `None` for NaN, infinity and values with too many digits.
+pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
+    let header = u16::from_le_bytes(*varlena_content(numeric)?.first_chunk()?);
+    let is_short_format = header & 0xc000 == 0x8000;
+    let (is_negative, scale) = is_short_format.then_some((header & 0x2000 != 0, u32::from(header >> 7 & 0x3f)))?;
+    let (_, weight, digits) = canonical_numeric(numeric)?;
+    let digits = digits.as_chunks().0;
+    let mantissa = digits
+        .iter()
+        .try_fold(0u128, |sum, digit| sum.checked_mul(10_000)?.checked_add(u16::from_le_bytes(*digit).into()))?;
+    let exponent = 4 * (i32::from(weight) + 1 - digits.len() as i32) + scale as i32;
+    let power = 10u128.checked_pow(exponent.unsigned_abs())?;
+    // The last base-10,000 digit is padded with zeros beyond the scale.
+    let magnitude = if exponent < 0 { mantissa / power } else { mantissa.checked_mul(power)? };
+    let fits = magnitude < 10u128.pow(MAX_DIGITS) && scale <= MAX_DIGITS;
+    fits.then(|| (if is_negative { -(magnitude as i128) } else { magnitude as i128 }, scale as u8))
+}
