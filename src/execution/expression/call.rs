@@ -2,7 +2,9 @@
 
 use super::bins;
 use super::datums::{Datums, Gatherer};
-use super::native::Native;
+use super::extract::Extract;
+use super::native::{Native, Way};
+use super::regex::RegexCall;
 use super::steps::Steps;
 use crate::encoding::Selection;
 use crate::execution::batch::{Bytes, Column, Kind, Operand, Values};
@@ -24,6 +26,8 @@ pub struct Call {
     /// The function rounds timestamps down.
     steps: Option<Steps>,
     is_date_bin: bool,
+    regex: Option<RegexCall>,
+    extract: Option<Extract>,
 }
 
 impl Call {
@@ -52,7 +56,18 @@ impl Call {
             (*frame).fncollation = collation;
             (*frame).nargs = arguments as i16;
             let (steps, is_date_bin) = (Steps::of_function(function), bins::is_date_bin(function));
-            Self { native, kind, frame, memory, strict: (*info).fn_strict, arguments, steps, is_date_bin }
+            Self {
+                native,
+                kind,
+                frame,
+                memory,
+                strict: (*info).fn_strict,
+                arguments,
+                steps,
+                is_date_bin,
+                regex: RegexCall::new(function, collation),
+                extract: Extract::new(function),
+            }
         }
     }
 
@@ -76,12 +91,22 @@ impl Call {
         {
             return Ok(column);
         }
+        let present = rows.and_not(&nulls);
+        let special = match (&mut self.regex, &mut self.extract) {
+            _ if present.is_empty() => None,
+            (Some(regex), _) => regex.evaluate(values, &present, len),
+            (_, Some(extract)) => extract.evaluate(values, &present),
+            _ => None,
+        };
+        if let Some(column) = special {
+            return Ok(Column { nulls: column.nulls.or(&nulls), ..column });
+        }
         if self.is_date_bin
             && let Some(results) = bins::date_bin(values)
         {
             return Ok(Column { values: Values::Words(results.into()), nulls, same: false });
         }
-        match self.by_steps(values, &rows.and_not(&nulls), nulls, len)? {
+        match self.by_steps(values, &present, nulls, len)? {
             Some(column) => Ok(column),
             None => self.call(values, rows, &nulls, len),
         }
@@ -144,10 +169,14 @@ impl Call {
             return Ok(None);
         };
         let Some(bytes @ Bytes { codes: Some(codes), starts, .. }) = column.bytes() else { return Ok(None) };
-        let mut used = Selection::none();
-        for row in rows.and_not(&column.null_rows()).iter() {
-            used.insert(codes[row].into());
-        }
+        // These kernels are cheap and cannot fail, so unused entries do no harm.
+        let is_harmless =
+            matches!(self.native, Some(Native::Compare(_, Way::Content | Way::Padded) | Native::Length(_)));
+        let used = if is_harmless {
+            Selection::first(starts.len())
+        } else {
+            bytes.used_entries(&rows.and_not(&column.null_rows()))
+        };
         if used.count() * 2 > rows.count() {
             return Ok(None);
         }
@@ -207,18 +236,9 @@ impl Call {
 /// The values of entries, for the rows that have them.
 fn per_row(found: &Column, codes: &Rc<[u16]>, nulls: &Selection) -> Column {
     let rows = codes.len();
-    let mut all_nulls = *nulls;
-    let null_entries = found.null_rows();
-    if !null_entries.is_empty() {
-        (0..rows).filter(|row| null_entries.contains(codes[*row].into())).for_each(|row| all_nulls.insert(row));
-    }
+    let all_nulls = nulls.or(&Selection::first(rows).with_codes(codes, &found.null_rows()));
     let values = match &found.values {
-        Values::Truth(_) => {
-            let truth = found.true_rows();
-            let mut set = Selection::none();
-            (0..rows).filter(|row| truth.contains(codes[*row].into())).for_each(|row| set.insert(row));
-            Values::Truth(set.and_not(nulls))
-        }
+        Values::Truth(_) => Values::Truth(Selection::first(rows).with_codes(codes, &found.true_rows()).and_not(nulls)),
         Values::Words(words) => {
             let words: &[i64] = words;
             Values::Words(codes.iter().map(|code| words[found.place((*code).into())]).collect())

@@ -1,5 +1,6 @@
 //! LIKE as a substring search for the literals between `%` wildcards.
 
+use crate::execution::batch::same_bytes;
 use memchr::memmem::Finder;
 
 /// A pattern without underscores.
@@ -39,15 +40,18 @@ impl Pattern {
     }
 
     /// Whether a text is like the pattern.
+    #[inline]
     pub fn matches(&self, text: &[u8]) -> bool {
         let (start, end, middle) = match self {
-            Self::Whole(whole) => return text == whole,
+            Self::Whole(whole) => return same_bytes(text, whole),
             Self::Parts { start, end, middle } => (start, end, middle),
         };
-        let Some(mut rest) = text.strip_prefix(start.as_slice()).and_then(|text| text.strip_suffix(end.as_slice()))
-        else {
+        let Some(middle_len) = text.len().checked_sub(start.len() + end.len()) else { return false };
+        let (head, rest) = text.split_at(start.len());
+        let (mut rest, tail) = rest.split_at(middle_len);
+        if !same_bytes(head, start) || !same_bytes(tail, end) {
             return false;
-        };
+        }
         for part in middle {
             match part.find(rest) {
                 Some(place) => rest = rest.get(place + part.needle().len()..).unwrap_or_default(),

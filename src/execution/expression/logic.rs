@@ -1,10 +1,9 @@
 //! AND, OR, CASE and COALESCE, with short-circuit evaluation through row selections.
 
-use super::datums::align_scales;
 use super::{Input, Program};
-use crate::encoding::{AlignedBuf, Decimal, Selection};
+use crate::encoding::{AlignedBuf, Selection};
 use crate::execution::aggregate::wide_numeric;
-use crate::execution::batch::{Bytes, Column, Kind, Memory, Values};
+use crate::execution::batch::{Bytes, Column, Decimals, Kind, Memory, Operand, Values};
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 
@@ -121,8 +120,8 @@ fn blend(kind: Kind, parts: &[(Selection, Rc<Column>)], len: usize) -> Result<Rc
             let mut words = vec![0; len];
             for (rows, column) in parts {
                 let Some(values) = column.words() else { continue };
-                for row in rows.iter() {
-                    words[row] = values.get(row);
+                if !matches!(values, Operand::Same(0)) {
+                    rows.iter().for_each(|row| words[row] = values.get(row));
                 }
             }
             Values::Words(words.into())
@@ -136,18 +135,31 @@ fn blend(kind: Kind, parts: &[(Selection, Rc<Column>)], len: usize) -> Result<Rc
     Ok(Rc::new(Column { values, nulls: Selection::first(len).and_not(&present), same: false }))
 }
 
+/// `None` if a part is not decimal, or overflows at the common scale.
 fn blend_decimals(parts: &[(Selection, Rc<Column>)], len: usize) -> Option<Values> {
-    let mut found: Vec<Option<Decimal>> = vec![None; len];
-    let mut scale = 0;
-    for (rows, column) in parts {
-        let Values::Decimals(decimals) = &column.values else { return None };
-        for row in rows.and_not(&column.null_rows()).iter() {
-            let decimal = decimals.decimal(column.place(row));
-            scale = scale.max(decimal.scale);
-            found[row] = Some(decimal);
+    let present = parts
+        .iter()
+        .map(|(rows, column)| (rows.and_not(&column.null_rows()), column))
+        .filter(|(rows, _)| !rows.is_empty());
+    let parts: Vec<_> =
+        present.map(|(rows, column)| Some((rows, column, column.decimals()?))).collect::<Option<_>>()?;
+    let scale = parts.iter().map(|(.., (decimals, _))| decimals.scale).max().unwrap_or(0);
+    let (mut integers, mut shown) = (vec![0; len], None);
+    for (rows, column, (decimals, values)) in parts {
+        let factor = 10i64.checked_pow((scale - decimals.scale).into())?;
+        for row in rows.iter() {
+            integers[row] = values.get(row).checked_mul(factor)?;
+        }
+        if decimals.scale != scale || decimals.shown.is_some() {
+            let shown = shown.get_or_insert_with(|| vec![scale; len]);
+            rows.iter().for_each(|row| {
+                shown[row] = decimals.shown.as_ref().map_or(decimals.scale, |own| own[column.place(row)])
+            });
         }
     }
-    align_scales(&found, scale).map(Values::Decimals)
+    let mut decimals = Decimals::new(integers, scale);
+    decimals.shown = shown;
+    Some(Values::Decimals(decimals))
 }
 
 fn blend_bytes(

@@ -6,8 +6,8 @@ use crate::encoding::{Physical, Selection};
 use crate::execution::batch::{Column, Values, content};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use hashbrown::HashSet;
 use pgrx::pg_sys::{self, Oid};
-use std::collections::HashSet;
 
 /// The array and what was found in it.
 pub struct Membership {
@@ -50,29 +50,38 @@ impl Membership {
             return Ok(Column::null(crate::execution::batch::Kind::Truth));
         }
         let nulls = column.null_rows();
-        let mut found = Selection::none();
-        match &column.values {
+        let present = rows.and_not(&nulls);
+        let found = match &column.values {
+            Values::Words(words) if !column.same && members.words.len() * 32 <= present.count() => {
+                members.words.iter().fold(Selection::none(), |found, member| {
+                    let mut equal = present;
+                    equal.keep(words, |word| word == member);
+                    found.or(&equal)
+                })
+            }
             Values::Words(words) => {
                 let words: &[i64] = words;
-                for row in rows.and_not(&nulls).iter() {
-                    let word = words.get(column.place(row)).copied().unwrap_or(0);
-                    if members.words.binary_search(&word).is_ok() {
-                        found.insert(row);
-                    }
-                }
+                present.filter(|row| members.words.binary_search(&words[column.place(row)]).is_ok())
             }
             Values::Bytes(bytes) => {
-                let mut known: Vec<Option<bool>> = vec![None; bytes.starts.len()];
-                for row in rows.and_not(&nulls).iter() {
-                    let entry = bytes.entry(column.place(row));
-                    let Some(known) = known.get_mut(entry) else { continue };
-                    if *known.get_or_insert_with(|| members.texts.contains(self.way.bare(bytes.content(entry)))) {
-                        found.insert(row);
+                let contents = bytes.contents();
+                let is_member = |entry| members.texts.contains(self.way.bare(contents.get(entry)));
+                match &bytes.codes {
+                    _ if column.same => {
+                        if is_member(bytes.entry(0)) {
+                            present
+                        } else {
+                            Selection::none()
+                        }
                     }
+                    Some(codes) if bytes.starts.len() < present.count() => {
+                        present.with_codes(codes, &Selection::first(bytes.starts.len()).filter(is_member))
+                    }
+                    _ => present.filter(|row| is_member(bytes.entry(row))),
                 }
             }
-            Values::Decimals(_) | Values::Truth(_) => {}
-        }
+            Values::Decimals(_) | Values::Truth(_) => Selection::none(),
+        };
         // Of an empty array nothing is a member, not even NULL.
         let empty = members.words.is_empty() && members.texts.is_empty() && !members.null;
         let mut unknown = if empty { Selection::none() } else { rows.and(&nulls) };

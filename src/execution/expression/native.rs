@@ -203,18 +203,13 @@ impl Native {
 fn like(wanted: bool, texts: &Column, pattern: &Column, rows: &Selection, nulls: Selection) -> Option<Column> {
     let (bytes, patterns) = (texts.bytes()?, pattern.bytes().filter(|_| pattern.same)?);
     let parsed = Pattern::parse(patterns.content(patterns.entry(0)))?;
-    let mut found = Selection::none();
     let contents = bytes.contents();
-    for row in rows.iter() {
-        if parsed.matches(contents.get(bytes.entry(texts.place(row)))) == wanted {
-            found.insert(row);
-        }
-    }
+    let found = rows.filter(|row| parsed.matches(contents.get(bytes.entry(texts.place(row)))) == wanted);
     Some(Column { values: Values::Truth(found), nulls, same: texts.same })
 }
 
 /// Whether a character is what does not continue another one, as in UTF-8, or a byte; `None` in other encodings.
-fn characters_are_known() -> Option<bool> {
+pub fn characters_are_known() -> Option<bool> {
     // SAFETY: reads what the database is like.
     let (encoding, most) = unsafe { (pg_sys::GetDatabaseEncoding(), pg_sys::pg_database_encoding_max_length()) };
     match (encoding == pg_sys::pg_enc::PG_UTF8 as i32, most) {
@@ -231,7 +226,11 @@ fn lengths(characters: bool, texts: &Column, rows: &Selection, len: usize) -> Op
     let mut lengths = vec![0; if texts.same { 1 } else { len }];
     for row in rows.iter() {
         let text = contents.get(bytes.entry(texts.place(row)));
-        let count = if characters { text.iter().filter(|byte| **byte & 0xc0 != 0x80).count() } else { text.len() };
+        let count = if characters && !text.is_ascii() {
+            text.iter().filter(|byte| **byte & 0xc0 != 0x80).count()
+        } else {
+            text.len()
+        };
         *lengths.get_mut(texts.place(row))? = count as i64;
     }
     Some(lengths)
@@ -246,6 +245,7 @@ fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
 
 impl Way {
     /// The part of a text without header that counts.
+    #[inline(always)]
     pub fn bare(self, content: &[u8]) -> &[u8] {
         if self == Way::Padded { unpadded(content) } else { content }
     }

@@ -62,8 +62,8 @@ const MAX_KNOWN: usize = 32;
 /// So many batches go without attempts after one in which these did not pay.
 const PAUSE: u32 = 32;
 
-const SECOND: i64 = 1_000_000;
-const DAY: i64 = 86_400 * SECOND;
+pub const SECOND: i64 = 1_000_000;
+pub const DAY: i64 = 86_400 * SECOND;
 /// A Monday, when weeks begin.
 const MONDAY: i64 = 2 * DAY;
 /// No moment is in it.
@@ -81,7 +81,12 @@ impl Steps {
             pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMPTZ => true,
             _ => return None,
         };
-        Some(Self {
+        Some(Self::new(local))
+    }
+
+    /// For timestamps with a time zone if `local`.
+    pub fn new(local: bool) -> Self {
+        Self {
             local,
             zone: std::ptr::null_mut(),
             unit: Vec::new(),
@@ -94,7 +99,7 @@ impl Steps {
             asked: 0,
             all: 0,
             idle: 0,
-        })
+        }
     }
 
     /// Prepares for a batch of arguments that are rounded to a unit; false if it is better to ask the function for each of them, because the last ones lay far apart.
@@ -155,6 +160,15 @@ impl Steps {
         let results = (between && span < 1 << 51).then(|| multiples_below(arguments, first, length))?;
         self.all += arguments.len();
         Some(results)
+    }
+
+    /// Microseconds since 2000 in local time; `None` for infinite and extreme values. Requires [`Self::begin`].
+    #[inline]
+    pub fn local_time(&mut self, moment: i64) -> Option<i64> {
+        if !(self.season.low..=self.season.high).contains(&moment) {
+            self.season = self.season_of(moment)?;
+        }
+        Some(moment + self.season.ahead)
     }
 
     /// Rounds down by local time; `None` where clocks are changed between the result and the argument.

@@ -5,7 +5,7 @@ use crate::encoding::{Physical, Selection};
 use crate::execution::batch::{Bytes, Column, Kind, unpadded};
 
 /// What a result is held as: a text.
-const TEXT: Kind = Kind::Bytes(Physical::Varlena { align: 4 });
+pub const TEXT: Kind = Kind::Bytes(Physical::Varlena { align: 4 });
 
 /// The characters of texts from one on, which is counted from 1, as many as are wanted or all: the standard's SUBSTRING. `characters` says that they are UTF-8's, and not bytes.
 /// `None` if PostgreSQL has an error to raise.
