@@ -42,7 +42,7 @@ pub unsafe fn next(
                 Some(source) => source,
                 None if choose(state) => {
                     let child = *(*state).appendplans.add((*state).as_whichplan as usize);
-                    part.insert(Box::new(Source::new(child, kinds.to_vec(), true)))
+                    part.insert(Box::new(Source::of_child(child, kinds.to_vec())))
                 }
                 None => return Ok(None),
             };

@@ -23,6 +23,8 @@ pub struct Batch {
 pub struct Keys {
     /// They are the same whenever the node is read again, so that what is kept from one time to the next may lack rows without one.
     pub lasting: bool,
+    /// They have passed an aggregation, so all rows of a key must be kept or dropped together.
+    pub is_aggregated: bool,
 }
 
 type Next = unsafe fn(*mut CustomScanState, &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError>;
@@ -38,6 +40,8 @@ pub struct BatchNode {
     pub path: &'static Methods<CustomPathMethods>,
     /// The node is worth asking for batches though the planner has not seen that it can give them.
     pub always: bool,
+    /// An output row is computed from several input rows.
+    pub aggregates: bool,
     /// Whether what a node puts out can be computed for batches.
     pub gives: unsafe fn(*mut CustomScanState) -> bool,
     /// The next batch that has rows, `None` at the end; with no more than the columns that are asked for if that saves something. The node's rows must not be

@@ -2,8 +2,10 @@
 
 use super::batch_node;
 use super::expression::kind_of;
+use super::subquery_scan;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
+use crate::pg::node::NodeRef;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 
@@ -37,7 +39,7 @@ unsafe fn batch_path(path: *mut Path) -> Option<*mut BatchPath> {
     }
 }
 
-/// What an Append reads one after the other, if a path is one; nothing for other paths.
+/// The inputs whose batches an Append or a SubqueryScan passes on; nothing for other paths.
 ///
 /// # Safety
 /// `path` must be a path.
@@ -46,7 +48,7 @@ unsafe fn appended(path: *mut Path) -> Vec<*mut Path> {
     unsafe {
         match (*path).type_ {
             NodeTag::T_AppendPath if (*path).pathkeys.is_null() => pointers((*path.cast::<AppendPath>()).subpaths),
-            _ => Vec::new(),
+            _ => subquery_scan::subpath(path).into_iter().collect(),
         }
     }
 }
@@ -63,6 +65,9 @@ pub unsafe fn batch_source(paths: *mut List) -> Option<*mut Path> {
         found.min_by(|a, b| batch_cost(*a).total_cmp(&batch_cost(*b)))
     }
 }
+
+/// Decoding a string and applying a function to it, in units of `cpu_operator_cost`.
+const STRING_COST: f64 = 3.0;
 
 /// Putting a value of a row into a batch, in units of `cpu_operator_cost`.
 const COLLECTING_COST: f64 = 0.1;
@@ -185,4 +190,25 @@ pub unsafe fn have_kinds(expressions: *mut List) -> bool {
             kind_of(of).is_some() && !(of == RECORDOID && (*expression).type_ == NodeTag::T_Var)
         })
     }
+}
+
+/// The cost per row of the string functions and patterns in a list of expressions. Arithmetic and comparisons are negligible beside them.
+///
+/// # Safety
+/// `expressions` must be null or a list of expressions.
+pub unsafe fn string_cost(expressions: *mut List) -> Cost {
+    let mut operators = 0.0;
+    // SAFETY: a list is a node, and the setting is only read.
+    let (expressions, unit) = unsafe { (NodeRef::new(expressions), cpu_operator_cost) };
+    expressions.into_iter().for_each(|all| {
+        all.walk(|node| {
+            if let Some(call) = node.cast::<OpExpr>().filter(|call| call.inputcollid != InvalidOid) {
+                let is_equality = matches!(call.opfuncid.to_u32(), F_TEXTEQ | F_TEXTNE | F_BPCHAREQ | F_BPCHARNE);
+                operators += if is_equality { 0.0 } else { STRING_COST };
+            } else if node.cast::<FuncExpr>().is_some_and(|call| call.inputcollid != InvalidOid) {
+                operators += STRING_COST;
+            }
+        })
+    });
+    operators * unit
 }

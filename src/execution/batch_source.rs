@@ -3,10 +3,15 @@
 use super::appended;
 use super::batch::{Column, Kind, MAX_ROWS};
 use super::batch_node::{Batch, batch_giver};
+use super::batch_path::can_project;
+use super::coalescing::Coalescer;
 use super::expression::Gatherer;
+use super::subquery_scan;
 use crate::encoding::Selection;
+use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::memory::page_faults;
 use crate::pg::memory::reserve;
 use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, PlanState};
@@ -24,14 +29,42 @@ pub struct Source {
     batches: bool,
     /// It has said that there are no more rows. Some nodes of PostgreSQL start over when they are asked again.
     ended: bool,
-    /// Of an Append, the node below it that is being read.
+    /// The child of an Append or SubqueryScan that is being read.
     part: Option<Box<Source>>,
+    coalescer: Coalescer,
 }
 
 impl Source {
     /// Nothing of it has been read.
     pub fn new(node: *mut PlanState, kinds: Vec<Option<Kind>>, batches: bool) -> Self {
-        Self { node, kinds, batches, ended: false, part: None }
+        page_faults::raise_trim_threshold();
+        Self { node, kinds, batches, ended: false, part: None, coalescer: Coalescer::default() }
+    }
+
+    /// For the child of an Append or SubqueryScan, whose expressions the planner may not have checked.
+    ///
+    /// # Safety
+    /// `node` must be initialized.
+    pub unsafe fn of_child(node: *mut PlanState, kinds: Vec<Option<Kind>>) -> Self {
+        // SAFETY: an initialized node has a well-formed plan, which is only read.
+        let batches = unsafe {
+            let plan = &*(*node).plan;
+            let targets = pointers::<pg_sys::TargetEntry>(plan.targetlist).into_iter().map(|entry| (*entry).expr);
+            batch_giver(node).is_none() || (can_project(plan.qual) && can_project(list(targets)))
+        };
+        Self::new(node, kinds, batches)
+    }
+
+    /// Like [`Self::next`], but merges sparse batches. The two must not be mixed within a scan.
+    ///
+    /// # Safety
+    /// As for [`Self::next`].
+    pub unsafe fn next_coalesced(&mut self) -> Result<Option<Batch>, OrochiError> {
+        let (mut coalescer, kinds) = (std::mem::take(&mut self.coalescer), self.kinds.clone());
+        // SAFETY: the node is being executed, and the coalescer copies each batch before it reads the next.
+        let batch = coalescer.next(&kinds, || unsafe { self.next() });
+        self.coalescer = coalescer;
+        batch
     }
 
     /// Whether the node is asked for batches, if it can give them.
@@ -43,6 +76,7 @@ impl Source {
     pub fn restart(&mut self) {
         self.ended = false;
         self.part = None;
+        self.coalescer = Coalescer::default();
     }
 
     /// The next batch that has rows; `None` at the end.
@@ -73,6 +107,8 @@ impl Source {
                 let batch = appended::next(append, &mut self.part, &self.kinds)?;
                 self.ended = batch.is_none();
                 Ok(batch)
+            } else if let Some(scan) = subquery_scan::Passthrough::of(self.node) {
+                scan.next(&mut self.part)
             } else if let Some((kind, node)) = batch_giver(self.node) {
                 (kind.next)(node, wanted)
             } else {

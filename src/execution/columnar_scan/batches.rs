@@ -163,6 +163,7 @@ pub unsafe fn complete(
                 *column = batches.program.evaluate(*root, rows, &mut input)?;
             }
         }
+        batches.last = (input.columns, len);
         Ok(())
     }
 }
@@ -222,6 +223,7 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
             }
             removed += before - rows.count();
             input.rows = rows;
+            state.runtime_filters.sort_by_key(|runtime_filter| runtime_filter.pass_rate());
             for runtime_filter in &mut state.runtime_filters {
                 state.filtered_out += runtime_filter.narrow(&mut rows, |column| input.column(column))?;
             }

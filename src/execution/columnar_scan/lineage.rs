@@ -7,6 +7,7 @@ use super::zone_filter::{Condition, Owner, SharedFilter};
 use crate::encoding::{Order, Test};
 use crate::execution::appended;
 use crate::execution::batch_node::{Keys, kind_of_node};
+use crate::execution::subquery_scan::Passthrough;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
 use pgrx::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
@@ -20,7 +21,7 @@ pub unsafe fn for_each_source(
     node: *mut PlanState,
     place: usize,
     keys: Option<Keys>,
-    found: &mut dyn FnMut(*mut CustomScanState, *mut pg_sys::Node),
+    found: &mut dyn FnMut(*mut CustomScanState, *mut pg_sys::Node, Option<Keys>),
 ) {
     stack::check_depth();
     // SAFETY: the caller's promise; a target list has target entries, and an Append's are the columns of each node below it.
@@ -31,13 +32,20 @@ pub unsafe fn for_each_source(
             }
             return;
         }
+        if let Some(scan) = Passthrough::of(node) {
+            if let (Some(column), Some(_)) = (scan.columns.get(place), keys) {
+                for_each_source(scan.child, *column, keys, found);
+            }
+            return;
+        }
         let Some(entry) = pointers::<TargetEntry>((*(*node).plan).targetlist).get(place).copied() else { return };
         let expression = (*entry).expr.cast();
         let Some((kind, node)) = kind_of_node(node) else { return };
-        let Some(lineage) = kind.lineage else { return found(node, expression) };
+        let Some(lineage) = kind.lineage else { return found(node, expression, keys) };
         // What a target list of ours names is a column of `custom_scan_tlist`.
         let Some(column) = column_of(expression) else { return };
         if let Some((child, column)) = lineage(node, column, keys) {
+            let keys = keys.map(|keys| Keys { is_aggregated: keys.is_aggregated || kind.aggregates, ..keys });
             for_each_source(child, column, keys, found);
         }
     }
@@ -76,7 +84,7 @@ impl ScanColumn {
         // SAFETY: the caller's promise.
         unsafe {
             let mut sources = Vec::new();
-            for_each_source(node, place, None, &mut |scan, expression| sources.push((scan, expression)));
+            for_each_source(node, place, None, &mut |scan, expression, _| sources.push((scan, expression)));
             let [(scan, expression)] = sources[..] else { return None };
             let desc = (*(*scan).ss.ss_currentRelation).rd_att;
             let relation = (*(*scan).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid as i32;

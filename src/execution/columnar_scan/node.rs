@@ -46,6 +46,7 @@ static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
     path: &planning::PATH_METHODS,
     always: false,
+    aggregates: false,
     gives: |_| true,
     next: batches::next,
     complete: batches::complete,

@@ -4,6 +4,7 @@ use super::alternatives::choose_hashed;
 use super::estimate::{EVERYTHING, Estimate, estimate, is_cold, known_conditions};
 use super::{cold_cost, node};
 use crate::columnar::am;
+use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_target, gives_batches};
 use crate::execution::custom_node::Methods;
 use crate::execution::settings;
@@ -292,6 +293,9 @@ unsafe fn path(
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
         let work = 1.0 + f64::from(list_length(clauses));
         (*found).batch_cost = read + rows * (*rel).tuples * share * work * BATCH_ROW_COST * cpu_tuple_cost;
+        let strings = rows * (*rel).tuples * share * string_cost(clauses);
+        (*found).batch_cost += strings;
+        (*path).path.total_cost += strings;
         (*found).batches = can_project(clauses);
         (*found).target = fitting_target(rel);
         (*path).flags = CUSTOMPATH_SUPPORT_PROJECTION | CUSTOMPATH_SUPPORT_BACKWARD_SCAN;

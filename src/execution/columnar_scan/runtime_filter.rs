@@ -22,10 +22,15 @@ pub struct RuntimeFilter {
     /// Rows that were looked at, and those that were left.
     seen: usize,
     passed: usize,
+    batches: usize,
+    /// Pausing the filter would leave incomplete groups, whose expressions could raise errors.
+    is_required: bool,
 }
 
-/// After so many rows a filter is given up that lets most of them pass.
-const TRIAL: usize = 32 * MAX_ROWS;
+/// Selectivity is measured over about this many recent rows.
+const TRIAL: usize = 8 * MAX_ROWS;
+/// A filter that passes most rows is still applied to one in this many batches, because the data may be clustered.
+const SAMPLE_INTERVAL: usize = 32;
 
 impl RuntimeFilter {
     /// Takes rows out whose value of the column no key is equal to; how many.
@@ -35,13 +40,25 @@ impl RuntimeFilter {
         column: impl FnOnce(usize) -> Result<Rc<Column>, OrochiError>,
     ) -> Result<usize, OrochiError> {
         let keys = self.keys.borrow();
-        let useless = self.seen > TRIAL && self.passed > self.seen / 4 * 3;
+        self.batches += 1;
+        let useless = !self.is_required
+            && self.seen > TRIAL
+            && self.pass_rate() > 75
+            && !self.batches.is_multiple_of(SAMPLE_INTERVAL);
         let Some(keys) = keys.as_ref().filter(|_| !useless && !rows.is_empty()) else { return Ok(0) };
         let before = rows.count();
         keys.narrow(&*column(self.column)?, rows);
+        if self.seen > 2 * TRIAL {
+            (self.seen, self.passed) = (self.seen / 2, self.passed / 2);
+        }
         self.seen += before;
         self.passed += rows.count();
         Ok(before - rows.count())
+    }
+
+    /// The percentage of recent rows that passed. Scans apply the most selective filter first.
+    pub fn pass_rate(&self) -> usize {
+        self.passed * 100 / self.seen.max(1)
     }
 
     /// The scan starts over, perhaps with other keys.
@@ -57,11 +74,23 @@ impl RuntimeFilter {
 pub unsafe fn hand_down(node: *mut PlanState, column: usize, keys: &SharedKeys, lasting: bool) {
     // SAFETY: the caller's promise.
     unsafe {
-        lineage::for_each_source(node, column, Some(Keys { lasting }), &mut |scan, expression| {
-            let Some(column) = lineage::column_of(expression) else { return };
-            let state = node::state(scan);
-            state.filter.0.borrow_mut().compare_with(column, keys.clone());
-            state.runtime_filters.push(RuntimeFilter { column, keys: keys.clone(), seen: 0, passed: 0 });
-        });
+        lineage::for_each_source(
+            node,
+            column,
+            Some(Keys { lasting, is_aggregated: false }),
+            &mut |scan, expression, route| {
+                let Some(column) = lineage::column_of(expression) else { return };
+                let state = node::state(scan);
+                state.filter.0.borrow_mut().compare_with(column, keys.clone());
+                state.runtime_filters.push(RuntimeFilter {
+                    column,
+                    keys: keys.clone(),
+                    seen: 0,
+                    passed: 0,
+                    batches: 0,
+                    is_required: route.is_some_and(|route| route.is_aggregated),
+                });
+            },
+        );
     }
 }

@@ -198,6 +198,22 @@ impl<'a> KeyColumn<'a> {
         Key { zone, image }
     }
 
+    /// Removes the rows that sort after `kept` by the leading exact keys, a column at a time.
+    pub fn may_precede(columns: &[KeyColumn<'_>], rows: &Selection, kept: &[Key]) -> Selection {
+        let (mut candidates, mut tied) = (Selection::none(), *rows);
+        for (column, kept) in columns.iter().zip(kept) {
+            let (Way::Exact(_), Some(Zone { min: bound, .. }), false) = (column.key.way, kept.zone, column.column.same)
+            else {
+                break;
+            };
+            let (mut before, flip) = (tied, if column.key.descending { u64::MAX } else { 0 });
+            before.keep(&column.exact, |key| key ^ flip < bound ^ flip);
+            candidates = candidates.or(&before).or(&tied.and(&column.column.nulls));
+            tied.keep(&column.exact, |key| *key == bound);
+        }
+        candidates.or(&tied)
+    }
+
     /// The order of a batch's row and one that was kept.
     pub fn order_row(columns: &[KeyColumn<'_>], row: usize, kept: &[Key], server: &mut impl Server) -> Ordering {
         for (column, kept) in columns.iter().zip(kept) {

@@ -82,9 +82,10 @@ impl Output {
         given.iter().enumerate().filter(|(_, given)| **given).for_each(|(row, _)| rows.remove(row));
         self.program.forget_batch();
         self.last = Groups { range, columns: vec![None; self.kinds.len()] };
-        let mut input = GroupInput { state, groups: &mut self.last, kinds: &self.kinds };
+        let mut input = GroupInput { state, groups: &mut self.last, kinds: &self.kinds, rows };
         for condition in &self.having {
             self.program.filter(*condition, &mut rows, &mut input)?;
+            input.rows = rows;
         }
         let mut columns = Vec::with_capacity(self.columns.len());
         let nothing = Rc::new(Column::null(Kind::Truth));
@@ -108,7 +109,7 @@ impl Output {
         rows: &Selection,
         made: &dyn Fn(usize) -> bool,
     ) -> Result<(), OrochiError> {
-        let mut input = GroupInput { state, groups: &mut self.last, kinds: &self.kinds };
+        let mut input = GroupInput { state, groups: &mut self.last, kinds: &self.kinds, rows: *rows };
         for (number, (column, root)) in batch.columns.iter_mut().zip(&self.columns).enumerate() {
             if !made(number) {
                 *column = self.program.evaluate(*root, rows, &mut input)?;
@@ -123,6 +124,8 @@ struct GroupInput<'a> {
     state: &'a mut State,
     groups: &'a mut Groups,
     kinds: &'a [Option<Kind>],
+    /// The groups that are still needed. Only these are finalized.
+    rows: Selection,
 }
 
 impl Input for GroupInput<'_> {
@@ -137,13 +140,13 @@ impl Input for GroupInput<'_> {
         let missing = || OrochiError::Internal(format!("VectorAggregate output has no column {number}"));
         let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
         let column = if let Some(key) = self.state.keys.iter().position(|place| *place == number) {
-            self.state.key_column(key, kind, self.groups.range.clone())?
+            self.state.key_column(key, kind, self.groups.range.clone(), &self.rows)?
         } else if let Some((_, question)) = self.state.questions.iter().find(|(place, _)| *place == number) {
             let answers = self.groups.range.clone().map(|group| self.state.answer(group, question)).collect();
             Column { values: Values::Words(answers), nulls: Selection::none(), same: false }
         } else {
             let call = self.state.calls.iter().position(|call| call.place == number).ok_or_else(missing)?;
-            self.state.outcomes(call, kind, self.groups.range.clone())?
+            self.state.outcomes(call, kind, self.groups.range.clone(), &self.rows)?
         };
         let column = Rc::new(column);
         if let Some(place) = self.groups.columns.get_mut(number) {
@@ -155,13 +158,19 @@ impl Input for GroupInput<'_> {
 
 impl State {
     /// A key of groups as a column.
-    pub fn key_column(&self, key: usize, kind: Kind, groups: Range<usize>) -> Result<Column, OrochiError> {
+    pub fn key_column(
+        &self,
+        key: usize,
+        kind: Kind,
+        groups: Range<usize>,
+        rows: &Selection,
+    ) -> Result<Column, OrochiError> {
         if let Some(column) = self.groups.words(key, groups.clone()) {
             return Ok(column);
         }
         let mut gatherer = Gatherer::new(kind);
-        for group in groups {
-            match self.groups.key(group, key) {
+        for (row, group) in groups.enumerate() {
+            match if rows.contains(row) { self.groups.key(group, key) } else { KeyValue::Null } {
                 // SAFETY: NULL is of any type.
                 KeyValue::Null => unsafe { gatherer.push(None)? },
                 // SAFETY: the word is that of a key of this kind.
@@ -173,15 +182,24 @@ impl State {
     }
 
     /// What an aggregate comes to for groups, as a column.
-    fn outcomes(&mut self, call: usize, kind: Kind, groups: Range<usize>) -> Result<Column, OrochiError> {
+    fn outcomes(
+        &mut self,
+        call: usize,
+        kind: Kind,
+        groups: Range<usize>,
+        rows: &Selection,
+    ) -> Result<Column, OrochiError> {
         let Self { calls, aggregates, server, .. } = self;
         let Some(call) = calls.get(call) else { return Ok(Column::null(kind)) };
         if let Some(column) = aggregates.get(call.number).and_then(|aggregate| aggregate.column(groups.clone())) {
             return Ok(column);
         }
         let mut gatherer = Gatherer::new(kind);
-        for group in groups {
-            let outcome = aggregates.get(call.number).map(|aggregate| aggregate.outcome(group, server));
+        for (row, group) in groups.enumerate() {
+            let outcome = aggregates
+                .get(call.number)
+                .filter(|_| rows.contains(row))
+                .map(|aggregate| aggregate.outcome(group, server));
             // SAFETY: the outcome is that of an aggregate of the type, and the type is of this kind.
             unsafe { gatherer.push(outcome.and_then(|outcome| datum(outcome, call)))? };
         }

@@ -121,7 +121,9 @@ impl State {
 
     /// The keys of groups as columns.
     fn key_columns(&self, groups: std::ops::Range<usize>) -> Result<Vec<Column>, OrochiError> {
-        let column = |(key, (kind, _)): (usize, &(Kind, Equality))| self.key_column(key, *kind, groups.clone());
+        let column = |(key, (kind, _)): (usize, &(Kind, Equality))| {
+            self.key_column(key, *kind, groups.clone(), &Selection::first(groups.len()))
+        };
         self.key_types.iter().enumerate().map(column).collect()
     }
 }

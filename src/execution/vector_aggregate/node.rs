@@ -40,6 +40,7 @@ static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
     path: &planning::PATH_METHODS,
     always: true,
+    aggregates: true,
     // SAFETY: called with a node that has begun.
     gives: |node| unsafe { state(node) }.output.is_some(),
     next: next_batch,

@@ -6,6 +6,7 @@ use super::grouping_sets::{Sets, as_below, names_above};
 use super::node;
 use super::plan::{self, Grouping, Mode};
 use super::shape::Shape;
+use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{BatchPath, any_source, can_project, gives_batches};
 use crate::execution::custom_node::Methods;
 use crate::execution::settings;
@@ -162,11 +163,15 @@ impl Aggregation {
         // SAFETY: the caller's promise.
         unsafe {
             let groups = (*ours).rows.max(2.0);
-            let sort = groups * (groups.log2() * 2.0 + 1.0) * cpu_operator_cost;
+            // Estimates of grouping sets are far too high, since their keys are usually hierarchical.
+            let sort = if self.sets > 0 { 0.0 } else { groups * (groups.log2() * 2.0 + 1.0) * cpu_operator_cost };
             for path in pointers::<Path>((*self.output).pathlist) {
                 let dearer = (*path).total_cost >= (*ours).total_cost + sort;
                 // One that gives its first rows early may be what a LIMIT needs.
-                if dearer && !(*path).pathkeys.is_null() && (*path).startup_cost >= (*ours).startup_cost * 0.99 {
+                if dearer
+                    && !(*path).pathkeys.is_null()
+                    && (self.sets > 0 || (*path).startup_cost >= (*ours).startup_cost * 0.99)
+                {
                     (*self.output).pathlist = list_delete_ptr((*self.output).pathlist, path.cast());
                 }
             }
@@ -249,6 +254,10 @@ impl Aggregation {
             (*base).path.rows = known.filter(|_| mode != Mode::Partial).unwrap_or(groups);
             let sets = if mode == Mode::Final { self.sets.max(1) as f64 } else { 1.0 };
             (*base).path.startup_cost = cost + (*child).rows * sets * values * VALUE_COST * cpu_operator_cost;
+            if mode != Mode::Final {
+                let arguments: Cost = grouping.calls.iter().map(|call| string_cost((**call).args)).sum();
+                (*base).path.startup_cost += (*child).rows * (arguments + string_cost((*(*child).pathtarget).exprs));
+            }
             let output = cpu_tuple_cost + cpu_operator_cost * (calls + list_length(having) as usize) as f64;
             (*base).path.total_cost = (*base).path.startup_cost + groups * output;
             (*base).custom_paths = lappend(std::ptr::null_mut(), child.cast());
@@ -310,6 +319,7 @@ impl Aggregation {
             (*path).parallel_workers = (*child).parallel_workers;
             (*path).total_cost = (*path).startup_cost + exchange + ((*path).total_cost - (*path).startup_cost) * share;
             (*path).startup_cost += exchange;
+            (*path.cast::<BatchPath>()).batch_cost += exchange;
             add_partial_path(self.output, path);
             let gather = create_gather_path(self.root, self.output, path, self.target, std::ptr::null_mut(), &mut rows);
             add_path(self.output, gather.cast());

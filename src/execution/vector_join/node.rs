@@ -34,6 +34,7 @@ static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
     path: &planning::PATH_METHODS,
     always: false,
+    aggregates: false,
     gives: |_| true,
     next: next_batch,
     // All columns are there at once.

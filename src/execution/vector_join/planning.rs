@@ -15,6 +15,7 @@ use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 
@@ -111,6 +112,7 @@ pub unsafe extern "C-unwind" fn add_paths(
             JoinType::JOIN_ANTI => (Way::ProbeAnti, Some(Way::BuildAnti)),
             _ => return,
         };
+
         join.add(outer, inner, way);
         if let Some(way) = swapped {
             join.add(inner, outer, way);
@@ -132,8 +134,10 @@ impl Join {
             if way == Way::BuildSemi && bms_overlap(named, (*probe).relids) {
                 return;
             }
-            // Rows that come one by one are put into batches only where core would go through all pairs.
-            let rows = || any_source((*probe).pathlist).filter(|_| is_loop(self.output)).map(|found| found.0);
+            // Rows of heaps are collected into batches only where core would visit all pairs.
+            let is_derived = matches!((*probe).rtekind, RTEKind::RTE_CTE | RTEKind::RTE_SUBQUERY);
+            let collects = || is_derived || batch_source((*probe).partial_pathlist).is_some() || is_loop(self.output);
+            let rows = || any_source((*probe).pathlist).filter(|_| collects()).map(|found| found.0);
             if let Some(source) = batch_source((*probe).pathlist).or_else(rows)
                 && let Some(table) = build_source((*build).pathlist, build, false)
             {
@@ -144,8 +148,10 @@ impl Join {
             if (*self.output).consider_parallel
                 && let Some(source) = batch_source((*probe).partial_pathlist)
             {
-                let share = if (*probe).rows > 0.0 { ((*source).rows / (*probe).rows).min(1.0) } else { 1.0 };
-                let rows = clamp_row_est((*self.output).rows * share);
+                // As core divides rows among the workers and the leader.
+                let workers = f64::from((*source).parallel_workers.max(1));
+                let leader = if parallel_leader_participation { (1.0 - 0.3 * workers).max(0.0) } else { 0.0 };
+                let rows = clamp_row_est((*self.output).rows / (workers + leader));
                 // A worker with a table of its own knows only which rows it met itself.
                 if !way.marks()
                     && let Some(table) = build_source((*build).pathlist, build, true)

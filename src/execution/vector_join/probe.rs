@@ -201,9 +201,7 @@ impl State {
             for row in left.iter() {
                 current[row] = self.table.following(row, current[row]);
             }
-            let mut more = Selection::none();
-            left.iter().filter(|row| current[*row] != NONE).for_each(|row| more.insert(row));
-            left = more;
+            left.keep(&current, |row| *row != NONE);
         }
         Ok((matched, current))
     }
@@ -213,24 +211,23 @@ impl State {
         let marking = self.shape.way.marks() && !self.shape.way.gives_pairs();
         let (mut lefts, mut rights) = (Vec::with_capacity(MAX_ROWS), Vec::with_capacity(MAX_ROWS));
         let mut steps = 0;
-        while let Some((row, known)) = probing.next.filter(|_| lefts.len() < MAX_ROWS && steps < 64 * MAX_ROWS) {
+        let mut next = probing.next;
+        let mut later = probing.found.iter().skip_while(|row| probing.next.is_some_and(|(current, _)| *row <= current));
+        while let Some((row, known)) = next.filter(|_| lefts.len() < MAX_ROWS && steps < 64 * MAX_ROWS) {
             steps += 1;
-            // A row of the build side that was met has nothing more to find out.
+            // A build row needs only one match. Without residual clauses, the rest of its chain was marked with it.
             let met = marking && self.marks.contains(known);
             if !met {
                 lefts.push(row as u32);
                 rights.push(known);
             }
-            // Without further conditions those with the same keys were met with it.
-            let following = match met && self.residual.is_empty() {
-                true => NONE,
-                false => self.table.following(row, known),
-            };
-            probing.next = match following {
-                NONE => probing.found.at_or_after(row + 1).map(|row| (row, probing.first[row])),
+            next = match if met && self.residual.is_empty() { NONE } else { self.table.following(row, known) } {
+                NONE => later.next().map(|row| (row, probing.first[row])),
                 following => Some((row, following)),
             };
         }
+        drop(later);
+        probing.next = next;
         probing.paired = probing.next.is_none();
         if lefts.is_empty() {
             return Ok(None);
@@ -240,11 +237,11 @@ impl State {
         let mut pairs = self.pairs(len, Lefts::Some(probing.batch.clone(), lefts), Rights::Some(rights));
         let mut rows = Selection::first(len);
         self.meet(&mut rows, &mut pairs)?;
-        for pair in rows.iter() {
-            probing.matched.insert(sides[pair] as usize);
-            if self.shape.way.marks() {
-                self.marks.set(builds[pair]);
-            }
+        if self.shape.way.gives_lone_probe() {
+            rows.iter().for_each(|pair| probing.matched.insert(sides[pair] as usize));
+        }
+        if self.shape.way.marks() {
+            rows.iter().for_each(|pair| self.marks.set(builds[pair]));
         }
         Ok(Some(Joined { pairs, rows }))
     }

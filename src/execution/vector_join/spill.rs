@@ -288,7 +288,7 @@ impl State {
         self.program.forget_batch();
         if !self.spill.is_in_use() {
             // SAFETY: the caller's promise.
-            return unsafe { self.probe.source.next() };
+            return unsafe { self.probe.source.next_coalesced() };
         }
         let Some(mut file) = self.spill.source.take() else { return Ok(None) };
         let batch = self.spill.read(&mut file, &self.probe.source.kinds)?;

@@ -55,6 +55,7 @@ impl Kept {
             Kept::First(best) => {
                 let keys: Vec<SortKey> = columns.iter().map(|column| column.key).collect();
                 let mut added = false;
+                let rows = best.last().map_or(*rows, |last| KeyColumn::may_precede(columns, rows, &last.keys));
                 for row in rows.iter() {
                     if best.last().is_some_and(|last| KeyColumn::order_row(columns, row, &last.keys, server).is_ge()) {
                         continue;

@@ -5,6 +5,7 @@ use super::plan::{self, SortColumn, Wanted};
 use crate::columnar::stripe::columns;
 use crate::encoding::Order;
 use crate::execution::batch::Kind;
+use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{batch_cost, batch_source};
 use crate::execution::custom_node::Methods;
 use crate::execution::expression::kind_of;
@@ -51,17 +52,48 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
             return;
         }
         let Some(limit) = limit(root) else { return };
-        let Some(child) = batch_source((*input).pathlist) else { return };
-        let Some(columns) = sort_columns((*(*root).parse).sortClause, child) else { return };
-        let rows = (*child).rows.min(f64::from(limit));
-        if !fits(child, rows) {
-            return;
-        }
-        let path = path(output, child, Wanted::First(limit), &columns, rows).cast::<Path>();
-        (*path).pathkeys = (*root).sort_pathkeys;
         let target = (*root).upper_targets[UpperRelationKind::UPPERREL_ORDERED as usize];
-        let same = target.is_null() || target == (*path).pathtarget;
-        add_path(output, if same { path } else { apply_projection_to_path(root, output, path, target) });
+
+        let partial = batch_source((*input).partial_pathlist).filter(|_| (*output).consider_parallel);
+        for child in batch_source((*input).pathlist).into_iter().chain(partial) {
+            let mut rows = (*child).rows.min(f64::from(limit));
+            let Some(columns) = sort_columns((*(*root).parse).sortClause, child).filter(|_| fits(child, rows)) else {
+                continue;
+            };
+            let mut path = path(output, child, Wanted::First(limit), &columns, rows).cast::<Path>();
+            (*path).pathkeys = (*root).sort_pathkeys;
+            let first_key = columns.first().map(|column| pointers::<Node>((*(*child).pathtarget).exprs)[column.place]);
+            let is_number =
+                first_key.and_then(|key| kind_of(exprType(key))).is_some_and(|kind| kind.pointed_len().is_none());
+            if is_number
+                && (*input).rtekind == RTEKind::RTE_RELATION
+                && (*input).reloptkind == RelOptKind::RELOPT_BASEREL
+            {
+                // A serial scan skips most rows by zone maps or distance bounds, before any string is filtered.
+                if Some(child) == partial {
+                    continue;
+                }
+                let clauses = extract_actual_clauses((*input).baserestrictinfo, false);
+                let saved = (string_cost(clauses) * (*input).tuples).min(batch_cost(child) * 0.9);
+                (*path).startup_cost -= saved;
+                (*path).total_cost -= saved;
+            }
+            if Some(child) == partial {
+                (*path).parallel_workers = (*child).parallel_workers;
+                path = create_gather_merge_path(
+                    root,
+                    output,
+                    path,
+                    (*path).pathtarget,
+                    (*path).pathkeys,
+                    std::ptr::null_mut(),
+                    &mut rows,
+                )
+                .cast();
+            }
+            let same = target.is_null() || target == (*path).pathtarget;
+            add_path(output, if same { path } else { apply_projection_to_path(root, output, path, target) });
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
 use crate::execution::columnar_scan::lineage::{ScanColumn, SharedSearch};
 use crate::execution::columnar_scan::zone_filter::Owner;
+use crate::execution::order::Way;
 use crate::execution::order::{Best, Key, KeyColumn, Leaders, SortKey};
 use crate::execution::vector_aggregate::Server;
 use crate::pg;
@@ -190,11 +191,29 @@ impl State {
             search.borrow_mut().restart();
         }
         let places = self.places.clone();
-        let is_key = move |column: usize| places.contains(&column);
+        let is_key = |column: usize| places.contains(&column);
+        // Keys after the leading exact ones mostly break ties, so they are computed only for the remaining candidates.
+        let exact = self.keys.iter().take_while(|key| matches!(key.way, Way::Exact(_))).count();
+        let leading = if exact > 0 && matches!(self.goal, Goal::First(_)) { &places[..exact] } else { &places[..] };
         // SAFETY: the caller's promise.
         unsafe {
-            while let Some(mut batch) = self.source.next_of(&is_key)? {
+            while let Some(mut batch) = self.source.next_of(&|column| leading.contains(&column))? {
                 pgrx::check_for_interrupts!();
+                if leading.len() < places.len() {
+                    if let Some(last) = self.kept.last() {
+                        let columns = self
+                            .keys
+                            .iter()
+                            .zip(leading)
+                            .map(|(key, place)| KeyColumn::new(*key, &batch.columns[*place], &batch.rows));
+                        batch.rows = KeyColumn::may_precede(&columns.collect::<Vec<_>>(), &batch.rows, last);
+                    }
+                    let rows = batch.rows;
+                    if rows.is_empty() {
+                        continue;
+                    }
+                    self.source.complete(&mut batch, &rows, &|column| leading.contains(&column) || !is_key(column))?;
+                }
                 pg_sys::MemoryContextReset(memory);
                 let old = pg_sys::MemoryContextSwitchTo(memory);
                 let added = self.add(&mut batch, &is_key);
