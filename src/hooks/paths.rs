@@ -115,6 +115,7 @@ pub unsafe extern "C-unwind" fn set_join_pathlist(
             previous(root, output, outer, inner, kind, extra);
         }
         if execution::planning::has_scans() {
+            planner::join_sizes::lower_bound::apply(output, outer, inner, kind);
             execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
         }
         if cluster::read::is_in_use() {

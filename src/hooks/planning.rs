@@ -10,6 +10,8 @@ use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
+use crate::planner::cte_inlining;
 use crate::planner::{self, one_partition};
 use pgrx::pg_sys::*;
 
@@ -89,7 +91,17 @@ unsafe fn plan_here(
         // Planning may evaluate functions whose queries are planned meanwhile.
         let around = note_scans(false);
         if !may_have(query) || !has_any(query) {
-            let plan = next(query, text, options, parameters);
+            let inlined = if cte_inlining::may_concern(query) {
+                reserve::require();
+                cte_inlining::alternative(query)
+            } else {
+                std::ptr::null_mut()
+            };
+            let mut plan = next(query, text, options, parameters);
+            if !inlined.is_null() && cte_inlining::is_worthwhile(Ref::of(plan)) {
+                let other = joined_subqueries::plan(next, inlined, None, text, options, parameters);
+                plan = if !other.is_null() && is_cheaper(other, plan) { other } else { plan };
+            }
             note_scans(around);
             finish_plan(plan);
             return plan;
@@ -101,7 +113,7 @@ unsafe fn plan_here(
             if other.is_null() {
                 continue;
             }
-            let other = joined_subqueries::plan(next, other, form, text, options, parameters);
+            let other = joined_subqueries::plan(next, other, Some(&form), text, options, parameters);
             best = if !other.is_null() && is_cheaper(other, best) { other } else { best };
         }
         if best != plan {

@@ -5,8 +5,19 @@ use pgrx::guc::{GucContext, GucSetting};
 
 static ENABLE_JOINED_SUBQUERIES: GucSetting<bool> = GucSetting::<bool>::new(true);
 
+static ENABLE_CTE_INLINING: GucSetting<bool> = GucSetting::<bool>::new(true);
+
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    boolean(
+        text(
+            c"orochi.enable_cte_inlining",
+            c"Enables cost-based inlining of CTEs over columnar tables.",
+            c"When off, a CTE with several references is materialized, as in PostgreSQL.",
+        ),
+        &ENABLE_CTE_INLINING,
+        GucContext::Userset,
+    );
     boolean(
         text(
             c"orochi.enable_joined_subqueries",
@@ -21,4 +32,9 @@ pub fn init() {
 /// `orochi.enable_joined_subqueries`.
 pub fn enable_joined_subqueries() -> bool {
     ENABLE_JOINED_SUBQUERIES.get()
+}
+
+/// `orochi.enable_cte_inlining`.
+pub fn enable_cte_inlining() -> bool {
+    ENABLE_CTE_INLINING.get()
 }

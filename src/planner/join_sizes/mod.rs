@@ -6,6 +6,7 @@
 pub mod composite_keys;
 mod joint_keys;
 mod key_ranges;
+pub mod lower_bound;
 
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;

@@ -13,6 +13,7 @@ mod safety;
 mod subquery;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
+pub use safety::{compares, is_exact};
 
 use crate::columnar::am;
 use crate::pg::catalog::label;
@@ -88,7 +89,7 @@ pub unsafe extern "C-unwind" fn alternative(query: *mut Query, form: Form) -> *m
 pub unsafe extern "C-unwind" fn plan(
     planner: Planner,
     query: *mut Query,
-    form: Form,
+    form: Option<&Form>,
     text: *const c_char,
     options: i32,
     parameters: pg_sys::ParamListInfo,
@@ -99,7 +100,7 @@ pub unsafe extern "C-unwind" fn plan(
         if pg_sys::IsInParallelMode() {
             return std::ptr::null_mut();
         }
-        plan_as(Some(form));
+        plan_as(form.copied());
         let planned = attempt(|| pg_guard_ffi_boundary(|| planner(query, text, options, parameters)));
         plan_as(None);
         planned.unwrap_or(std::ptr::null_mut())

@@ -1,5 +1,6 @@
 //! Decides which expressions can never raise an error, and so are safe to evaluate for extra rows and groups.
 
+use crate::pg::node::Ref;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Aggref, Node, NodeTag, Oid, OpExpr, ScalarArrayOpExpr};
 use std::ffi::{CStr, c_void};
@@ -20,28 +21,27 @@ pub unsafe fn cannot_fail(expression: *mut Node) -> bool {
 /// # Safety
 /// `call` must be an aggregate of a query that is not planned yet.
 pub unsafe fn cannot_fail_in_groups(call: *mut Aggref) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let call = &*call;
-        if call.agglevelsup != 0
-            || !call.aggdirectargs.is_null()
-            || !call.aggorder.is_null()
-            || !is_built_in(call.aggfnoid)
-        {
-            return false;
+    // SAFETY: the arguments and the filter of a well-formed aggregate are null or expressions.
+    unsafe { is_exact(Ref::of(call)) && cannot_fail((*call).args.cast()) && cannot_fail((*call).aggfilter.cast()) }
+}
+
+/// Whether an aggregate function can neither overflow nor depend on row order.
+pub fn is_exact(call: Ref<Aggref>) -> bool {
+    if call.agglevelsup != 0 || !call.aggdirectargs.is_null() || !call.aggorder.is_null() || !is_built_in(call.aggfnoid)
+    {
+        return false;
+    }
+    let exact = |of: &Oid| matches!(*of, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID | pg_sys::NUMERICOID);
+    // SAFETY: `aggargtypes` is a list of OIDs.
+    let types = unsafe { crate::pg::compat::oid_list(call.aggargtypes) };
+    match name_of(call.aggfnoid).as_slice() {
+        // SAFETY: a catalog lookup during planning, which accepts any OID.
+        b"min" | b"max" => types.iter().all(|of| unsafe { pg_sys::get_typtype(*of) } as u8 == pg_sys::TYPTYPE_BASE),
+        b"count" | b"bool_and" | b"bool_or" | b"every" | b"bit_and" | b"bit_or" => true,
+        b"sum" | b"avg" | b"stddev" | b"stddev_samp" | b"stddev_pop" | b"variance" | b"var_samp" | b"var_pop" => {
+            types.iter().all(exact)
         }
-        let exact = |of: &Oid| matches!(*of, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID | pg_sys::NUMERICOID);
-        let types = crate::pg::compat::oid_list(call.aggargtypes);
-        let whole = match name_of(call.aggfnoid).as_slice() {
-            b"count" => true,
-            b"min" | b"max" => types.iter().all(|of| pg_sys::get_typtype(*of) as u8 == pg_sys::TYPTYPE_BASE),
-            b"bool_and" | b"bool_or" | b"every" | b"bit_and" | b"bit_or" => true,
-            b"sum" | b"avg" | b"stddev" | b"stddev_samp" | b"stddev_pop" | b"variance" | b"var_samp" | b"var_pop" => {
-                types.iter().all(exact)
-            }
-            _ => false,
-        };
-        whole && cannot_fail(call.args.cast()) && cannot_fail(call.aggfilter.cast())
+        _ => false,
     }
 }
 
@@ -63,7 +63,7 @@ fn name_of(function: Oid) -> Vec<u8> {
 }
 
 /// Whether an operator compares, as those of B-trees do and their negators.
-fn compares(operator: Oid) -> bool {
+pub fn compares(operator: Oid) -> bool {
     // SAFETY: catalog look-ups; the cache's entry stays.
     unsafe {
         let (mut left, mut right) = (pg_sys::InvalidOid, pg_sys::InvalidOid);

@@ -6,6 +6,7 @@
 use crate::pg::catalog::statistic::{Scalars, Subject, Summary, different_values, free};
 use crate::pg::compat::{int_list, pointers};
 use crate::pg::memory::stack;
+use crate::pg::node::Ref;
 use crate::planner::join_sizes::left_by_join;
 use pgrx::pg_sys::*;
 use std::ffi::CStr;
@@ -57,12 +58,13 @@ pub unsafe fn describe(
     unsafe {
         let entries = (0..(*root).simple_rel_array_size as usize).map(|at| *(*root).simple_rte_array.add(at));
         let Some(number) = entries.skip(1).position(|found| found == entry).map(|at| at + 1) else { return false };
-        let Some(inner) = subroot(root, number) else { return false };
-        let grouped = !(*(*inner).parse).groupClause.is_null();
-        if (*entry).rtekind == RTEKind::RTE_SUBQUERY && !grouped {
-            return false;
-        }
-        let Some(values) = output(inner, attribute) else { return false };
+        let is_subquery = (*entry).rtekind == RTEKind::RTE_SUBQUERY;
+        let values = match subroot(root, number) {
+            Some(inner) if !is_subquery || !(*(*inner).parse).groupClause.is_null() => output(inner, attribute),
+            None if is_subquery && (*entry).inh && attribute > 0 => members(root, number, attribute),
+            _ => None,
+        };
+        let Some(values) = values else { return false };
         let subject = Subject { relation: InvalidOid, attribute, type_oid: InvalidOid, collation: InvalidOid };
         let scalars = Scalars { null_fraction: 0.0, width: 0, distinct: values.count().max(1.0) };
         (*variable).statsTuple = Summary::form(subject, &scalars, &[]).copy();
@@ -168,6 +170,11 @@ unsafe fn members(root: *mut PlannerInfo, parent: usize, attribute: AttrNumber) 
         for member in pointers::<AppendRelInfo>((*root).append_rel_list) {
             if (*member).parent_relid as usize == parent {
                 let column = *pointers::<Node>((*member).translated_vars).get(attribute as usize - 1)?;
+                // Members that are not planned yet have no statistics, and empty ones add no values.
+                let rel = Ref::new(*(*root).simple_rel_array.add((*member).child_relid as usize))?;
+                if rel.is_dummy() {
+                    continue;
+                }
                 let found = values(root, column)?;
                 all = Some(match all {
                     Some(before) => before.and(found),

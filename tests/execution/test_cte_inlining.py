@@ -1,0 +1,56 @@
+"""A CTE with several references is inlined if that is cheaper and cannot change the result."""
+
+import pytest
+
+from harness import settings
+from harness.differential import check_same
+from harness.session import ok
+from harness.vectorized import configure, nodes
+
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
+
+#: Makes the small tables expensive enough for a second plan.
+SETTINGS = {"cpu_tuple_cost": 1}
+SELF_JOIN = "SELECT count(*), sum(a.x) FROM c a JOIN c b ON a.k = b.k WHERE a.k < 900"
+GROUPED = "SELECT k, sum(n) AS x FROM $t GROUP BY k"
+
+
+def is_inlined(session, sql, table="v"):
+    return all(node["Node Type"] != "CTE Scan" for node in nodes(session, sql.replace("$t", table)))
+
+
+def test_inlined(session):
+    for sql in (f"WITH c AS (SELECT k, n AS x FROM $t) {SELF_JOIN}", f"WITH c AS ({GROUPED} UNION ALL {GROUPED}) {SELF_JOIN} AND b.k < 900",
+                f"WITH c AS ({GROUPED} HAVING sum(n) <> 0) {SELF_JOIN} AND a.x / b.x > 0.5",
+                "WITH c AS (SELECT id, k FROM $t WHERE n > 1) SELECT count(*) FROM $t WHERE id IN (SELECT k FROM c) AND k IN (SELECT id FROM c)"):
+        assert is_inlined(session, sql) and not is_inlined(session, sql, "h"), sql
+        check_same(session, sql)
+
+
+def test_explicit_choices_hold(session):
+    assert not is_inlined(session, f"WITH c AS MATERIALIZED ({GROUPED}) {SELF_JOIN}")
+    assert is_inlined(session, f"WITH c AS ({GROUPED}) {SELF_JOIN}")
+    configure(session, {"orochi.enable_cte_inlining": "off"})
+    assert not is_inlined(session, f"WITH c AS ({GROUPED}) {SELF_JOIN}")
+
+
+def test_nondeterministic_ctes_run_once(session):
+    ok(session, "CREATE FUNCTION opaque(int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END'")
+    for body in ("k, random() FROM $t", "k, n FROM $t LIMIT 50000", "DISTINCT ON (k) k, n FROM $t", "k, row_number() OVER (PARTITION BY k) FROM $t",
+                 "k, sum(f) FROM $t GROUP BY k", "k, (array_agg(n))[1] FROM $t GROUP BY k", "k, n FROM $t TABLESAMPLE bernoulli (90)", "k, opaque(k) FROM $t"):
+        assert not is_inlined(session, f"WITH c (k, x) AS (SELECT {body}) {SELF_JOIN}"), body
+
+
+def test_filters_still_guard_predicates(session):
+    """Each query would divide by zero if its predicate ran before the CTE's more expensive filter."""
+    guard = "FROM $t WHERE abs(abs(abs(abs(k - 7)))) > 0"
+    plain = f"WITH c AS (SELECT k, k AS x {guard})"
+    for sql in (f"{plain} {SELF_JOIN} AND 100 / (a.x - 7) > 0",
+                f"WITH c AS (SELECT k, 100 / (k - 7) AS x {guard}) {SELF_JOIN} AND a.x > 0",
+                f"WITH c AS (SELECT k, count(*) AS x {guard} GROUP BY k) {SELF_JOIN} AND 100 / (a.k - 7) > 0",
+                f"{plain} SELECT count(*) FROM (SELECT 100 / (k - 7) AS y FROM c UNION ALL SELECT k FROM c) s WHERE y > 0",
+                f"{plain}, d AS (SELECT 100 / (k - 7) AS y FROM c JOIN c b USING (k)) SELECT count(*) FROM d WHERE y > 0",
+                f"{plain} SELECT count(*) FROM c WHERE k = 5 AND k IN (SELECT 100 / (k - 7) FROM c)",
+                f"{plain} {SELF_JOIN} AND (SELECT 100 / (a.k - 7)) > 0"):
+        assert not is_inlined(session, sql), sql
+        check_same(session, sql)
