@@ -140,6 +140,10 @@ bench-updates: ## benchmark TPC-H with a twentieth of the rows updated against t
 bench-tpcds: ## benchmark TPC-DS against a heap and DuckDB
 	@scripts/gauge bench_tpcds $(ARGS)
 
+bench-htap: ## run order-entry transactions and analytical queries at once, on columnar tables and on heaps
+	@scripts/gauge bench_htap $(ARGS)
+bench-chart: ## draw the README's chart from the latest runs of bench, bench-wide and bench-tpcds
+	@OROCHI_NO_INSTALL=1 scripts/gauge chart
 bench-cluster: ## benchmark TPC-H on a cluster of three against one server
 	@scripts/gauge bench_cluster $(ARGS)
 

@@ -17,7 +17,7 @@ where a node of PostgreSQL's does not count against it that the planner has take
 EXPLAIN (VERBOSE) says as "Not Vectorized". Duplicates that a UNION removes are an aggregation; window functions, sorts and other set operations are
 always PostgreSQL's. The other queries are listed with their reasons.
 
-Exits with 1 if a result differs or, at full size, if fewer than 85 queries are wholly vectorised.
+Exits with 1 if a result differs or, at full size, if fewer than 85 queries are wholly vectorised or a time limit is missed.
 """
 
 import re
@@ -29,6 +29,8 @@ from harness import scratch, settings
 
 #: So many queries have to be wholly vectorised.
 BAR = 85
+#: Limits of time relative to DuckDB with 2 threads: the geometric mean, and each query.
+MEAN_BAR, EACH_BAR = 2.5, 10.0
 #: Reasons that are none: PostgreSQL's node was chosen, or the join is not eligible.
 CHOSEN = "PostgreSQL's node costs less"
 INELIGIBLE = "a join without a vectorizable equality condition"
@@ -82,6 +84,10 @@ def main():
         contest = race.Race("tpcds", queries(options.scale), sides, options)
         contest.run()
         count(contest)
+        if any(side.name == "DuckDB 2" for side in sides):
+            ratios = [(query, contest.against(query, "DuckDB 2")) for query in contest.queries]
+            contest.bar("geometric mean of ours:DuckDB 2", race.geometric_mean(value for _, value in ratios), MEAN_BAR)
+            contest.bar_each("ours:DuckDB 2", ratios, EACH_BAR)
         contest.finish()
 
 

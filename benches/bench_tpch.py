@@ -17,7 +17,7 @@ from harness import scratch, settings
 from queries_tpch import queries
 
 #: Of our best time over DuckDB's with 2 threads, for all queries together and for each; and over the heap's for each.
-SUM_BAR, EACH_BAR, HEAP_BAR = 3.0, 6.0, 1.2
+SUM_BAR, EACH_BAR, HEAP_BAR = 1.4, 6.0, 1.2
 #: Seconds by which a query may exceed DuckDB's time whatever the ratio.
 NEAR = 0.05
 

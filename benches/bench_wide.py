@@ -12,7 +12,7 @@ import wide
 from harness import scratch, settings
 from queries_wide import queries
 
-BAR = 2.5
+BAR = 1.5
 
 
 def main():

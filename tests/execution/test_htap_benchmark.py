@@ -1,0 +1,17 @@
+"""The mixed workload of make bench-htap at its small size: each snapshot is consistent and no transaction fails."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness import settings
+
+
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
+def test_mixed_workload(installation):
+    environment = {**os.environ, "PG_CONFIG": str(installation.bindir / "pg_config"), "OROCHI_SIZE": "ci"}
+    done = subprocess.run([sys.executable, Path(__file__).parents[2] / "benches/bench_htap.py"], env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 and "queries/s" in done.stdout, done.stdout + done.stderr
