@@ -24,9 +24,9 @@ impl AlignedBuf {
 
     /// Makes the buffer `len` bytes long and hands them out to be overwritten; what they hold before is unspecified.
     pub fn prepare(&mut self, len: usize) -> Result<&mut [u8]> {
+        self.len = 0;
         let out_of_memory = || EncodingError::OutOfMemory { bytes: len as u64 };
         let needed = len.checked_add(ALIGN - 1).ok_or_else(out_of_memory)?;
-        self.len = 0;
         if self.bytes.len() < needed {
             // Sizes vary from vector to vector, and each reallocation clears the whole buffer.
             let needed = if self.bytes.is_empty() { needed } else { needed.saturating_add((needed / 4).min(16 << 10)) };
