@@ -20,7 +20,8 @@ SETTINGS = {"work_mem": "'2GB'", "jit": "off"}
 QUERIES = {
     "groups": ("VectorAggregate", f"SELECT count(*), sum(c), sum(hashtext(r)::int8) FROM (SELECT {WIDE} AS r, count(*) AS c FROM {{0}} GROUP BY 1) s"),
     "distinct": ("VectorAggregate", f"SELECT count(DISTINCT {WIDE}), min({WIDE} COLLATE \"C\") FROM {{0}}"),
-    "join": ("VectorJoin", f"SELECT count(*), sum(hashtext(b.r)::int8) FROM {{0}} a JOIN (SELECT id, {WIDE} AS r FROM {{0}} OFFSET 0) b ON a.id = b.id"),
+    "join": ("VectorJoin", f"SELECT count(*), sum(hashtext(a.r)::int8 + hashtext(b.r)) FROM (SELECT id, {WIDE} AS r FROM {{0}} OFFSET 0) a"
+                           f" JOIN (SELECT id, {WIDE} AS r FROM {{0}} OFFSET 0) b ON a.id = b.id"),
     "first rows": ("VectorTopN", f"SELECT count(*), sum(hashtext(r)::int8) FROM (SELECT {WIDE} AS r FROM {{0}} ORDER BY k, id LIMIT 10000) s"),
 }
 #: How much more than it has a session may take, in megabytes: from less than the node needs to start to nearly enough.
