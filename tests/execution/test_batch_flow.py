@@ -93,3 +93,10 @@ def test_correlated_join_clauses(session):
     sql = "SELECT sum(c.n) FROM $t a JOIN $t b ON a.id = b.id AND a.f + 1 = b.f + 1 AND a.n + 1 = b.n + 1 AND a.d + 1 = b.d + 1 JOIN $t c ON c.id = a.k + b.k"
     assert "Nested Loop" not in providers(session, sql)
     check_same(session, sql)
+
+
+def test_runtime_filter_keeps_rollup_totals_whole(session):
+    """The grand total needs the rows of keys that the join does not want."""
+    ok(session, "CREATE TABLE wanted AS SELECT k FROM generate_series(1, 9) k; ANALYZE wanted")
+    check_same(session, """SELECT sum(ratio) FROM (SELECT k, count(*) / (1 - grouping(k) + sum((k > 9000)::int)) AS ratio FROM $t GROUP BY ROLLUP (k)) s
+        JOIN wanted USING (k)""")

@@ -58,7 +58,9 @@ unsafe fn lineage(node: *mut CustomScanState, column: usize, keys: Option<Keys>)
     // SAFETY: the caller's promise.
     unsafe {
         let child = pointers::<PlanState>((*node).custom_ps).first().copied()?;
-        state(node).keys.contains(&column).then_some((child, column))
+        let state = state(node);
+        // With grouping sets, a row also belongs to totals that do not have its key.
+        (state.sets.is_empty() && state.keys.contains(&column)).then_some((child, column))
     }
 }
 
