@@ -118,6 +118,24 @@ fn stays_separate(query: Ref<Query>) -> bool {
     query.is_grouped() || (!query.setOperations.is_null() && branches.all(|branch| branch.is_grouped()))
 }
 
+/// Whether inlining merges joins of this query into the outer query's.
+fn exposes_joins(query: Ref<Query>) -> bool {
+    stack::check_depth();
+    let has_joins =
+        query.hasSubLinks || (query.setOperations.is_null() && items!(query.rtable, RangeTblEntry).count() > 1);
+    !query.is_grouped() && (has_joins || items!(query.rtable, RangeTblEntry).filter_map(subquery).any(exposes_joins))
+}
+
+/// The planner can evaluate sort keys, grouping keys and the nullable outputs of outer joins below other joins.
+fn evaluates_outputs_early(query: Ref<Query>) -> bool {
+    let is_outer_join = |entry: Ref<RangeTblEntry>| {
+        entry.rtekind == RTEKind::RTE_JOIN && entry.jointype != pg_sys::JoinType::JOIN_INNER
+    };
+    items!(query.rtable, RangeTblEntry).any(is_outer_join)
+        || items!(query.targetList, TargetEntry)
+            .any(|entry| entry.ressortgroupref != 0 && entry.value().tag() != NodeTag::T_Aggref)
+}
+
 /// What is applied to a column on its way to a predicate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Risk {
@@ -140,6 +158,9 @@ impl Analysis {
         let is_lateral = items!(query.rtable, RangeTblEntry).any(|entry| entry.lateral);
         if is_lateral || query.hasRecursive || query.hasModifyingCTE || !query.rowMarks.is_null() {
             return self.candidates.clear();
+        }
+        if evaluates_outputs_early(query) {
+            self.candidates.retain(|cte| !body(*cte).is_some_and(exposes_joins));
         }
         for predicates in
             [child!(query.jointree), child!(query.havingQual), child!(query.targetList).filter(|_| is_sublink)]

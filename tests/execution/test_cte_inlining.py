@@ -54,3 +54,12 @@ def test_filters_still_guard_predicates(session):
                 f"{plain} {SELF_JOIN} AND (SELECT 100 / (a.k - 7)) > 0"):
         assert not is_inlined(session, sql), sql
         check_same(session, sql)
+
+
+def test_joins_still_guard_outputs(session):
+    """Placeholders of outer joins and sort keys can be evaluated below the join that removes the zero divisor."""
+    cte = "WITH c AS (SELECT a.k, coalesce(100 / (a.id - 7), 0) AS x FROM $t a JOIN $t b USING (id) WHERE b.f <> 1)"
+    for sql in (f"{cte} SELECT sum(a.x), count(b.k) FROM $t o LEFT JOIN c a ON a.k = o.k LEFT JOIN c b ON b.k = o.id",
+                f"{cte} SELECT a.x FROM c a JOIN c b USING (k) ORDER BY 1 LIMIT 5"):
+        assert not is_inlined(session, sql), sql
+        check_same(session, sql)
