@@ -7,6 +7,7 @@ use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::encoding::{Encoding, Method, Physical, Vector};
 use crate::pg::error::OrochiError;
+use crate::pg::server::process::is_parallel_worker;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -65,8 +66,7 @@ fn is_compressed_text(store: &Store, stripe: &OpenStripe, column: usize, vector:
 fn mark_scanned(stripe: &OpenStripe, column: usize) -> bool {
     let (file, blob, part) = (stripe.file, stripe.meta.blob.id, Part::Scanned(column as u32));
     let was_scanned = cache::get(file, blob, part).is_some();
-    // SAFETY: reads a global that is set once, when a worker starts.
-    if !was_scanned && unsafe { pg_sys::ParallelWorkerNumber } < 0 {
+    if !was_scanned && !is_parallel_worker() {
         cache::put(file, blob, part, Entry::Scanned);
     }
     was_scanned

@@ -90,8 +90,7 @@ impl Bytes {
     /// An entry with its header, if it has one.
     #[inline]
     pub fn value(&self, entry: usize) -> &[u8] {
-        let tail = self.tail(entry);
-        crate::encoding::value_at(self.physical, tail).unwrap_or_default()
+        self.contents().value(entry)
     }
 
     /// An entry without its header.
