@@ -2,6 +2,7 @@
 mod ann;
 mod approx;
 mod audit;
+mod calendar;
 mod cluster;
 mod columnar;
 mod encoding;

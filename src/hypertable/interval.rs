@@ -1,6 +1,7 @@
 //! Chunk intervals and boundary alignment.
 
 use super::span::Span;
+use crate::calendar::date;
 use std::fmt;
 
 const MICROSECONDS_OF_DAY: i64 = 86_400_000_000;
@@ -107,23 +108,9 @@ fn clamp(tick: i128) -> i64 {
     tick.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-/// Year, month and day of the month of a day counted from 1 January 2000, in the Gregorian calendar. Years are counted from 1 March in
-/// between, so that the day that some years lack is the last one (H. Hinnant, "chrono-compatible low-level date algorithms").
-pub fn date(day: i64) -> (i64, i64, i64) {
-    // From 1 March 2000, with which a cycle of 400 years begins.
-    let day = day - 60;
-    let (cycle, day) = (day.div_euclid(146_097), day.rem_euclid(146_097));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (2000 + cycle * 400 + year, month + 3);
-    if month > 12 { (year + 1, month - 12, day) } else { (year, month, day) }
-}
-
 /// The first day of a month that is counted from January 2000.
 fn first_day(month: i64) -> i64 {
-    // As above: from March, which is month 2.
+    // Years start in March, which is month 2, so that the leap day comes last.
     let (year, month) = ((month - 2).div_euclid(12), (month - 2).rem_euclid(12));
     let (cycle, year) = (year.div_euclid(400), year.rem_euclid(400));
     60 + cycle * 146_097 + 365 * year + year / 4 - year / 100 + (153 * month + 2) / 5

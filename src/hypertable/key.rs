@@ -1,7 +1,8 @@
 //! Converts between time column values and ticks.
 
-use super::interval::{self, Unit};
+use super::interval::Unit;
 use super::span::Span;
+use crate::calendar;
 use pgrx::pg_sys;
 
 /// Types that a time column may have.
@@ -145,7 +146,7 @@ impl Kind {
     /// The end of the name of a chunk that begins with a tick: the date, and the time unless it is midnight.
     pub fn suffix(self, tick: i64) -> String {
         let Some((day, rest)) = self.unit().split(tick) else { return tick.to_string().replace('-', "m") };
-        let (year, month, day) = interval::date(day);
+        let (year, month, day) = calendar::date(day);
         let seconds = rest * 86_400 / self.unit().days().map_or(1, |(length, _)| length);
         let time = match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {
             (0, 0, 0) => String::new(),
@@ -158,7 +159,7 @@ impl Kind {
 
 /// A date as ISO 8601 has it, with the era at the end where PostgreSQL wants it: there is no year 0.
 fn date(day: i64) -> (String, &'static str) {
-    let (year, month, day) = interval::date(day);
+    let (year, month, day) = calendar::date(day);
     let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
     (format!("{year:04}-{month:02}-{day:02}"), era)
 }

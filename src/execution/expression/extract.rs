@@ -1,6 +1,7 @@
 //! `extract` and `date_part` for the integer fields of dates and timestamps.
 
 use super::steps::{DAY, SECOND, Steps};
+use crate::calendar::date;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Decimals, Operand, Values, double_word};
 use pgrx::pg_sys::{self, Oid};
@@ -37,10 +38,10 @@ impl Extract {
         };
         let has_time = self.clock.is_some();
         let fields = match field.content(field.entry(0)).to_ascii_lowercase().as_slice() {
-            b"year" => self.map(moments, rows, |day, _| civil(day).0),
-            b"quarter" => self.map(moments, rows, |day, _| (civil(day).1 + 2) / 3),
-            b"month" => self.map(moments, rows, |day, _| civil(day).1),
-            b"day" => self.map(moments, rows, |day, _| civil(day).2),
+            b"year" => self.map(moments, rows, |day, _| date(day).0),
+            b"quarter" => self.map(moments, rows, |day, _| (date(day).1 + 2) / 3),
+            b"month" => self.map(moments, rows, |day, _| date(day).1),
+            b"day" => self.map(moments, rows, |day, _| date(day).2),
             b"dow" => self.map(moments, rows, |day, _| (day + 6).rem_euclid(7)),
             b"isodow" => self.map(moments, rows, |day, _| (day + 5).rem_euclid(7) + 1),
             b"hour" if has_time => self.map(moments, rows, |_, time| time / (3600 * SECOND)),
@@ -71,15 +72,4 @@ impl Extract {
         }
         Some(fields)
     }
-}
-
-/// Year, month and day of a day in [`DAYS`] (Neri and Schneider, Euclidean Affine Functions and Calendar Algorithms, 2022).
-#[inline(always)]
-fn civil(day: i64) -> (i64, i64, i64) {
-    let quarter_days = 4 * (day + 730_425) as u32 + 3;
-    let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
-    let (year, since_march) = (100 * century + in_century / 1461, in_century % 1461 / 4);
-    let (month, day) = ((5 * since_march + 461) / 153, (5 * since_march + 461) % 153 / 5 + 1);
-    let next_year = u32::from(month > 12);
-    ((year + next_year).into(), (month - 12 * next_year).into(), day.into())
 }

@@ -85,14 +85,10 @@ pub fn time(microseconds: i128) -> String {
     format!("{sign}{:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// The proleptic Gregorian date and its era suffix, counted in 400-year cycles that start on March 1.
+/// The proleptic Gregorian date and its era suffix.
 fn civil_date(microseconds: i128) -> (String, &'static str) {
-    let days = microseconds.div_euclid(DAY) as i64 + 719_468;
-    let (cycle, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (day, year) = (day - (153 * month + 2) / 5 + 1, cycle * 400 + year + month / 10);
+    const DAYS_FROM_1970_TO_2000: i64 = 10_957;
+    let (year, month, day) = crate::calendar::date(microseconds.div_euclid(DAY) as i64 - DAYS_FROM_1970_TO_2000);
     let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
-    (format!("{year:04}-{:02}-{day:02}", (month + 2) % 12 + 1), era)
+    (format!("{year:04}-{month:02}-{day:02}"), era)
 }

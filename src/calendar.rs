@@ -1,0 +1,21 @@
+//! The proleptic Gregorian calendar.
+
+const DAYS_IN_400_YEARS: u32 = 146_097;
+
+/// Year, month and day of a day counted from January 1, 2000. Year 0 is 1 BC.
+///
+/// Counts years from March 1, so that the leap day comes last (Neri and Schneider, Euclidean Affine Functions and Calendar Algorithms, 2022).
+#[inline(always)]
+pub fn date(day: i64) -> (i64, i64, i64) {
+    let (day, cycle_days) = (day - 60, i64::from(DAYS_IN_400_YEARS));
+    let quarter_days = 4 * day.rem_euclid(cycle_days) as u32 + 3;
+    let (century, in_century) = (quarter_days / DAYS_IN_400_YEARS, (quarter_days % DAYS_IN_400_YEARS) | 3);
+    let (year, since_march) = (100 * century + in_century / 1461, in_century % 1461 / 4);
+    let (month, day_of_month) = ((5 * since_march + 461) / 153, (5 * since_march + 461) % 153 / 5 + 1);
+    let next_year = u32::from(month > 12);
+    (
+        2000 + day.div_euclid(cycle_days) * 400 + i64::from(year + next_year),
+        (month - 12 * next_year).into(),
+        day_of_month.into(),
+    )
+}
