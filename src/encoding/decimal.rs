@@ -52,7 +52,7 @@ fn weight_of(header: u16) -> i16 {
 }
 
 /// What a numeric consists of.
-enum Parts<'a> {
+pub enum Parts<'a> {
     Finite { negative: bool, scale: u16, weight: i16, digits: &'a [u8] },
     Infinite { negative: bool },
     NaN,
@@ -60,7 +60,7 @@ enum Parts<'a> {
 
 impl<'a> Parts<'a> {
     #[inline]
-    fn of(varlena: &'a [u8]) -> Option<Self> {
+    pub fn of(varlena: &'a [u8]) -> Option<Self> {
         let (header, rest) = varlena_content(varlena)?.split_first_chunk()?;
         let header = u16::from_le_bytes(*header);
         match header & FORM {

@@ -59,7 +59,7 @@ pub use aligned::AlignedBuf;
 pub use bloom::{equality_hash, has_equality_hash};
 pub use bytes::checksum;
 pub use compress::Method;
-pub use decimal::{Decimal, canonical as canonical_numeric};
+pub use decimal::{Decimal, Parts as NumericParts, canonical as canonical_numeric};
 pub use decode::Decoder;
 pub use delete_bitmap::DeleteBitmap;
 pub use directory::{ColumnDirectory, Encoding, VectorEntry};

@@ -61,7 +61,7 @@ impl Unpacked for u16 {
 
 /// Packs and unpacks 1,024 numbers of one width by way of the narrowest word that holds them.
 macro_rules! lanes {
-    ($word:ty, $pack:ident, $unpack:ident,  $($width:literal)*) => {
+    ($word:ty, $pack:ident, $unpack:ident, $($width:literal)*) => {
         fn $pack(values: &[u64; MAX_VECTOR_ROWS], width: u8, out: &mut [u8]) {
             const WORD: usize = size_of::<$word>();
             let narrow: [$word; MAX_VECTOR_ROWS] = std::array::from_fn(|i| values[i] as $word);
@@ -99,10 +99,10 @@ macro_rules! lanes {
     };
 }
 
-lanes!(u8, pack_8, unpack_8,  1 2 3 4 5 6 7 8);
-lanes!(u16, pack_16, unpack_16,  9 10 11 12 13 14 15 16);
-lanes!(u32, pack_32, unpack_32,  17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32);
-lanes!(u64, pack_64, unpack_64,  33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64);
+lanes!(u8, pack_8, unpack_8, 1 2 3 4 5 6 7 8);
+lanes!(u16, pack_16, unpack_16, 9 10 11 12 13 14 15 16);
+lanes!(u32, pack_32, unpack_32, 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32);
+lanes!(u64, pack_64, unpack_64, 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64);
 
 /// Appends `values`, each of which has at most `width` bits.
 pub(super) fn pack(values: &[u64], width: u8, out: &mut Vec<u8>) -> Result<()> {

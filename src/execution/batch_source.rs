@@ -24,7 +24,7 @@ const ENOUGH_BYTES: usize = 4 << 20;
 pub struct Source {
     pub node: *mut PlanState,
     /// Kinds of its columns.
-    pub kinds: Vec<Option<Kind>>,
+    pub kinds: Rc<[Option<Kind>]>,
     /// It may be asked for batches, if it is one of ours: what it puts out can be computed so.
     batches: bool,
     /// It has said that there are no more rows. Some nodes of PostgreSQL start over when they are asked again.
@@ -38,7 +38,7 @@ impl Source {
     /// Nothing of it has been read.
     pub fn new(node: *mut PlanState, kinds: Vec<Option<Kind>>, batches: bool) -> Self {
         page_faults::raise_trim_threshold();
-        Self { node, kinds, batches, ended: false, part: None, coalescer: Coalescer::default() }
+        Self { node, kinds: kinds.into(), batches, ended: false, part: None, coalescer: Coalescer::default() }
     }
 
     /// For the child of an Append or SubqueryScan, whose expressions the planner may not have checked.

@@ -1,8 +1,8 @@
 //! Merges sparse batches. After a selective filter, the fixed cost per batch of each later operator exceeds its cost for the rows.
 
-use super::aggregate::OutOfMemory;
 use super::batch::{Kind, MAX_ROWS};
 use super::batch_node::Batch;
+use super::expression::too_large;
 use super::join::Stored;
 use crate::encoding::Selection;
 use crate::pg::error::OrochiError;
@@ -41,7 +41,7 @@ impl Coalescer {
             len += batch.rows.count();
             // Consumes the batch, so that the scan can reuse its buffers.
             for (stored, column) in columns.iter_mut().zip(batch.columns) {
-                stored.add(&column, &batch.rows).map_err(out_of_memory)?;
+                stored.add(&column, &batch.rows).map_err(|_| too_large())?;
             }
             if remaining == 0
                 || len + SPARSE_ROWS > MAX_ROWS
@@ -58,13 +58,9 @@ impl Coalescer {
                 }
             }
         }
-        columns.iter_mut().try_for_each(Stored::seal).map_err(out_of_memory)?;
+        columns.iter_mut().try_for_each(Stored::seal).map_err(|_| too_large())?;
         let all: Vec<u32> = (0..len as u32).collect();
         let columns = columns.iter().map(|stored| Rc::new(stored.take(&all))).collect();
         Ok(Some(Batch { rows: Selection::first(len), len, columns }))
     }
-}
-
-fn out_of_memory(_: OutOfMemory) -> OrochiError {
-    OrochiError::OutOfMemory { detail: "Failed while allocating the values of a batch.".into() }
 }

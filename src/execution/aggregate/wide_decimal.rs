@@ -1,16 +1,16 @@
 //! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
 
-use crate::encoding::{canonical_numeric, varlena_content};
+use crate::encoding::NumericParts;
 
 /// Leaves room for sums.
 const MAX_DIGITS: u32 = 32;
 
 /// The integer and its scale; `None` for NaN, infinity and values with too many digits.
 pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
-    let header = u16::from_le_bytes(*varlena_content(numeric)?.first_chunk()?);
-    let is_short_format = header & 0xc000 == 0x8000;
-    let (is_negative, scale) = is_short_format.then_some((header & 0x2000 != 0, u32::from(header >> 7 & 0x3f)))?;
-    let (_, weight, digits) = canonical_numeric(numeric)?;
+    let NumericParts::Finite { negative: is_negative, scale, weight, digits } = NumericParts::of(numeric)? else {
+        return None;
+    };
+    let scale = u32::from(scale);
     let digits = digits.as_chunks().0;
     let mantissa = digits
         .iter()

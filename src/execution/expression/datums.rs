@@ -323,6 +323,6 @@ pub fn align_scales(found: &[Option<Decimal>], scale: u8) -> Option<Decimals> {
     Some(decimals)
 }
 
-pub(super) fn too_large() -> OrochiError {
+pub fn too_large() -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the values of a batch.".into() }
 }

@@ -30,7 +30,7 @@ use crate::pg::memory::stack;
 pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};
-pub use datums::{Datums, Gatherer, kind_of};
+pub use datums::{Datums, Gatherer, kind_of, too_large};
 use logic::Connective;
 use membership::Membership;
 pub use plain::plain;
