@@ -1,10 +1,10 @@
 //! Exact sums of integers and numerics.
 
+use super::OutOfMemory;
 use super::members::Members;
-use super::members::prefetch_states;
+use super::sum_states::{Sum, SumStates};
 use super::wide_decimal;
 use super::wire::{Reader, put};
-use super::{OutOfMemory, grow};
 use crate::encoding::{Decimal, Selection};
 use crate::execution::batch::{Column, Decimals, Operand, Values};
 use crate::simd::kernel;
@@ -24,34 +24,7 @@ pub trait Server {
     fn order(&mut self, aggregate: usize, a: &[u8], b: &[u8]) -> Ordering;
 }
 
-/// A sum as an integer with decimal places, of so many values.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Sum {
-    total: i128,
-    count: u64,
-    scale: u8,
-    /// The most places that a value shows; the sum has no others.
-    shown: u8,
-}
-
 impl Sum {
-    /// Adds; false if the sum might not fit.
-    fn add(&mut self, value: i128, scale: u8, shown: u8, count: u64) -> bool {
-        let power = |places: u8| 10i128.checked_pow(u32::from(places));
-        let (own, other) = match scale.cmp(&self.scale) {
-            Ordering::Equal => (Some(self.total), Some(value)),
-            Ordering::Less => {
-                (Some(self.total), power(self.scale - scale).and_then(|factor| value.checked_mul(factor)))
-            }
-            Ordering::Greater => {
-                (power(scale - self.scale).and_then(|factor| self.total.checked_mul(factor)), Some(value))
-            }
-        };
-        let Some(total) = own.zip(other).and_then(|(own, other)| own.checked_add(other)) else { return false };
-        *self = Sum { total, count: self.count + count, scale: self.scale.max(scale), shown: self.shown.max(shown) };
-        true
-    }
-
     fn image(&self) -> Vec<u8> {
         if self.scale == self.shown {
             return wide_numeric(self.total, self.shown);
@@ -67,7 +40,7 @@ const FEW: usize = 64;
 /// Sums by group.
 #[derive(Debug, Default)]
 pub struct Sums {
-    sums: Vec<Sum>,
+    sums: SumStates,
     /// What is no decimal, or did not fit, as numerics by group.
     others: HashMap<u32, Vec<u8>>,
 }
@@ -75,93 +48,99 @@ pub struct Sums {
 impl Sums {
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.sums.capacity() * size_of::<Sum>() + self.others.capacity() * 96
+        self.sums.memory() + self.others.capacity() * 96
     }
 
     /// Makes room for so many groups.
     pub fn grow(&mut self, groups: usize) -> Result<(), OutOfMemory> {
-        grow(&mut self.sums, groups, Sum::default())
+        self.sums.grow(groups)
     }
 
     /// Adds values that are not NULL.
-    pub fn add(&mut self, column: &Column, rows: &Selection, members: Members<'_>, server: &mut dyn Server) {
+    pub fn add(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
         match (&column.values, members) {
             (Values::Words(_), Members::One(group)) => {
                 let total = column.words().map_or(0, |words| total(words, rows));
-                self.put(group, total, 0, 0, rows.count() as u64, server);
+                self.put(group, total, 0, 0, rows.count() as u64, server)?;
             }
             (Values::Decimals(decimals), _) if decimals.shown.is_some() => {
                 let (integers, shown) = (&decimals.integers[..], decimals.shown.as_deref().unwrap_or_default());
                 for row in rows.iter() {
                     let (group, value, shown) =
                         (members.of(row), integers[column.place(row)], shown[column.place(row)]);
-                    match self.sums.get_mut(group as usize) {
-                        Some(sum) if sum.scale == decimals.scale && sum.total.unsigned_abs() < 1 << 126 => {
-                            (sum.total, sum.count, sum.shown) =
-                                (sum.total + i128::from(value), sum.count + 1, sum.shown.max(shown));
-                        }
-                        _ => self.put(group, value.into(), decimals.scale, shown, 1, server),
-                    }
+                    self.put(group, value.into(), decimals.scale, shown, 1, server)?;
                 }
             }
             (Values::Decimals(decimals), Members::One(group)) => {
                 let total = column.decimals().map_or(0, |(_, values)| total(values, rows));
                 if !rows.is_empty() {
-                    self.put(group, total, decimals.scale, decimals.scale, rows.count() as u64, server);
+                    self.put(group, total, decimals.scale, decimals.scale, rows.count() as u64, server)?;
                 }
             }
             (Values::Words(_), Members::Each(groups) | Members::Runs(groups, _)) => {
-                let Some(values) = column.words() else { return };
-                self.add_each(values, 0, rows, groups, server);
+                let Some(values) = column.words() else { return Ok(()) };
+                self.add_each(values, 0, rows, groups, server)?;
             }
             (Values::Decimals(decimals), Members::Each(groups) | Members::Runs(groups, _)) => {
-                let Some((_, values)) = column.decimals() else { return };
-                self.add_each(values, decimals.scale, rows, groups, server);
+                let Some((_, values)) = column.decimals() else { return Ok(()) };
+                self.add_each(values, decimals.scale, rows, groups, server)?;
             }
             (Values::Bytes(bytes), _) => {
                 for row in rows.iter() {
                     let numeric = bytes.value(bytes.entry(column.place(row)));
                     match wide_decimal::parse(numeric) {
-                        Some((value, scale)) => self.put(members.of(row), value, scale, scale, 1, server),
-                        None => self.put_other(members.of(row), numeric, 1, server),
+                        Some((value, scale)) => self.put(members.of(row), value, scale, scale, 1, server)?,
+                        None => self.put_other(members.of(row), numeric, 1, server)?,
                     }
                 }
             }
             (Values::Truth(_), _) => {}
         }
+        Ok(())
     }
 
-    fn add_each(&mut self, values: Operand<'_>, scale: u8, rows: &Selection, groups: &[u32], server: &mut dyn Server) {
+    fn add_each(
+        &mut self,
+        values: Operand<'_>,
+        scale: u8,
+        rows: &Selection,
+        groups: &[u32],
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
         if self.sums.len() <= FEW {
             return self.add_few(values, scale, rows, groups, server);
         }
-        prefetch_states(&self.sums, rows, groups);
-        for row in rows.iter() {
-            let (group, value) = (groups[row], values.get(row));
-            match self.sums.get_mut(group as usize) {
-                // Sums of up to 2^64 values of 64 bits fit.
-                Some(sum) if ((sum.count == 0) | (sum.scale == scale)) && scale <= 18 => {
-                    (sum.scale, sum.shown) = (scale, scale);
-                    sum.total = sum.total.wrapping_add(value.into());
-                    sum.count += 1;
-                }
-                _ => self.put(group, value.into(), scale, scale, 1, server),
-            }
+        for row in self.sums.add_rows(|row| values.get(row), scale, rows, groups).iter() {
+            self.put(groups[row], values.get(row).into(), scale, scale, 1, server)?;
         }
+        Ok(())
     }
 
     /// The same for few groups: a batch is added up by itself, in narrower sums. Values have two halves, whose sums over a batch fit.
-    fn add_few(&mut self, values: Operand<'_>, scale: u8, rows: &Selection, groups: &[u32], server: &mut dyn Server) {
+    fn add_few(
+        &mut self,
+        values: Operand<'_>,
+        scale: u8,
+        rows: &Selection,
+        groups: &[u32],
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
         if let Operand::Each(values) = values
             && rows.count() > values.len() / 2
             && !any_wide(values)
         {
             for (group, (total, count)) in sums_of_groups(values, rows.words(), groups).into_iter().enumerate() {
                 if count > 0 {
-                    self.put(group as u32, total.into(), scale, scale, count, server);
+                    self.put(group as u32, total.into(), scale, scale, count, server)?;
                 }
             }
-            return;
+            return Ok(());
         }
         let (mut low, mut high, mut counts) = ([0i64; FEW], [0i64; FEW], [0u64; FEW]);
         let narrow = match values {
@@ -180,36 +159,57 @@ impl Sums {
         }
         for (group, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             let total = (i128::from(high[group]) << 32) + i128::from(low[group]);
-            self.put(group as u32, total, scale, scale, *count, server);
+            self.put(group as u32, total, scale, scale, *count, server)?;
         }
+        Ok(())
     }
 
     /// Adds the sum of so many values to that of a group.
-    pub fn put(&mut self, group: u32, total: i128, scale: u8, shown: u8, count: u64, server: &mut dyn Server) {
-        let Some(sum) = self.sums.get_mut(group as usize) else { return };
+    #[inline]
+    pub fn put(
+        &mut self,
+        group: u32,
+        total: i128,
+        scale: u8,
+        shown: u8,
+        count: u64,
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
+        if self.sums.add_narrow(group as usize, Sum { total, count, scale, shown }) {
+            return Ok(());
+        }
+        let Some(sum) = self.sums.widened()?.get_mut(group as usize) else { return Ok(()) };
         if sum.add(total, scale, shown, count) {
-            return;
+            return Ok(());
         }
         let full = std::mem::take(sum);
         sum.count = full.count;
-        self.put_other(group, &full.image(), 0, server);
-        self.put_other(group, &Sum { total, scale, shown, count }.image(), count, server);
+        self.put_other(group, &full.image(), 0, server)?;
+        self.put_other(group, &Sum { total, scale, shown, count }.image(), count, server)?;
+        Ok(())
     }
 
     /// The same for a numeric.
-    pub fn put_other(&mut self, group: u32, value: &[u8], count: u64, server: &mut dyn Server) {
-        if let Some(sum) = self.sums.get_mut(group as usize) {
+    pub fn put_other(
+        &mut self,
+        group: u32,
+        value: &[u8],
+        count: u64,
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
+        if let Some(sum) = self.sums.widened()?.get_mut(group as usize) {
             sum.count += count;
         }
         match self.others.get_mut(&group) {
             Some(known) => *known = server.add(known, value),
             None => _ = self.others.insert(group, value.to_vec()),
         }
+        Ok(())
     }
 
     /// Appends the sum of a group, for [`Self::merge`].
     pub fn save(&self, group: usize, out: &mut Vec<u8>) {
-        let sum = self.sums.get(group).copied().unwrap_or_default();
+        let sum = self.sums.get(group);
         out.extend_from_slice(&sum.total.to_le_bytes());
         out.extend_from_slice(&sum.count.to_le_bytes());
         out.extend_from_slice(&[sum.scale, sum.shown]);
@@ -217,31 +217,37 @@ impl Sums {
     }
 
     /// Adds what [`Self::save`] wrote to a group's sum.
-    pub fn merge(&mut self, group: u32, from: &mut Reader<'_>, server: &mut dyn Server) -> Option<()> {
-        let (total, count) = (i128::from_le_bytes(from.array()?), u64::from_le_bytes(from.array()?));
-        let (scale, shown) = (from.byte()?, from.byte()?);
+    pub fn merge(
+        &mut self,
+        group: u32,
+        from: &mut Reader<'_>,
+        server: &mut dyn Server,
+    ) -> Result<Option<()>, OutOfMemory> {
+        let mut read = || Some((from.array()?, from.array()?, from.array()?, from.value()?));
+        let Some((total, count, [scale, shown], other)) = read() else { return Ok(None) };
+        let (total, count) = (i128::from_le_bytes(total), u64::from_le_bytes(count));
         if count > 0 {
-            self.put(group, total, scale, shown, count, server);
+            self.put(group, total, scale, shown, count, server)?;
         }
-        if let Some(other) = from.value()? {
-            self.put_other(group, other, 0, server);
+        if let Some(other) = other {
+            self.put_other(group, other, 0, server)?;
         }
-        Some(())
+        Ok(Some(()))
     }
 
     /// The sums of groups of integers, as far as they fit.
     pub fn words(&self, groups: Range<usize>) -> Option<Column> {
-        let sums = self.sums.get(groups)?;
-        let values = Values::Words(sums.iter().map(|sum| sum.total as i64).collect());
+        let sums = self.sums.range(groups)?;
+        let values = Values::Words(sums.clone().map(|sum| sum.total as i64).collect());
         Some(Column { values, nulls: empty(sums), same: false })
     }
 
     /// The sums of groups as decimals, if all of them can be such, with the same places.
     pub fn decimals(&self, groups: Range<usize>) -> Option<Column> {
-        let sums = self.sums.get(groups).filter(|_| self.others.is_empty())?;
-        let scale = sums.iter().find(|sum| sum.count > 0).map_or(0, |sum| sum.scale);
+        let sums = self.sums.range(groups).filter(|_| self.others.is_empty())?;
+        let scale = sums.clone().find(|sum| sum.count > 0).map_or(0, |sum| sum.scale);
         let mut integers = Vec::with_capacity(sums.len());
-        for sum in sums {
+        for sum in sums.clone() {
             let value = i64::try_from(sum.total).ok()?;
             let alike = sum.count == 0 || (sum.scale == scale && sum.shown == scale);
             if !alike || !(Decimal { value, scale }).is_small() {
@@ -255,17 +261,17 @@ impl Sums {
 
     /// How many values the sum of a group has.
     pub fn count(&self, group: usize) -> u64 {
-        self.sums.get(group).map_or(0, |sum| sum.count)
+        self.sums.get(group).count
     }
 
     /// The sum of a group of integers, as far as it fits.
     pub fn integer(&self, group: usize) -> i64 {
-        self.sums.get(group).map_or(0, |sum| sum.total as i64)
+        self.sums.get(group).total as i64
     }
 
     /// The sum of a group as a numeric with its header.
     pub fn numeric(&self, group: usize, server: &mut dyn Server) -> Vec<u8> {
-        let sum = self.sums.get(group).copied().unwrap_or_default();
+        let sum = self.sums.get(group);
         let own = sum.image();
         match self.others.get(&(group as u32)) {
             Some(other) => server.add(&own, other),
@@ -302,9 +308,9 @@ fn sums_of_groups(values: &[i64], rows: &[u64; 16], groups: &[u32]) -> [(i64, u6
 }
 
 /// Those of a batch of sums that have no values.
-fn empty(sums: &[Sum]) -> Selection {
+fn empty(sums: impl Iterator<Item = Sum>) -> Selection {
     let mut empty = Selection::none();
-    sums.iter().enumerate().filter(|(_, sum)| sum.count == 0).for_each(|(place, _)| empty.insert(place));
+    sums.enumerate().filter(|(_, sum)| sum.count == 0).for_each(|(place, _)| empty.insert(place));
     empty
 }
 
@@ -394,16 +400,17 @@ mod unit {
     fn sums_take_the_largest_scale() {
         let mut sums = Sums::default();
         sums.grow(2).expect("memory");
-        sums.add(&decimals(&[150, 250, 1], 2), &Selection::first(2), Members::Each(&[0, 1, 0]), &mut Nobody);
-        sums.add(&decimals(&[1, 5], 3), &Selection::first(1), Members::Each(&[0, 0]), &mut Nobody);
+        sums.add(&decimals(&[150, 250, 1], 2), &Selection::first(2), Members::Each(&[0, 1, 0]), &mut Nobody)
+            .expect("memory");
+        sums.add(&decimals(&[1, 5], 3), &Selection::first(1), Members::Each(&[0, 0]), &mut Nobody).expect("memory");
         assert_eq!(
-            sums.sums,
+            [sums.sums.get(0), sums.sums.get(1)],
             [Sum { total: 1501, count: 2, scale: 3, shown: 3 }, Sum { total: 250, count: 1, scale: 2, shown: 2 }]
         );
         let mut one = Sums::default();
         one.grow(1).expect("memory");
-        one.add(&decimals(&[150, 250, 1], 2), &Selection::first(3), Members::One(0), &mut Nobody);
-        assert_eq!(one.sums, [Sum { total: 401, count: 3, scale: 2, shown: 2 }]);
+        one.add(&decimals(&[150, 250, 1], 2), &Selection::first(3), Members::One(0), &mut Nobody).expect("memory");
+        assert_eq!(one.sums.get(0), Sum { total: 401, count: 3, scale: 2, shown: 2 });
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::OutOfMemory;
 use super::changes::Changes;
+use super::clustered::Clustered;
 use super::index::{Direct, Hashed, UNKNOWN};
 use super::interner::Equality;
 use super::key::{Key, KeyValue, mix};
@@ -19,6 +20,8 @@ pub struct Groups {
     /// The words of each group: those of its keys, then one whose bits say which of them are NULL.
     words: Vec<u64>,
     index: Index,
+    /// Stands in for the index, which stays empty meanwhile.
+    clustered: Option<Clustered>,
     count: u32,
     scratch: Vec<[u64; MAX_ROWS]>,
     /// Some bits of the last column of these are set.
@@ -90,6 +93,7 @@ impl Groups {
             _ => Index::Hashed(Hashed::default()),
         };
         Self {
+            clustered: matches!(keys.as_slice(), [key] if key.is_integer()).then(Clustered::default),
             keys,
             words: Vec::new(),
             index,
@@ -121,7 +125,7 @@ impl Groups {
             Index::Hashed(hashed) => hashed.memory(),
             Index::Direct(direct) => direct.memory(),
         };
-        keys + self.words.capacity() * 8 + index
+        keys + self.words.capacity() * 8 + index + self.clustered.as_ref().map_or(0, Clustered::memory)
     }
 
     /// Value of key column `key` in a group.
@@ -265,6 +269,21 @@ impl Groups {
 
     /// The same for rows whose words are in the scratch space.
     fn assign_words(&mut self, rows: &Selection, groups: &mut [u32; MAX_ROWS]) -> Result<(), OutOfMemory> {
+        if let Some(clustered) = &mut self.clustered {
+            if !self.any_null
+                && Rows::new(&mut self.words, &mut self.count, &self.scratch, rows)?
+                    .assign_clustered(clustered, groups)?
+            {
+                return Ok(());
+            }
+            self.clustered = None;
+            if let Some(&key) = self.words.first() {
+                self.index = match self.direct(key as i64, key as i64)? {
+                    Some(direct) => Index::Direct(direct),
+                    None => Index::Hashed(self.hashed(self.len())?),
+                };
+            }
+        }
         if self.keys.len() > 1 && self.dense.prepare(self.keys.iter().map(Key::words_used)) {
             return self.assign_dense(rows, groups);
         }
@@ -466,6 +485,33 @@ mod unit {
 
     /// A key by the row's number.
     type Shape = fn(u64) -> i64;
+
+    #[test]
+    fn clustered_keys_need_no_index() {
+        let shapes: [(Shape, bool); 6] = [
+            (|n| n as i64 / 3 * 5 - 9000, true),
+            (|n| i64::MAX - n as i64 / 7, true),
+            (|n| i64::MIN + n as i64, true),
+            // Swapped chunks, which split the groups at their boundaries.
+            (|n| (n ^ 2048) as i64 / 3, true),
+            (|n| n as i64 % 30_500, false),
+            (|n| if n < 30_500 { n as i64 * 99 } else { mix(7, n % 9) as i64 }, false),
+        ];
+        for (key, stays_clustered) in shapes {
+            let mut groups = Groups::new([(Kind::Word(8), Equality::Whole)]);
+            let (mut expected, mut out) = (std::collections::HashMap::new(), [0; MAX_ROWS]);
+            for batch in 0..60 {
+                let keys: Vec<i64> = (0..1000).map(|row| key(batch * 1000 + row)).collect();
+                let rows = Selection::first(1000).filter(|row| row % 97 != 0);
+                groups.assign(&[&words(&keys, &[])], &rows, &mut out).expect("memory");
+                for row in rows.iter() {
+                    let next = expected.len() as u32;
+                    assert_eq!(out[row], *expected.entry(keys[row]).or_insert(next));
+                }
+            }
+            assert_eq!((groups.len(), groups.clustered.is_some()), (expected.len(), stays_clustered));
+        }
+    }
 
     /// Numbers of the groups of many words, whatever sort of index finds them, are those that a map gives.
     #[test]

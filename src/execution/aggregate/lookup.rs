@@ -1,6 +1,7 @@
 //! The inner loops of group lookup. A key is a fixed number of words, the last of which holds its null flags.
 
 use super::OutOfMemory;
+use super::clustered::Clustered;
 use super::index::{Direct, Hashed, UNKNOWN};
 use super::key::mix;
 use crate::encoding::Selection;
@@ -66,8 +67,19 @@ impl<'a> Rows<'a> {
         rows: &'a Selection,
     ) -> Result<Self, OutOfMemory> {
         count.checked_add(MAX_ROWS as u32).ok_or(OutOfMemory)?;
-        keys.try_reserve(rows.count() * batch.len())?;
+        super::reserve(keys, rows.count() * batch.len())?;
         Ok(Self { keys, count, batch, rows })
+    }
+
+    /// Returns false if the rows have to be assigned again, with an index.
+    pub fn assign_clustered(
+        &mut self,
+        clustered: &mut Clustered,
+        groups: &mut [u32; MAX_ROWS],
+    ) -> Result<bool, OutOfMemory> {
+        let is_assigned = clustered.assign(self.keys, &self.batch[0], self.rows, groups);
+        *self.count = (self.keys.len() / self.batch.len()) as u32;
+        is_assigned
     }
 
     pub fn assign_direct(&mut self, direct: &mut Direct, groups: &mut [u32; MAX_ROWS]) {

@@ -1,6 +1,7 @@
 //! Vectorized aggregation: groups and their transition states. Independent of PostgreSQL.
 
 mod changes;
+mod clustered;
 mod exact;
 mod extreme;
 mod floats;
@@ -16,6 +17,7 @@ mod side_sums;
 mod sketches;
 mod squares;
 mod state;
+mod sum_states;
 mod wide_decimal;
 mod wire;
 
@@ -44,8 +46,17 @@ impl From<std::collections::TryReserveError> for OutOfMemory {
 /// Makes a list as long as there are groups.
 fn grow<T: Clone>(list: &mut Vec<T>, groups: usize, value: T) -> Result<(), OutOfMemory> {
     if list.len() < groups {
-        list.try_reserve(groups - list.len())?;
+        reserve(list, groups - list.len())?;
         list.resize(groups, value);
     }
     Ok(())
+}
+
+/// Capacity counts against `work_mem`, so large arrays grow by a quarter instead of doubling. The kernel moves them without copying.
+fn reserve<T>(list: &mut Vec<T>, additional: usize) -> Result<(), OutOfMemory> {
+    const LARGE_BYTES: usize = 32 << 20;
+    if size_of_val(list.as_slice()) >= LARGE_BYTES && list.capacity() - list.len() < additional {
+        list.try_reserve_exact(additional.max(list.len() / 4))?;
+    }
+    Ok(list.try_reserve(additional)?)
 }

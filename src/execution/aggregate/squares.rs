@@ -27,8 +27,14 @@ impl Squares {
     }
 
     /// Adds values that are not NULL.
-    pub fn add(&mut self, column: &Column, rows: &Selection, members: Members<'_>, server: &mut dyn Server) {
-        self.values.add(column, rows, members, server);
+    pub fn add(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        server: &mut dyn Server,
+    ) -> Result<(), OutOfMemory> {
+        self.values.add(column, rows, members, server)?;
         let words = column.words();
         for row in rows.iter() {
             let group = members.of(row);
@@ -41,14 +47,15 @@ impl Squares {
                 Values::Bytes(bytes) => {
                     let value = bytes.value(bytes.entry(column.place(row)));
                     let square = server.multiply(value, value);
-                    self.squares.put_other(group, &square, 1, server);
+                    self.squares.put_other(group, &square, 1, server)?;
                     continue;
                 }
                 Values::Truth(_) => continue,
             };
             let (square, scale) = (i128::from(value) * i128::from(value), scale * 2);
-            self.squares.put(group, square, scale, scale, 1, server);
+            self.squares.put(group, square, scale, scale, 1, server)?;
         }
+        Ok(())
     }
 
     /// Appends the sums of a group, for [`Self::merge`].
@@ -58,8 +65,13 @@ impl Squares {
     }
 
     /// Adds what [`Self::save`] wrote to those of a group.
-    pub fn merge(&mut self, group: u32, from: &mut Reader<'_>, server: &mut dyn Server) -> Option<()> {
-        self.values.merge(group, from, server)?;
+    pub fn merge(
+        &mut self,
+        group: u32,
+        from: &mut Reader<'_>,
+        server: &mut dyn Server,
+    ) -> Result<Option<()>, OutOfMemory> {
+        let Some(()) = self.values.merge(group, from, server)? else { return Ok(None) };
         self.squares.merge(group, from, server)
     }
 

@@ -179,7 +179,7 @@ impl Aggregate {
         let rows = column.map_or(*rows, |column| rows.and_not(&column.null_rows()));
         match (&mut self.state, column) {
             (State::Counts(counts), _) => count(counts, &rows, members),
-            (State::Sums(sums), Some(column)) => sums.add(column, &rows, members, server),
+            (State::Sums(sums), Some(column)) => sums.add(column, &rows, members, server)?,
             (State::FloatSums(sums), Some(column)) => {
                 if let Some(words) = column.words() {
                     sums.add(words, self.single, &rows, members)?;
@@ -191,7 +191,7 @@ impl Aggregate {
                     moments.add(words, self.single, squares, &rows, members)?;
                 }
             }
-            (State::Squares(squares), Some(column)) => squares.add(column, &rows, members, server),
+            (State::Squares(squares), Some(column)) => squares.add(column, &rows, members, server)?,
             (State::Extremes(extremes), Some(column)) => extremes.add(column, &rows, members, self.number, server),
             (State::Truths(truths), Some(column)) => {
                 let truth = column.true_rows();
@@ -335,7 +335,7 @@ impl Aggregate {
         let place = group as usize;
         Ok(match &mut self.state {
             State::Counts(counts) => from.word().zip(counts.get_mut(place)).map(|(count, sum)| *sum += count),
-            State::Sums(sums) => sums.merge(group, from, server),
+            State::Sums(sums) => sums.merge(group, from, server)?,
             State::FloatSums(sums) => {
                 let (Some(some), Some(bits)) = (from.word(), from.word()) else { return Ok(None) };
                 let other = (some != 0).then_some(f64::from_bits(bits as u64));
@@ -362,7 +362,7 @@ impl Aggregate {
                 Some(())
             }
             State::Sketches(sketches) => sketches.merge(group, from),
-            State::Squares(squares) => squares.merge(group, from, server),
+            State::Squares(squares) => squares.merge(group, from, server)?,
             State::Extremes(extremes) => extremes.merge(group, from, self.number, server),
             State::Truths(truths) => {
                 let (Some(yes), Some(no)) = (from.word(), from.word()) else { return Ok(None) };
