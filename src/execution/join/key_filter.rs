@@ -22,7 +22,7 @@ pub type SharedKeys = Rc<RefCell<Option<KeyFilter>>>;
 
 /// Words lie close enough together for a bit each if there are no more than so many between the least and the greatest for each row.
 const SPREAD: u64 = 64;
-/// Sparser keys get an exact bitmap too, as long as it fits in the second-level cache.
+/// Sparser keys get an exact bitmap too, if it fits in the second-level cache or takes at most an eighth of the memory limit.
 const CACHED_SPREAD: u64 = 1024;
 const CACHED_BITS: u64 = 1 << 23;
 /// Otherwise there are so many bits for each row, of which it sets three.
@@ -32,14 +32,18 @@ const MAX_BITS: u64 = 1 << 26;
 
 impl KeyFilter {
     /// Of `rows` words; `None` if there are too many to be worth it.
-    pub fn new(words: impl Iterator<Item = i64> + Clone, rows: usize) -> Result<Option<Self>, OutOfMemory> {
+    pub fn new(
+        words: impl Iterator<Item = i64> + Clone,
+        rows: usize,
+        memory_limit: usize,
+    ) -> Result<Option<Self>, OutOfMemory> {
         let (low, high) = words.clone().fold((i64::MAX, i64::MIN), |(low, high), word| (low.min(word), high.max(word)));
         if low > high {
             return Ok(Some(Self { bits: Vec::new(), low: Some(0), bounds: None }));
         }
         let span = high.abs_diff(low);
         let direct = span < (rows as u64).saturating_mul(SPREAD).clamp(1 << 18, MAX_BITS)
-            || span < (rows as u64 * CACHED_SPREAD).min(CACHED_BITS);
+            || span < (rows as u64 * CACHED_SPREAD).min((memory_limit as u64).clamp(CACHED_BITS, MAX_BITS));
         let len = if direct { span as usize / 64 + 1 } else { (rows * HASHED_BITS / 64).next_power_of_two() };
         if len as u64 * 64 > MAX_BITS {
             return Ok(None);
@@ -53,6 +57,17 @@ impl KeyFilter {
             filter.bits[place] |= mask;
         });
         Ok(Some(filter))
+    }
+
+    /// From a bitmap that starts at the lower bound.
+    pub fn from_bitmap(
+        bitmap: impl ExactSizeIterator<Item = u64>,
+        (low, high): (i64, i64),
+    ) -> Result<Self, OutOfMemory> {
+        let mut bits = Vec::new();
+        bits.try_reserve_exact(bitmap.len())?;
+        bits.extend(bitmap);
+        Ok(Self { bits, low: Some(low), bounds: (low <= high).then_some((low, high)) })
     }
 
     /// Where the bits of a word are, and which.
@@ -142,7 +157,7 @@ mod unit {
     use crate::execution::batch::Values;
 
     fn passing(keys: &[i64], probed: Vec<i64>, null: usize) -> Vec<i64> {
-        let filter = KeyFilter::new(keys.iter().copied(), keys.len()).expect("memory").expect("a filter");
+        let filter = KeyFilter::new(keys.iter().copied(), keys.len(), 0).expect("memory").expect("a filter");
         let mut nulls = Selection::none();
         nulls.insert(null);
         let mut rows = Selection::first(probed.len());
@@ -169,7 +184,7 @@ mod unit {
 
     #[test]
     fn one_value_for_all_rows() {
-        let filter = KeyFilter::new([4].into_iter(), 1).expect("memory").expect("a filter");
+        let filter = KeyFilter::new([4].into_iter(), 1, 0).expect("memory").expect("a filter");
         for (word, left) in [(4, 10), (5, 0)] {
             let mut rows = Selection::first(10);
             let column = Column { values: Values::Words(vec![word].into()), nulls: Selection::none(), same: true };

@@ -2,6 +2,7 @@
 
 mod cells;
 mod key_filter;
+mod key_ranks;
 mod marks;
 mod stored;
 mod table;

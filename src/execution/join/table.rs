@@ -1,17 +1,18 @@
 //! The join hash table.
 //!
 //! Keys are machine words (see [`Key`]), and collisions are chained. A single key with a dense range indexes the
-//! buckets directly and needs no comparison.
+//! buckets directly, and a sparser one by its rank. Neither needs a comparison.
 
 mod common;
 
 pub use common::CommonTable;
 
+use super::key_ranks::{KeyRanks, find_heads};
 use super::{Cells, KeyFilter};
 use crate::encoding::Selection;
 use crate::execution::aggregate::{Equality, Key, OutOfMemory, mix};
 use crate::execution::batch::{Column, Kind, MAX_ROWS, append_selected};
-use crate::simd::prefetch_element;
+use crate::simd::{bits, kernel, prefetch_element};
 
 /// No row.
 pub const NONE: u32 = u32::MAX;
@@ -23,14 +24,26 @@ const MAX_TABLE: usize = UNCHAINED as usize;
 const SPREAD: u64 = 8;
 /// So many places cost nothing.
 const FEW_PLACES: u64 = 4096;
+/// The buckets of this many rows are prefetched before the rows are linked.
+const LINK_BLOCK: usize = 64;
 
 /// Where chains begin.
 #[derive(Debug)]
 enum Index {
     /// By the word of the only key, less the least one.
     Direct { low: u64, heads: Cells<u32> },
+    /// By the rank of the only key.
+    Ranked { ranks: KeyRanks, heads: Cells<u32> },
     /// By a hash of the words; the number of heads is a power of two.
     Hashed { heads: Cells<u32> },
+}
+
+/// Which [`Index`] suits the keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Addressing {
+    Direct { low: u64 },
+    Ranked { bytes: usize },
+    Hashed,
 }
 
 /// The rows of the build side: first all are added, then others look for them.
@@ -76,9 +89,12 @@ impl Table {
 
     /// Bytes held, or that will be once the table is finished.
     pub fn memory(&self) -> usize {
-        let heads = self.span().map_or(self.hashed_places(), |(_, places)| places);
+        let index = match self.addressing() {
+            (Addressing::Ranked { bytes }, buckets) => bytes + buckets * 4,
+            (_, buckets) => buckets * 4,
+        };
         let words: usize = self.words.iter().map(Cells::memory).sum();
-        words + self.next.memory() + heads * 4 + self.keys.iter().map(Key::memory).sum::<usize>()
+        words + self.next.memory() + index + self.keys.iter().map(Key::memory).sum::<usize>()
     }
 
     /// Adds rows of a batch, in order.
@@ -124,15 +140,24 @@ impl Table {
 
     /// Chains the rows, after the last one was added. `pause` is called now and then.
     pub fn finish(&mut self, pause: impl Fn()) -> Result<(), OutOfMemory> {
-        self.index = match self.span() {
-            Some((low, places)) => Index::Direct { low, heads: heads(places)? },
-            None => Index::Hashed { heads: heads(self.hashed_places())? },
+        let (addressing, buckets) = self.addressing();
+        let heads = heads(buckets)?;
+        self.index = match addressing {
+            Addressing::Direct { low } => Index::Direct { low, heads },
+            Addressing::Ranked { .. } => Index::Ranked {
+                ranks: KeyRanks::new(chained_keys(&self.words[0], self.next.iter().copied()), self.bounds)?,
+                heads,
+            },
+            Addressing::Hashed => Index::Hashed { heads },
         };
         let keys: Vec<&[u64]> = self.words.iter().map(|words| &words[..]).collect();
         let next = self.next.own().as_mut_slice();
         self.unique = match (&mut self.index, keys.as_slice()) {
             (Index::Direct { low, heads }, &[key]) => {
                 link(heads.own(), next, pause, |row| key[row].wrapping_sub(*low) as usize, |_, _| true)
+            }
+            (Index::Ranked { ranks, heads }, keys) => {
+                link(heads.own(), next, pause, |row| ranks.rank(keys[0][row]) as usize, |_, _| true)
             }
             (Index::Direct { heads, .. } | Index::Hashed { heads }, keys) => {
                 let mask = heads.len() - 1;
@@ -144,32 +169,25 @@ impl Table {
     }
 
     /// The values of a key that rows of the table have; `None` if they are no integers, or too many. After [`Self::finish`].
-    pub fn key_filter(&self, key: usize) -> Result<Option<KeyFilter>, OutOfMemory> {
+    pub fn key_filter(&self, key: usize, memory_limit: usize) -> Result<Option<KeyFilter>, OutOfMemory> {
         if !self.keys.get(key).is_some_and(Key::is_integer) {
             return Ok(None);
         }
-        match (&self.index, self.words.get(key)) {
-            // A shared table with a direct index does not store its keys.
-            (Index::Direct { low, heads }, Some(words)) if words.is_empty() => {
-                let used = heads.iter().enumerate().filter(|(_, head)| **head != NONE);
-                KeyFilter::new(used.map(|(place, _)| low.wrapping_add(place as u64) as i64), self.len())
+        match &self.index {
+            Index::Direct { heads, .. } => {
+                KeyFilter::from_bitmap(heads.chunks(64).map(used_buckets), self.bounds).map(Some)
             }
-            (_, Some(words)) => {
-                let chained = words.iter().zip(self.next.iter()).filter(|(_, next)| **next != UNCHAINED);
-                KeyFilter::new(chained.map(|(word, _)| *word as i64), self.len())
-            }
-            (_, None) => Ok(None),
+            Index::Ranked { ranks, .. } => ranks.filter().map(Some),
+            Index::Hashed { .. } => KeyFilter::new(
+                chained_keys(&self.words[key], self.next.iter().copied()).map(|word| word as i64),
+                self.len(),
+                memory_limit,
+            ),
         }
     }
 
-    /// The least word of the only key and how many lie between it and the greatest, if these are few.
-    fn span(&self) -> Option<(u64, usize)> {
-        if self.keys.len() == 1 { span(self.bounds, self.len()) } else { None }
-    }
-
-    /// How many chains there are where they are found by a hash.
-    fn hashed_places(&self) -> usize {
-        hashed_places(self.len())
+    fn addressing(&self) -> (Addressing, usize) {
+        addressing(self.keys.len(), self.bounds, self.len())
     }
 
     /// The first row with the keys of each row of a batch, [`NONE`] where there is none; the rows that have one.
@@ -187,6 +205,7 @@ impl Table {
                     first[row] = heads.get(words[row].wrapping_sub(*low) as usize).copied().unwrap_or(NONE)
                 });
             }
+            (Index::Ranked { ranks, heads }, [words]) => find_heads(ranks, heads, words, &candidates, first),
             (Index::Hashed { heads }, [batch]) => self.search(heads, &[(&self.words[0], batch)], &candidates, first),
             (Index::Hashed { heads }, [a, b]) => {
                 self.search(heads, &[(&self.words[0], a), (&self.words[1], b)], &candidates, first)
@@ -242,7 +261,7 @@ impl Table {
         }
         let next = self.next.get(known as usize).copied().unwrap_or(NONE);
         match self.index {
-            Index::Direct { .. } => next,
+            Index::Direct { .. } | Index::Ranked { .. } => next,
             Index::Hashed { .. } => self.equal_from(row, next),
         }
     }
@@ -269,9 +288,28 @@ fn span((low, high): (i64, i64), rows: usize) -> Option<(u64, usize)> {
     (places <= most).then_some((low as u64, places as usize))
 }
 
-/// How many chains there are of so many rows where they are found by a hash.
-fn hashed_places(rows: usize) -> usize {
-    (rows + rows / 2).clamp(1, 1 << 31).next_power_of_two()
+/// Also returns the number of buckets.
+fn addressing(keys: usize, bounds: (i64, i64), rows: usize) -> (Addressing, usize) {
+    match (keys, span(bounds, rows), KeyRanks::memory(bounds, rows)) {
+        (1, Some((low, buckets)), _) => (Addressing::Direct { low }, buckets),
+        (1, _, Some(bytes)) => (Addressing::Ranked { bytes }, rows),
+        _ => (Addressing::Hashed, (rows + rows / 2).clamp(1, 1 << 31).next_power_of_two()),
+    }
+}
+
+/// The keys of the rows that have no null key.
+fn chained_keys(keys: &[u64], next: impl Iterator<Item = u32> + Clone) -> impl Iterator<Item = u64> + Clone {
+    keys.iter().zip(next).filter(|(_, next)| *next != UNCHAINED).map(|(key, _)| *key)
+}
+
+kernel! {
+    /// A bit for each of up to 64 buckets, set if it has a row.
+    fn used_buckets(heads: &[u32]) -> u64 {
+        match heads.first_chunk() {
+            Some(block) => bits(block, |head| *head != NONE),
+            None => heads.iter().rev().fold(0, |used, head| used << 1 | u64::from(*head != NONE)),
+        }
+    }
 }
 
 fn heads(places: usize) -> Result<Cells<u32>, OutOfMemory> {
@@ -289,21 +327,20 @@ fn link(
     bucket: impl Fn(usize) -> usize,
     equal: impl Fn(usize, usize) -> bool,
 ) -> bool {
-    const BLOCK: usize = 64;
     let mut is_unique = true;
-    let mut buckets = [0; BLOCK];
-    for start in (0..next.len()).step_by(BLOCK).rev() {
+    let mut buckets = [0; LINK_BLOCK];
+    for start in (0..next.len()).step_by(LINK_BLOCK).rev() {
         pause();
-        let rows = start..next.len().min(start + BLOCK);
+        let rows = start..next.len().min(start + LINK_BLOCK);
         for row in rows.clone() {
-            buckets[row % BLOCK] = bucket(row);
-            prefetch_element(heads, buckets[row % BLOCK]);
+            buckets[row % LINK_BLOCK] = bucket(row);
+            prefetch_element(heads, buckets[row % LINK_BLOCK]);
         }
         for row in rows.rev() {
             if next[row] == UNCHAINED {
                 continue;
             }
-            next[row] = std::mem::replace(&mut heads[buckets[row % BLOCK]], row as u32);
+            next[row] = std::mem::replace(&mut heads[buckets[row % LINK_BLOCK]], row as u32);
             let mut other = next[row];
             while is_unique && other != NONE {
                 is_unique = !equal(row, other as usize);
@@ -379,7 +416,7 @@ mod unit {
 
     #[test]
     fn many_rows_are_all_found() {
-        for spread in [1, 1 << 33] {
+        for spread in [1, 9, -127, 1 << 33] {
             let mut table = Table::new(&[(Kind::Word(8), Equality::Whole)]);
             for start in 0..100i64 {
                 let values: Vec<i64> = (start * 1000..start * 1000 + 1000).map(|v| v * spread).collect();

@@ -110,6 +110,11 @@ impl Whole {
         self.table.clear(piece, marks, block).ok_or(Fault::Broken)
     }
 
+    /// Every process calls this once all rows are copied.
+    pub fn rank_keys(&mut self, block: Block) -> Result<(), Fault> {
+        self.table.rank_keys(block)
+    }
+
     /// Chains this process's rows; whether all of them had keys that no row before them had.
     pub fn link(&self, table: &Table, block: Block, pause: impl Fn()) -> Result<bool, Fault> {
         self.table.link(table, block, pause).ok_or(Fault::Broken)

@@ -51,9 +51,11 @@ impl State {
             return Ok(());
         }
         let known = !spill.is_open();
+        // SAFETY: only reads two settings.
+        let memory_limit = unsafe { pgrx::pg_sys::get_hash_memory_limit() };
         for (number, (column, keys)) in key_filters.keys.iter().enumerate() {
             if column.is_some() {
-                *keys.borrow_mut() = if known { table.key_filter(number).map_err(short)? } else { None };
+                *keys.borrow_mut() = if known { table.key_filter(number, memory_limit).map_err(short)? } else { None };
             }
         }
         if !std::mem::replace(&mut key_filters.handed_down, true) {

@@ -79,7 +79,7 @@ impl State {
             self.phase = Phase::Done;
             return Ok(());
         }
-        let whole = self.arrange(shared, contexts)?;
+        let mut whole = self.arrange(shared, contexts)?;
         if at == phase::ALLOCATE {
             if elected {
                 shared.make_room(whole.len(), contexts.area)?;
@@ -97,6 +97,7 @@ impl State {
             shared.meet();
             at += 1;
         }
+        whole.rank_keys(block).map_err(trouble)?;
         if at == phase::LINK {
             let pause = || {
                 pgrx::check_for_interrupts!();

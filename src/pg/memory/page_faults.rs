@@ -25,3 +25,16 @@ pub fn raise_trim_threshold() {
     // SAFETY: frees the unused result of `malloc`, which may be null.
     RAISED.call_once(|| unsafe { libc::free(std::hint::black_box(libc::malloc(MIN_BYTES))) });
 }
+
+/// Maps the pages of a large range that is about to be written with one system call. Has no effect before Linux 5.14.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub fn prefault(memory: *mut u8, size: usize) {
+    #[cfg(target_os = "linux")]
+    if size >= 64 << 10 {
+        // SAFETY: this advice changes no contents, and the kernel rejects a range that is not mapped.
+        unsafe {
+            let offset = memory.addr() % libc::sysconf(libc::_SC_PAGESIZE) as usize;
+            libc::madvise(memory.wrapping_sub(offset).cast(), offset + size, libc::MADV_POPULATE_WRITE);
+        }
+    }
+}

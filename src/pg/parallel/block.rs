@@ -1,5 +1,6 @@
 //! A block of memory shared between processes.
 
+use crate::pg::memory::page_faults;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 
 /// Where such a block lies in this process.
@@ -31,6 +32,7 @@ impl Block {
     #[must_use]
     pub fn write<T: Copy + 'static>(self, at: usize, values: impl ExactSizeIterator<Item = T>) -> bool {
         let Some(place) = self.place::<T>(at, values.len()) else { return false };
+        page_faults::prefault(place.cast(), values.len() * size_of::<T>());
         // SAFETY: the place has room for all of them, and belongs to this process.
         values.enumerate().for_each(|(number, value)| unsafe { place.add(number).write(value) });
         true

@@ -1,10 +1,11 @@
 //! The shared hash table of a parallel join.
 
-use super::{Cells, Index, NONE, Table, UNCHAINED, hashed_places, span};
+use super::{Addressing, Cells, Index, KeyRanks, LINK_BLOCK, NONE, Table, UNCHAINED, addressing, chained_keys};
 use crate::execution::aggregate::{Equality, Key, OutOfMemory, Reader, mix};
 use crate::execution::batch::{Kind, MAX_ROWS};
 use crate::execution::join::whole::{Fault, Room};
 use crate::pg::parallel::block::Block;
+use crate::simd::prefetch_element;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Words that are cleared at a time.
@@ -28,6 +29,8 @@ pub struct CommonTable {
     next: usize,
     words: Vec<usize>,
     heads: usize,
+    /// Each process computes its own copy from the shared keys.
+    ranks: Option<KeyRanks>,
 }
 
 impl Table {
@@ -44,7 +47,7 @@ impl CommonTable {
     pub fn new(keys: &[(Kind, Equality)]) -> Self {
         let keys: Vec<Key> = keys.iter().map(|(kind, equality)| Key::new(*kind, *equality)).collect();
         let words = vec![0; keys.len()];
-        Self { keys, bounds: (i64::MAX, i64::MIN), rows: 0, share: None, next: 0, words, heads: 0 }
+        Self { keys, bounds: (i64::MAX, i64::MIN), rows: 0, share: None, next: 0, words, heads: 0, ranks: None }
     }
 
     /// Adds what [`Table::describe`] said; how many rows that are.
@@ -67,12 +70,23 @@ impl CommonTable {
         if self.rows >= UNCHAINED as usize { Err(Fault::Memory) } else { Ok(rows) }
     }
 
-    /// The least word of the only key and how many places there are from it on, if the word says the place; else nothing and how many.
+    /// The lowest key if the index is direct, and the number of buckets.
     fn places(&self) -> (Option<u64>, usize) {
-        match span(self.bounds, self.rows).filter(|_| self.keys.len() == 1) {
-            Some((low, places)) => (Some(low), places),
-            None => (None, hashed_places(self.rows)),
+        match addressing(self.keys.len(), self.bounds, self.rows) {
+            (Addressing::Direct { low }, buckets) => (Some(low), buckets),
+            (_, buckets) => (None, buckets),
         }
+    }
+
+    /// Must follow the copy phase. Other processes may be linking rows, which leaves those with null keys unchanged.
+    pub fn rank_keys(&mut self, block: Block) -> Result<(), Fault> {
+        if let (Addressing::Ranked { .. }, _) = addressing(self.keys.len(), self.bounds, self.rows) {
+            let (keys, next) =
+                block.read(self.words[0], self.rows).zip(block.words(self.next, self.rows)).ok_or(Fault::Broken)?;
+            let next = next.iter().map(|next| next.load(Ordering::Relaxed));
+            self.ranks = Some(KeyRanks::new(chained_keys(keys, next), self.bounds)?);
+        }
+        Ok(())
     }
 
     pub fn arrange(&mut self, room: &mut Room) -> Result<(), OutOfMemory> {
@@ -127,26 +141,28 @@ impl CommonTable {
         let (direct, places) = self.places();
         let heads = block.words(self.heads, places)?;
         let next = block.words(self.next, self.rows)?;
-        let all: Vec<&[u64]> = match direct {
-            Some(_) => Vec::new(),
-            None => self.words.iter().map(|at| block.read(*at, self.rows)).collect::<Option<_>>()?,
+        let is_hashed = direct.is_none() && self.ranks.is_none();
+        let compared = self.words.iter().filter(|_| is_hashed).map(|at| block.read(*at, self.rows));
+        let compared: Vec<&[u64]> = compared.collect::<Option<_>>()?;
+        let keys: Vec<&[u64]> = table.words.iter().map(|words| &words[..]).collect();
+        let bucket = |row: usize| match (direct, &self.ranks) {
+            (Some(low), _) => keys[0][row].wrapping_sub(low) as usize,
+            (_, Some(ranks)) => ranks.rank(keys[0][row]) as usize,
+            _ => keys.iter().fold(0, |hash, key| mix(hash, key[row])) as usize & (places - 1),
         };
-        let mut unique = true;
-        for row in (0..table.len()).rev() {
-            if row % PIECE == 0 {
-                pause();
+        let (mut unique, mut buckets) = (true, [0; LINK_BLOCK]);
+        for start in (0..table.len()).step_by(LINK_BLOCK).rev() {
+            pause();
+            let rows = start..table.len().min(start + LINK_BLOCK);
+            for row in rows.clone() {
+                buckets[row % LINK_BLOCK] = bucket(row);
+                prefetch_element(heads, buckets[row % LINK_BLOCK]);
             }
-            if table.next[row] == UNCHAINED {
-                continue;
+            for row in rows.rev().filter(|row| table.next[*row] != UNCHAINED) {
+                let (head, row) = (heads.get(buckets[row % LINK_BLOCK])?, first + row);
+                let known = chain(head, next, row, |head| unique = unique && is_new(&compared, next, row, head))?;
+                unique = unique && (is_hashed || known == NONE);
             }
-            let mut words = table.words.iter().map(|words| words[row]);
-            let place = match direct {
-                Some(low) => words.next()?.wrapping_sub(low) as usize,
-                None => words.fold(0, mix) as usize & (places - 1),
-            };
-            let row = first + row;
-            let known = chain(heads.get(place)?, next, row, |head| unique = unique && is_new(&all, next, row, head))?;
-            unique = unique && (direct.is_none() || known == NONE);
         }
         Some(unique)
     }
@@ -167,9 +183,10 @@ impl CommonTable {
             keys: self.keys,
             words,
             next: block.read::<u32>(self.next, self.rows)?.into(),
-            index: match direct {
-                Some(low) => Index::Direct { low, heads },
-                None => Index::Hashed { heads },
+            index: match (direct, self.ranks) {
+                (Some(low), _) => Index::Direct { low, heads },
+                (_, Some(ranks)) => Index::Ranked { ranks, heads },
+                _ => Index::Hashed { heads },
             },
             bounds: self.bounds,
             unique,
