@@ -29,6 +29,8 @@ pub static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods 
 /// Adding a row to the table, in units of `cpu_operator_cost`; so much for each of its columns, too.
 const BUILD_ROW_COST: f64 = 0.4;
 const BUILD_COLUMN_COST: f64 = 0.1;
+/// How much a build row costs in addition, relative to those, in a large table: page faults and cache misses dominate.
+const LARGE_BUILD_FACTOR: f64 = 2.5;
 /// Looking for a row in a small table, likewise, and how much more where the table does not fit the processor's caches.
 const PROBE_COST: f64 = 0.15;
 const MISS_COST: f64 = 0.35;
@@ -290,11 +292,18 @@ impl Join {
             let columns = f64::from(list_length((*(*build).pathtarget).exprs));
             let built = if together { (*(*build).parent).rows } else { (*build).rows };
             let bytes = table_bytes(build, built, keys);
+            let uncached = bytes / (bytes + CACHE_BYTES);
             let mut table = (*build).rows * (BUILD_ROW_COST * keys + BUILD_COLUMN_COST * columns) * cpu_operator_cost;
+            table *= 1.0 + LARGE_BUILD_FACTOR * uncached;
             if together {
                 table = table * COPY_FACTOR + MEETING_COST * cpu_tuple_cost;
             }
-            let miss = MISS_COST * bytes / (bytes + CACHE_BYTES);
+            // Runtime filters remove most rows without a match before they reach the table. The root allows for estimation errors,
+            // and for filters that test each key separately.
+            let is_integer = |key: &*mut Node| matches!(kind_of(exprType(*key)), Some(Kind::Word(_)));
+            let is_filtered = self.kind == JoinType::JOIN_INNER && pointers(clauses.probe_keys).iter().all(is_integer);
+            let reaching = if is_filtered { (rows / (*probe).rows.max(1.0)).min(1.0).powf(0.5 / keys) } else { 1.0 };
+            let miss = MISS_COST * uncached * reaching;
             let looks = (*probe).rows * (PROBE_COST + miss) * keys * cpu_operator_cost;
             let mut residual = QualCost::default();
             cost_qual_eval(&mut residual, clauses.residual, self.root);
