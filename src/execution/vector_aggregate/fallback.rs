@@ -41,7 +41,9 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         {
             return "duplicate elimination for UNION";
         }
-        found.unwrap_or(DEARER)
+        let has_subquery =
+            contain_subplans((*above).plan.targetlist.cast()) || contain_subplans((*above).plan.qual.cast());
+        found.unwrap_or(if sets && has_subquery { "a subquery with grouping sets" } else { DEARER })
     }
 }
 

@@ -145,10 +145,7 @@ unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool
             search.add_key(place);
             return false;
         }
-        if matches!(
-            (*node).type_,
-            NodeTag::T_Var | NodeTag::T_PlaceHolderVar | NodeTag::T_SubPlan | NodeTag::T_AlternativeSubPlan
-        ) {
+        if matches!((*node).type_, NodeTag::T_Var | NodeTag::T_PlaceHolderVar) {
             search.missing = true;
             return true;
         }

@@ -200,6 +200,10 @@ impl Aggregation {
         if self.sets > 0 {
             // SAFETY: the caller's promise.
             unsafe { Sets::find(self.root, &found, &columns, &self.groups)? };
+            // SAFETY: only walks expressions of this query.
+            if self.wanted.iter().any(|node| !self.is_group(*node) && unsafe { contain_subplans(*node) }) {
+                return Err("a subquery with grouping sets");
+            }
             // What is the same in two sets would count twice.
             // SAFETY: the calls are the query's.
             if found.calls.iter().any(|call| unsafe { !(**call).aggdistinct.is_null() }) {
@@ -223,6 +227,25 @@ impl Aggregation {
         }
         // SAFETY: the caller's promise.
         unsafe { group_count(self.root, &self.groups, rows) }
+    }
+
+    /// The cost of the expressions that have subqueries, except those that the child computes.
+    ///
+    /// # Safety
+    /// `expressions` and `child` must belong to the query that is being planned.
+    unsafe fn subquery_cost(&self, expressions: *mut List, child: *mut Path) -> QualCost {
+        let mut cost = QualCost::default();
+        // SAFETY: the lists hold preprocessed expressions of `root`, which these functions only read.
+        unsafe {
+            let is_costly =
+                |node: &*mut Node| contain_subplans(*node) && !list_member((*(*child).pathtarget).exprs, node.cast());
+            cost_qual_eval(
+                &mut cost,
+                crate::pg::compat::list(pointers(expressions).into_iter().filter(is_costly)),
+                self.root,
+            );
+        }
+        cost
     }
 
     /// A path above a child, reading which costs `cost`.
@@ -259,7 +282,12 @@ impl Aggregation {
                 (*base).path.startup_cost += (*child).rows * (arguments + string_cost((*(*child).pathtarget).exprs));
             }
             let output = cpu_tuple_cost + cpu_operator_cost * (calls + list_length(having) as usize) as f64;
-            (*base).path.total_cost = (*base).path.startup_cost + groups * output;
+            let (conditions, projection) =
+                (self.subquery_cost(having, child), self.subquery_cost((*target).exprs, child));
+            (*base).path.startup_cost += conditions.startup + projection.startup;
+            (*base).path.total_cost = (*base).path.startup_cost
+                + groups * (output + conditions.per_tuple)
+                + (*base).path.rows * projection.per_tuple;
             (*base).custom_paths = lappend(std::ptr::null_mut(), child.cast());
             (*base).flags = CUSTOMPATH_SUPPORT_PROJECTION;
             (*base).methods = &raw const PATH_METHODS.0;
