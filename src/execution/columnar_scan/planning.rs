@@ -9,6 +9,7 @@ use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_t
 use crate::execution::custom_node::Methods;
 use crate::execution::settings;
 use crate::pg::OpenRel;
+use crate::pg::access::heap;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::node::named_columns::wanted_columns;
@@ -69,6 +70,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         }
         note_scans(true);
         choose_hashed(root, rel);
+        let is_lookup = force_key_lookup(root, rel);
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
         let natts = (*table.rel().desc()).natts;
         let wanted = wanted_columns([(*(*rel).reltarget).exprs, clauses], index, natts);
@@ -82,7 +84,9 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         let count = wanted.iter().filter(|wanted| **wanted).count();
         add_decoding((*rel).pathlist, rel, &found, count);
         add_decoding((*rel).partial_pathlist, rel, &found, count);
-        replace_paths(root, rel, &found);
+        if !is_lookup {
+            replace_paths(root, rel, &found);
+        }
         name_columns(rel);
     }
 }
@@ -101,6 +105,30 @@ unsafe fn is_plain_scan(rel: *mut RelOptInfo, entry: *mut RangeTblEntry) -> bool
         // Only a TID scan finds the row that a cursor is on.
         let by_cursor = |info: &*mut RestrictInfo| (*(**info).clause).type_ == NodeTag::T_CurrentOfExpr;
         table && !is_dummy_rel(rel) && !pointers((*rel).baserestrictinfo).iter().any(by_cursor)
+    }
+}
+
+/// Replaces the scan with index paths if a statement modifies or locks one row by a unique key. The planner would scan a small table, but without
+/// HOT a frequently updated one has many dead versions, which a lookup skips. At SERIALIZABLE a lookup visits them too.
+///
+/// # Safety
+/// `rel` must be a plain table of the query in `root`, with PostgreSQL's own paths.
+unsafe fn force_key_lookup(root: *mut PlannerInfo, rel: *mut RelOptInfo) -> bool {
+    // SAFETY: the planner owns both and calls the hook before it chooses among the paths. The caller adds a scan if this returns false.
+    unsafe {
+        let (nil, query) = (std::ptr::null_mut(), &*(*root).parse);
+        let has_path =
+            move |test: fn(&Path) -> bool| pointers::<Path>((*rel).pathlist).iter().any(|path| test(&**path));
+        let applies = (bms_is_member((*rel).relid as i32, (*root).all_result_relids) || !query.rowMarks.is_null())
+            && enable_indexscan
+            && !heap::is_serializable()
+            && has_path(|path| path.pathtype == NodeTag::T_SeqScan)
+            && relation_has_unique_index_for(root, rel, nil, nil, nil);
+        if applies {
+            (*rel).pathlist = without_seqscans((*rel).pathlist);
+            create_index_paths(root, rel);
+        }
+        applies && has_path(|path| path.param_info.is_null())
     }
 }
 
