@@ -5,7 +5,7 @@
 
 Scale factor 1; at the small size 0.05, where each query runs once. The sides are those of bench_tpch.py, but that the heap gets no nested loops. All tables have their primary keys,
 the heap indexes on the foreign keys that the queries join by as well. Every result is compared; where the ORDER BY of a query holds rows for equal
-among which its LIMIT chooses, without the LIMIT. A side that takes longer than --timeout is left out, and the others are compared.
+among which its LIMIT chooses, without the LIMIT. A side that takes longer than --timeout is left out, and the others are compared. `--no-heap` omits the heap.
 
 Then the plans are looked at. A query is wholly vectorised if in its plan without workers
 
@@ -72,16 +72,18 @@ def count(contest):
 
 def main():
     """Entry point."""
-    options = race.arguments(__doc__, scale=settings.size(0.05, 1.0), indexes="keys", rounds=settings.size(0, 2), timeout=settings.size(10.0, 300.0))
+    options = race.arguments(__doc__, scale=settings.size(0.05, 1.0), indexes="keys", rounds=settings.size(0, 2), timeout=settings.size(10.0, 300.0),
+                             no_heap=False)
     with scratch.server_and_directory("tpcds", race.CONFIG) as (server, directory):
         connection = server.connect()
-        tpcds.load(connection, "heap", "heap", options.scale, "all")
+        if not options.no_heap:
+            tpcds.load(connection, "heap", "heap", options.scale, "all")
         tpcds.load(connection, "columnar", "columnar", options.scale, options.indexes)
         connection.close()
         sides = race.postgres_sides(server) + racers.ducks(directory / "tpcds.duckdb", tpcds.for_duckdb(options.scale))
         # PostgreSQL takes the joins of common table expressions for so small that the heap's nested loops would last for hours.
         sides[0].options["enable_nestloop"] = "off"
-        contest = race.Race("tpcds", queries(options.scale), sides, options)
+        contest = race.Race("tpcds", queries(options.scale), sides[1:] if options.no_heap else sides, options)
         contest.run()
         count(contest)
         if any(side.name == "DuckDB 2" for side in sides):

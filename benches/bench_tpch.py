@@ -7,7 +7,7 @@ Scale factor 1; at the small size 0.01. Sides take turns, and the best of severa
 may use 2 workers, columnar tables without workers and with 2, and DuckDB's file with 1 and with 2 threads. PostgreSQL's tables are moved
 and analyzed, the planner's costs are the defaults, and there are primary keys and indexes on foreign keys and dates: of columnar tables
 `--indexes keys` makes primary keys alone and `--indexes none` nothing. Every result is compared: byte for byte within PostgreSQL, by value
-with DuckDB's. Exits with 1 if one differs or, at full size, above a bar.
+with DuckDB's. Exits with 1 if one differs or, at full size, above a bar. `--no-heap` omits the heap, which takes most of the time.
 """
 
 import race
@@ -24,11 +24,12 @@ NEAR = 0.05
 
 def main():
     """Entry point."""
-    options = race.arguments(__doc__, scale=settings.size(0.01, 1.0), indexes="all")
+    options = race.arguments(__doc__, scale=settings.size(0.01, 1.0), indexes="all", no_heap=False)
     with scratch.server_and_directory("tpch", race.CONFIG) as (server, directory):
-        tpch.load_side_by_side(server, options.scale, ("heap", "heap"), ("columnar", "columnar", options.indexes))
+        schemas = [("heap", "heap"), ("columnar", "columnar", options.indexes)]
+        tpch.load_side_by_side(server, options.scale, *(schemas[1:] if options.no_heap else schemas))
         sides = race.postgres_sides(server) + racers.ducks(directory / "tpch.duckdb", tpch.for_duckdb(options.scale))
-        contest = race.Race("tpch", queries(options.scale), sides, options)
+        contest = race.Race("tpch", queries(options.scale), sides[1:] if options.no_heap else sides, options)
         contest.run()
         bars(contest)
         contest.finish()
@@ -41,6 +42,8 @@ def bars(contest):
     print(f"sum of ours: {ours * 1000:.1f} ms; " + ", ".join(f"{name} {seconds * 1000:.1f} ms" for name, seconds in sums.items()))
     if "DuckDB 2" in sums:
         contest.bar("sum of ours:DuckDB 2", race.ratio(ours, sums["DuckDB 2"]), SUM_BAR)
+        for runs, totals in (("best", sums), ("first", contest.first_runs)):
+            print(f"with parallel query always allowed, {runs} runs: {race.ratio(totals['columnar, workers'], totals['DuckDB 2']):.2f}")
         ratios = [(query, contest.against(query, "DuckDB 2")) for query in contest.queries]
         print(f"geometric mean of ours:DuckDB 2: {race.geometric_mean(value for _, value in ratios):.2f}")
         far = [(query, value) for query, value in ratios if contest.ours(query) - contest.best(query, "DuckDB 2") > NEAR]

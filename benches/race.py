@@ -47,7 +47,7 @@ def arguments(description, **more):
     parser.add_argument("--against", type=Path, metavar="FILE", help="show our times beside those of these figures")
     for name, default in more.items():
         if parser.get_default(name) is None:
-            parser.add_argument(f"--{name}", type=type(default))
+            parser.add_argument(f"--{name.replace('_', '-')}", **({"action": "store_true"} if default is False else {"type": type(default)}))
     parser.set_defaults(**more)
     return parser.parse_args()
 
@@ -80,6 +80,8 @@ class Race:
         self.name, self.sides, self.options = name, sides, options
         self.queries = [query for query in queries if not chosen or query.name in chosen]
         self.times, self.rows, self.failed, self.problems, self.missed = {}, {}, set(), [], []
+        #: By side, the total time of each query's first run.
+        self.first_runs = {side.name: 0.0 for side in sides}
         self.before = json.loads(options.against.read_text(encoding="utf-8"))["queries"] if options.against else {}
 
     def best(self, query, *sides):
@@ -137,13 +139,15 @@ class Race:
                 try:
                     seconds, result = side.run(query, self.options.timeout)
                 except TimedOut:
-                    times[side.name] = [math.inf]
+                    times[side.name], self.first_runs[side.name] = [math.inf], math.inf
                     continue
                 except Failed as error:
-                    times[side.name] = [math.inf]
+                    times[side.name], self.first_runs[side.name] = [math.inf], math.inf
                     self.failed.add((query.name, side.name))
                     self.problems.append(f"{query.title}, {side.name}: {error}")
                     continue
+                if number == 0:
+                    self.first_runs[side.name] += seconds
                 if number > 0 or side.once or not self.options.rounds:
                     times[side.name].append(seconds)
                 if side.name in seen and result.rows == seen[side.name].rows:
