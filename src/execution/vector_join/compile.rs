@@ -80,6 +80,7 @@ pub unsafe fn compile(
             key_types,
             key_params,
             key_filters: KeyFilters::new(probe_keys),
+            key_columns: super::semi_keys::key_columns(probe_keys, build_keys),
             kinds: kinds.into(),
             shape,
             program: compiler_of_pairs.finish(),

@@ -17,6 +17,7 @@ mod pairs;
 mod plan;
 pub mod planning;
 mod probe;
+mod semi_keys;
 mod spill;
 mod state;
 mod together;

@@ -1,6 +1,7 @@
 //! Lazily materialized columns of matched row pairs.
 
 use super::plan::Shape;
+use super::semi_keys::KeyColumns;
 use crate::execution::batch::{Column, Kind};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::Input;
@@ -14,6 +15,8 @@ pub enum Lefts {
     All(Rc<Batch>),
     /// These rows of a batch.
     Some(Rc<Batch>, Vec<u32>),
+    /// Only the join keys, which equal those of the build rows.
+    Keys(KeyColumns),
     /// Only NULLs.
     None,
 }
@@ -53,6 +56,10 @@ impl Pairs {
             return Ok(match &self.lefts {
                 Lefts::All(batch) => of(batch)?,
                 Lefts::Some(batch, rows) => Rc::new(of(batch)?.take(rows)),
+                Lefts::Keys(keys) => match keys.iter().find(|(probe, _)| *probe == number) {
+                    Some((_, build)) => self.make(*build)?,
+                    None => null(),
+                },
                 Lefts::None => null(),
             });
         }

@@ -1,7 +1,7 @@
 //! Planner paths for VectorJoin.
 
-use super::node;
 use super::plan::{self, Columns, Shape, Way};
+use super::{node, semi_keys};
 use crate::execution::aggregate::Equality;
 use crate::execution::batch::Kind;
 use crate::execution::batch_path::{
@@ -130,10 +130,8 @@ impl Join {
     unsafe fn add(&self, probe: *mut RelOptInfo, build: *mut RelOptInfo, way: Way) {
         // SAFETY: the caller's promise.
         unsafe {
-            let Some(clauses) = self.clauses(probe, build) else { return };
-            // Rows of the build side come out at the end, when the rows that met them have gone.
-            let named = pull_varnos(self.root, (*(*self.output).reltarget).exprs.cast());
-            if way == Way::BuildSemi && bms_overlap(named, (*probe).relids) {
+            let Some(mut clauses) = self.clauses(probe, build) else { return };
+            if way == Way::BuildSemi && !self.add_output_keys(&mut clauses, probe, build) {
                 return;
             }
             // Rows of heaps are collected into batches only where core would visit all pairs.
@@ -165,6 +163,31 @@ impl Join {
                 }
             }
         }
+    }
+
+    /// Makes each probe column in the output a join key (see [`semi_keys`]); false if one cannot be.
+    ///
+    /// # Safety
+    /// `probe` and `build` must be the inputs of this join, and `clauses` theirs.
+    unsafe fn add_output_keys(&self, clauses: &mut Clauses, probe: *mut RelOptInfo, build: *mut RelOptInfo) -> bool {
+        // SAFETY: the planner's nodes are only read. The key lists were created for this path.
+        unsafe {
+            for column in pointers::<Node>((*(*self.output).reltarget).exprs) {
+                if !bms_overlap(pull_varnos(self.root, column), (*probe).relids) {
+                    continue;
+                }
+                let key_clauses: Vec<_> =
+                    self.restrictions.iter().copied().filter(|info| key_of(*info, probe, build).is_some()).collect();
+                let build_keys = pointers::<Node>(clauses.build_keys);
+                let Some(key) = semi_keys::identical_key(column, &build_keys, &key_clauses) else { return false };
+                let mut pairs = pointers::<Node>(clauses.probe_keys).into_iter().zip(build_keys);
+                if !pairs.any(|(left, right)| right == key && equal(left.cast(), column.cast())) {
+                    clauses.probe_keys = lappend(clauses.probe_keys, column.cast());
+                    clauses.build_keys = lappend(clauses.build_keys, key.cast());
+                }
+            }
+        }
+        true
     }
 
     /// Removes nested loops that go through all pairs and cost little less than ours. They do where few rows are expected, of which there may be

@@ -261,7 +261,8 @@ impl State {
         self.phase = Phase::Rest(at);
         (!rows.is_empty()).then(|| {
             let len = rows.len();
-            Joined { pairs: self.pairs(len, Lefts::None, Rights::Some(rows)), rows: Selection::first(len) }
+            let lefts = if wanted { Lefts::Keys(self.key_columns.clone()) } else { Lefts::None };
+            Joined { pairs: self.pairs(len, lefts, Rights::Some(rows)), rows: Selection::first(len) }
         })
     }
 }

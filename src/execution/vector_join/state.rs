@@ -4,6 +4,7 @@ use super::key_filters::KeyFilters;
 use super::pairs::Pairs;
 use super::plan::Shape;
 use super::probe::Probing;
+use super::semi_keys::KeyColumns;
 use super::spill::Spill;
 use crate::encoding::Selection;
 use crate::execution::aggregate::{Equality, OutOfMemory};
@@ -49,6 +50,7 @@ pub struct State {
     pub key_params: *mut Bitmapset,
     /// What scans below the probe side are told of the keys.
     pub key_filters: KeyFilters,
+    pub key_columns: KeyColumns,
     pub build: Side,
     pub probe: Side,
     /// Expressions over pairs.
