@@ -64,3 +64,11 @@ def test_aggregates_at_each_simd_level(session, level):
         check_same(session, f"""SELECT hashint4(g % {groups}), count(wide), sum(wide), sum(packed), min(wide), max(packed), min(n), max(n), sum(g::float8),
             sum(CASE WHEN g % 7 = 0 THEN n WHEN g % 11 = 0 THEN 0.125 ELSE 0 END), sum(n / 7), avg(1 / n), sum(wide * n * g)
             FROM $t WHERE {condition} GROUP BY 1""")
+
+
+def test_dates_compare_with_timestamps(session):
+    make_twins(session, """SELECT date '2000-01-01' + g AS d FROM generate_series(-1500, 1500) g
+        UNION ALL VALUES (date 'infinity'), ('-infinity'), ('5874897-12-31'), ('4714-11-24 BC'), (NULL)""")
+    for moment in ("1999-03-01", "2000-01-01", "2001-05-05", "1999-03-01 00:00:01", "294276-12-31", "4714-11-24 BC", "infinity", "-infinity"):
+        tests = [test for operator in ("<", "<=", "=", "<>") for test in (f"d {operator} timestamp '{moment}'", f"timestamp '{moment}' {operator} d")]
+        check_same(session, f"SELECT {', '.join(f'count(*) FILTER (WHERE {test})' for test in tests)} FROM $t")

@@ -109,16 +109,18 @@ pub fn compare_days(
 ) -> Option<Selection> {
     let far = |day: i64| !(-DAYS..=DAYS).contains(&day);
     let midnights;
-    let dates = match dates {
-        Operand::Each(days) => {
+    let (dates, moments) = match (dates, moments) {
+        // Midnight, as in `date '2024-01-01' + interval '1 year'`, compares like its date.
+        (_, Operand::Same(moment)) if moment % DAY == 0 => (dates, Operand::Same(moment / DAY)),
+        (Operand::Each(days), _) => {
             if any_of_each(days, far) {
                 return None;
             }
             midnights = each(days, |day| day * DAY);
-            Operand::Each(&midnights)
+            (Operand::Each(&midnights), moments)
         }
-        Operand::Same(day) if far(day) => return None,
-        Operand::Same(day) => Operand::Same(day * DAY),
+        (Operand::Same(day), _) if far(day) => return None,
+        (Operand::Same(day), _) => (Operand::Same(day * DAY), moments),
     };
     let (left, right) = if date_first { (dates, moments) } else { (moments, dates) };
     Some(compare_words(op, left, right, rows))
