@@ -53,7 +53,7 @@ def test_sums_that_outgrow_their_state(session):
     columns = [f"CASE WHEN g > 9000 AND g % 2 = 0 THEN {value}::numeric ELSE g * 1.25 END" for value in late]
     columns += [f"CASE WHEN g > 9000 THEN {sign}9223372036854775807 ELSE g END" for sign in "+-"]
     make_twins(session, f"SELECT g, {', '.join(f'{column} AS c{n}' for n, column in enumerate(columns))} FROM generate_series(1, 14000) g")
-    sums = ", ".join(f"sum(c{n}), avg(c{n}) FILTER (WHERE g % 500 > 9), var_pop(c{n})" for n in range(len(columns)))
+    sums = ", ".join(f"sum(c{n}), avg(c{n}) FILTER (WHERE g % 500 > 9), var_pop(c{n}), stddev(c{n})" for n in range(len(columns)))
     for mode in MODES:
         configure(session, mode)
         for key in ("g % 3", "g % 40", "g % 500", "g / 11"):

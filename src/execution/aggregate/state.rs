@@ -9,6 +9,7 @@ use super::sketches::{Sketch, Sketches};
 use super::squares::Squares;
 use super::wire::Reader;
 use super::{OutOfMemory, grow};
+use super::{wide_decimal, wide_numeric};
 use crate::approx::call::SketchKind;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Kind, Values};
@@ -78,6 +79,19 @@ pub struct Spread {
     pub sample: bool,
     /// Its root is wanted.
     pub root: bool,
+}
+
+impl Spread {
+    /// The numerator and the denominator of a positive variance as numerics, if 128-bit arithmetic suffices.
+    pub fn fraction(&self) -> Option<[Vec<u8>; 2]> {
+        let ((sum, scale), (squares, squared_scale)) =
+            (wide_decimal::parse(&self.sum)?, wide_decimal::parse(&self.squares)?);
+        let count = i128::from(self.count);
+        let numerator = count.checked_mul(squares)?.checked_sub(sum.checked_mul(sum)?)?;
+        let denominator = count.checked_mul(count - i128::from(self.sample))?;
+        (squared_scale == scale * 2 && numerator > 0)
+            .then(|| [wide_numeric(numerator, squared_scale), wide_numeric(denominator, 0)])
+    }
 }
 
 #[derive(Debug)]

@@ -28,18 +28,22 @@ pub unsafe fn numeric(spread: &Spread) -> Datum {
         };
         let single = |function: u32, a: Datum| pg_sys::OidFunctionCall1Coll(Oid::from(function), pg_sys::InvalidOid, a);
         let number = |value: i64| single(pg_sys::F_NUMERIC_INT8, Datum::from(value));
-        let (sum, squares, count) = (copied(&spread.sum), copied(&spread.squares), spread.count as i64);
-        let all = number(count);
-        let above = call(
-            pg_sys::F_NUMERIC_SUB,
-            call(pg_sys::F_NUMERIC_MUL, all, squares),
-            call(pg_sys::F_NUMERIC_MUL, sum, sum),
-        );
-        // Rounding may not make it negative.
-        if call(pg_sys::F_NUMERIC_CMP, above, number(0)).value() as i32 <= 0 {
-            return number(0);
-        }
-        let below = call(pg_sys::F_NUMERIC_MUL, all, number(if spread.sample { count - 1 } else { count }));
+        let [above, below] = if let Some(fraction) = spread.fraction() {
+            fraction.map(|part| copied(&part))
+        } else {
+            let (sum, squares, count) = (copied(&spread.sum), copied(&spread.squares), spread.count as i64);
+            let all = number(count);
+            let above = call(
+                pg_sys::F_NUMERIC_SUB,
+                call(pg_sys::F_NUMERIC_MUL, all, squares),
+                call(pg_sys::F_NUMERIC_MUL, sum, sum),
+            );
+            // Rounding may not make it negative.
+            if call(pg_sys::F_NUMERIC_CMP, above, number(0)).value() as i32 <= 0 {
+                return number(0);
+            }
+            [above, call(pg_sys::F_NUMERIC_MUL, all, number(if spread.sample { count - 1 } else { count }))]
+        };
         let variance = call(pg_sys::F_NUMERIC_DIV, above, below);
         if !spread.root {
             return variance;
