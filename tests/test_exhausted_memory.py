@@ -57,6 +57,9 @@ def test_refused_memory(session, name, plans):
     provider, sql = QUERIES[name]
     if plans == "parallel":
         configure(session, PARALLEL)
+        if name == "distinct" and session.server_version < 160000:
+            # PostgreSQL 15 does not cost the sort of a DISTINCT aggregate, so its own node wins above a free Gather.
+            ok(session, "RESET parallel_tuple_cost")
     assert provider in [node.get("Custom Plan Provider") for node in nodes(session, sql.format("v"))], sql
     expected = ok(session, sql.format("h"))
     taken = []
