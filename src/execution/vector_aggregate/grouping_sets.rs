@@ -145,7 +145,14 @@ impl State {
     pub fn merge_sets(&mut self, records: &Records) -> Result<(), OrochiError> {
         let mut readers = records.readers()?;
         let kinds: Vec<Kind> = self.key_types.iter().take(self.keys.len()).map(|(kind, _)| *kind).collect();
-        let columns = kinds.iter().map(|kind| records::gather(&mut readers, *kind)).collect::<Result<Vec<_>, _>>()?;
+        let mut columns =
+            kinds.iter().map(|kind| records::gather(&mut readers, *kind)).collect::<Result<Vec<_>, _>>()?;
+        // As dictionary entries, the values are interned once for all sets.
+        for column in &mut columns {
+            if let Values::Bytes(bytes) = &mut column.values {
+                bytes.codes.get_or_insert_with(|| (0..bytes.starts.len() as u16).collect());
+            }
+        }
         let nulls: Vec<Column> = kinds.iter().map(|kind| Column::null(*kind)).collect();
         for (number, keys) in self.sets.iter().enumerate() {
             let number = number_column(number);
