@@ -3,7 +3,7 @@
 use super::OutOfMemory;
 use super::index::Hashed;
 use crate::encoding::{Physical, Selection, canonical_numeric};
-use crate::execution::batch::{MAX_ROWS, content, same_bytes, unpadded};
+use crate::execution::batch::{Contents, MAX_ROWS, content, same_bytes, unpadded};
 use crate::simd::prefetch_element;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -116,17 +116,17 @@ impl Interner {
     }
 
     /// Interns the values of several rows. Each step of the lookup is prefetched for all of them, so that cache misses overlap.
-    pub fn numbers<'a>(
+    pub fn numbers(
         &mut self,
         rows: &Selection,
-        value: impl Fn(usize) -> &'a [u8],
+        values: Contents<'_>,
         out: &mut [u64; MAX_ROWS],
     ) -> Result<(), OutOfMemory> {
-        let mut rows = *rows;
+        let (mut rows, value) = (*rows, |row| values.value(row));
         // Sparse text columns are mostly empty strings, which consist of a one-byte header.
         let first_empty = rows.iter().take(4).find(|row| self.equality == Equality::Content && value(*row).len() == 1);
         if let Some(first) = first_empty {
-            let (empty, number) = (rows.filter(|row| value(row).len() == 1), self.number(value(first))?);
+            let (empty, number) = (values.of_length(&rows, 0).0, self.number(value(first))?);
             empty.iter().for_each(|row| out[row] = number.into());
             rows = rows.and_not(&empty);
         }

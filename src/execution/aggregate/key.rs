@@ -88,12 +88,12 @@ impl Key {
         if let (Some(interner), Some(bytes), false) = (interner.as_mut(), column.bytes(), column.same) {
             let values = bytes.contents();
             let Some(codes) = bytes.codes.as_deref() else {
-                return interner.numbers(rows, |row| values.value(row), out);
+                return interner.numbers(rows, values, out);
             };
             let dictionary = Dictionary::of(dictionary, bytes);
             if dictionary.interned.count() < bytes.starts.len() {
                 let new = bytes.used_entries(rows).and_not(&dictionary.interned);
-                interner.numbers(&new, |entry| values.value(entry), &mut dictionary.words)?;
+                interner.numbers(&new, values, &mut dictionary.words)?;
                 dictionary.interned = dictionary.interned.or(&new);
             }
             let words = &dictionary.words;

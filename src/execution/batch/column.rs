@@ -1,5 +1,6 @@
 //! One column of a batch.
 
+use super::Contents;
 use super::MAX_ROWS;
 use super::words::Words;
 use crate::encoding::{AlignedBuf, Decimal, Physical, Selection, Vector};
@@ -116,36 +117,6 @@ impl Bytes {
     #[inline]
     pub fn contents(&self) -> Contents<'_> {
         Contents { data: self.memory.as_slice(), starts: &self.starts, physical: self.physical }
-    }
-}
-
-/// Values without their headers.
-#[derive(Clone, Copy)]
-pub struct Contents<'a> {
-    data: &'a [u8],
-    starts: &'a [u32],
-    physical: Physical,
-}
-
-impl<'a> Contents<'a> {
-    /// An entry with its header.
-    #[inline(always)]
-    pub fn value(&self, entry: usize) -> &'a [u8] {
-        let tail = self.starts.get(entry).and_then(|start| self.data.get(*start as usize..));
-        tail.and_then(|tail| crate::encoding::value_at(self.physical, tail)).unwrap_or_default()
-    }
-
-    /// That of an entry, as [`Bytes::entry`] counts them.
-    #[inline(always)]
-    pub fn get(&self, entry: usize) -> &'a [u8] {
-        let start = self.starts.get(entry).map_or(usize::MAX, |start| *start as usize);
-        let tail = self.data.get(start..).unwrap_or_default();
-        match self.physical {
-            // The header says how much of what follows belongs to the value.
-            Physical::Varlena { .. } => crate::encoding::varlena_content(tail),
-            _ => crate::encoding::value_at(self.physical, tail),
-        }
-        .unwrap_or_default()
     }
 }
 

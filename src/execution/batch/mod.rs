@@ -2,6 +2,7 @@
 
 mod column;
 mod compare;
+mod contents;
 mod decimals;
 mod floats;
 mod integers;
@@ -14,6 +15,7 @@ pub use compare::{
     Comparison, compare_bytes, compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words,
     double_order, equal_bytes, same_bytes,
 };
+pub use contents::Contents;
 pub use decimals::{Exact, combine_decimals};
 pub use floats::{FloatOp, double, double_word, float_arithmetic, float4, float4_word};
 pub use integers::{IntegerOp, integer_arithmetic, multiples_below};

@@ -39,6 +39,12 @@ impl Pattern {
         Some(Self::Parts { start, end, middle })
     }
 
+    /// The longest literal of a pattern that starts and ends with `%`. For others, the prefix or suffix is the cheaper test.
+    pub fn longest_inner_literal(&self) -> Option<&Finder<'static>> {
+        let Self::Parts { start, end, middle } = self else { return None };
+        middle.iter().max_by_key(|part| part.needle().len()).filter(|_| start.is_empty() && end.is_empty())
+    }
+
     /// Whether a text is like the pattern.
     #[inline]
     pub fn matches(&self, text: &[u8]) -> bool {

@@ -204,7 +204,10 @@ fn like(wanted: bool, texts: &Column, pattern: &Column, rows: &Selection, nulls:
     let (bytes, patterns) = (texts.bytes()?, pattern.bytes().filter(|_| pattern.same)?);
     let parsed = Pattern::parse(patterns.content(patterns.entry(0)))?;
     let contents = bytes.contents();
-    let found = rows.filter(|row| parsed.matches(contents.get(bytes.entry(texts.place(row)))) == wanted);
+    let literal = parsed.longest_inner_literal().filter(|_| bytes.codes.is_none() && !texts.same);
+    let candidates = literal.map_or(*rows, |literal| contents.may_contain(rows, literal));
+    let matching = candidates.filter(|row| parsed.matches(contents.get(bytes.entry(texts.place(row)))));
+    let found = if wanted { matching } else { rows.and_not(&matching) };
     Some(Column { values: Values::Truth(found), nulls, same: texts.same })
 }
 
@@ -292,9 +295,12 @@ impl Way {
                 let (left, right) = (a.bytes()?, b.bytes()?);
                 let entry = |bytes: &Bytes, column: &Column, row| bytes.entry(column.place(row));
                 let (lefts, rights) = (left.contents(), right.contents());
+                let is_plain = self == Way::Content && left.codes.is_none();
                 let left = |row| self.bare(lefts.get(entry(left, a, row)));
                 let right = |row| self.bare(rights.get(entry(right, b, row)));
                 match (op, a.same, b.same) {
+                    (Comparison::Equal, false, true) if is_plain => lefts.equal_to(rows, right(0)),
+                    (Comparison::NotEqual, false, true) if is_plain => rows.and_not(&lefts.equal_to(rows, right(0))),
                     (Comparison::Equal | Comparison::NotEqual, false, true) => {
                         equal_bytes(op == Comparison::Equal, rows, left, right(0))
                     }
