@@ -1,21 +1,21 @@
 """The system refuses memory in the middle of each vectorised node: 53200, nothing is leaked, and the session goes on."""
 
 import resource
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 
 from harness import process, settings
 from harness.session import ok, perform
-from harness.vectorized import PARALLEL, check_no_files, configure, nodes
+from harness.vectorized import PARALLEL, check_no_files, configure, make_tables, nodes
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="the nodes read columnar tables only"), pytest.mark.once]
 
 #: A text of a kilobyte that no two rows have in common.
 WIDE = "repeat(t || id, 30)"
 #: Of each session.
-SETTINGS = {"work_mem": "'2GB'", "jit": "off"}
+SETTINGS = {"work_mem": "'2GB'", "jit": "off", "max_parallel_workers_per_gather": 0}
 #: Queries of a table that hold more than there is, by the node that holds it.
 QUERIES = {
     "groups": ("VectorAggregate", f"SELECT count(*), sum(c), sum(hashtext(r)::int8) FROM (SELECT {WIDE} AS r, count(*) AS c FROM {{0}} GROUP BY 1) s"),
@@ -26,6 +26,22 @@ QUERIES = {
 }
 #: How much more than it has a session may take, in megabytes: from less than the node needs to start to nearly enough.
 ROOM = settings.size((0, 1, 2, 3, 5, 8, 13, 21, 34, 55), tuple(range(40)) + tuple(range(40, 400, 40)))
+
+
+@pytest.fixture(name="session")
+def session_that_unmaps_freed_memory(make_server, monkeypatch):
+    """A session with the tables v and h, whose large allocations always need new address space.
+
+    By default glibc raises its mmap threshold and can retain enough freed memory to repeat a query under any limit.
+    """
+    monkeypatch.setenv("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=131072")
+    server = make_server(config={"max_worker_processes": "16"})
+    server.create_database("memory")
+    with closing(server.connect("memory")) as loader:
+        make_tables(loader)
+    with closing(server.connect("memory")) as session:
+        configure(session, SETTINGS)
+        yield session
 
 
 @contextmanager
@@ -63,7 +79,7 @@ def test_refused_memory(session, name, plans):
     assert provider in [node.get("Custom Plan Provider") for node in nodes(session, sql.format("v"))], sql
     expected = ok(session, sql.format("h"))
     taken = []
-    # At first the allocator learns to keep what it is given back.
+    # The heap of small allocations can grow during the first rounds.
     while len(taken) < 2 or taken[-1] >= taken[-2] + 16 * 2**20:
         assert len(taken) < 4, f"each time it takes more: {taken}"
         assert ok(session, sql.format("v")) == expected
