@@ -2,6 +2,7 @@
 
 import os
 import tarfile
+import signal
 import threading
 from pathlib import Path
 
@@ -294,6 +295,16 @@ def used(pid):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def cpu_seconds(session, sql):
+    """CPU time of a statement, which is rolled back."""
+    ok(session, "BEGIN")
+    start = used(session.get_backend_pid())
+    ok(session, sql)
+    seconds = used(session.get_backend_pid()) - start
+    ok(session, "ROLLBACK")
+    return seconds
+
+
 def cancel_after(session, sql, seconds):
     """Cancels a statement after some processor time; how much it still took, or None if it had ended."""
     pid, noted = session.get_backend_pid(), []
@@ -304,7 +315,8 @@ def cancel_after(session, sql, seconds):
             if ended.wait(0.002):
                 return
         noted.append(used(pid))
-        session.cancel()
+        # A cancel request would add the time that the postmaster takes to deliver this signal.
+        os.kill(pid, signal.SIGINT)
 
     thread = threading.Thread(target=wait)
     thread.start()
@@ -336,13 +348,10 @@ def test_sorts_end_when_they_are_cancelled(server, database):
         f"SELECT count(*) FROM (SELECT * FROM unsorted ORDER BY t, k LIMIT {count - 1}) x",
         "SELECT count(*) FROM (SELECT DISTINCT ON (t) * FROM unsorted ORDER BY t, k) x",
     ):
-        ok(session, "BEGIN")
-        start = used(session.get_backend_pid())
-        ok(session, sql)
-        whole = used(session.get_backend_pid()) - start
-        ok(session, "ROLLBACK")
-        took = [cancel_after(session, sql, whole * part / 10) for part in (2, 4, 6, 7, 8, 9)]
+        # After an overestimate, the statement would finish before most cancellations.
+        whole = min(cpu_seconds(session, sql) for _ in range(2))
+        took = [cancel_after(session, sql, whole * part / 10) for part in (1, 2, 3, 5, 6, 7, 8, 9)]
         took = [seconds for seconds in took if seconds is not None]
-        # The server's clock has steps of 10 ms, and what a transaction has made is given back.
-        assert len(took) > 2 and max(took) < 0.2 and sorted(took)[len(took) // 2] <= 0.1, f"{sql}: {took} of {whole} s"
+        # Freeing VectorTopN's rows takes about a twentieth of the statement's time. At full size tuplesort holds them, and frees them at once.
+        assert len(took) > 2 and max(took) < whole / settings.size(5, 25), f"{sql}: {took} of {whole} s"
     session.close()
