@@ -184,7 +184,10 @@ def test_skips(session):
 def test_leaves_rows_out(session):
     """Rows of a vector that is read are left out where keys decide: PostgreSQL's filter sees those of the row store, and what keys only bound. Batches compare numbers
     themselves."""
-    for condition, rows in (("id = 77", 150), ("price = -60.00", 150), ("uid = '00000050-0000-0000-0000-000000000000'", 150), ("tag = 'tag 7'", 5000)):
+    # The fixture inserts 101 rows into the row store, and its update moves one row in 1,009 there.
+    row_store = 101 + ROWS // 1009
+    for condition, rows in (("id = 77", row_store), ("price = -60.00", row_store), ("uid = '00000050-0000-0000-0000-000000000000'", row_store),
+                            ("tag = 'tag 7'", ROWS // 6)):
         configure(session, {"orochi.enable_vectorized_execution": "off"})
         node = plan(session, f"SELECT sum(whole) FROM t WHERE {condition}")
         assert node["Rows Skipped"] > 500, f"{condition}: {node}"
