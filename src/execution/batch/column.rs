@@ -84,8 +84,7 @@ impl Bytes {
     /// The bytes from an entry's first one on.
     #[inline]
     pub fn tail(&self, entry: usize) -> &[u8] {
-        let start = self.starts.get(entry).map_or(usize::MAX, |start| *start as usize);
-        self.memory.as_slice().get(start..).unwrap_or_default()
+        self.memory.as_slice().get(self.contents().start(entry)..).unwrap_or_default()
     }
 
     /// An entry with its header, if it has one.

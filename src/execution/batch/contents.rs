@@ -57,7 +57,7 @@ impl<'a> Contents<'a> {
     }
 
     #[inline(always)]
-    fn start(&self, entry: usize) -> usize {
+    pub(super) fn start(&self, entry: usize) -> usize {
         self.starts.get(entry).map_or(usize::MAX, |start| *start as usize)
     }
 

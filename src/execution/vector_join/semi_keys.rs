@@ -43,10 +43,10 @@ pub unsafe fn identical_key(
 /// # Safety
 /// The keys must be expressions of a finished plan.
 pub unsafe fn key_columns(probe_keys: &[*mut Node], build_keys: &[*mut Node]) -> KeyColumns {
-    // SAFETY: the plan outlives this call, and `column_of` checks the node type.
     probe_keys
         .iter()
         .zip(build_keys)
+        // SAFETY: the plan outlives this call, and `column_of` checks the node type.
         .filter_map(|(probe, build)| unsafe { column_of(*probe).zip(column_of(*build)) })
         .collect()
 }
