@@ -1,6 +1,7 @@
 //! Explains why a plan uses PostgreSQL's aggregation instead of VectorAggregate.
 
 use super::functions::{equality_of, function_of};
+use super::grouping_sets::CONSTANT_KEY;
 use crate::execution::explain_fallback::DEARER;
 use crate::pg::compat::pointers;
 use pgrx::pg_guard;
@@ -31,6 +32,11 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
             return "a grouping expression of a type or collation that is not vectorized";
         }
         let sets = !(*above).groupingSets.is_null() || !(*above).chain.is_null();
+        if sets
+            && child.iter().any(|entry| (**entry).ressortgroupref != 0 && (*(**entry).expr).type_ == NodeTag::T_Const)
+        {
+            return CONSTANT_KEY;
+        }
         let mut search = Unknown { sets, found: None };
         for list in [(*above).plan.targetlist, (*above).plan.qual] {
             find_unknown(list.cast(), (&raw mut search).cast());

@@ -19,6 +19,9 @@ use std::ffi::c_void;
 /// How the number of a set is held.
 pub const NUMBER: Kind = Kind::Word(8);
 
+/// A reason for fallback: setrefs.c leaves constants in a custom scan's target list, so such a key would never be NULL.
+pub const CONSTANT_KEY: &str = "a constant in grouping sets";
+
 /// The sets of a query, and what its calls of GROUPING ask, by the numbers of keys.
 #[derive(Debug, Default)]
 pub struct Sets {
@@ -50,6 +53,9 @@ impl Sets {
             let clauses = pointers::<SortGroupClause>(compat::group_clauses(root));
             let mut references: Vec<(u32, usize)> = Vec::new();
             for (clause, group) in clauses.iter().zip(groups) {
+                if (**group).type_ == NodeTag::T_Const {
+                    return Err(CONSTANT_KEY);
+                }
                 let key = grouping.keys.iter().position(|key| pg_sys::equal(child[*key].cast(), group.cast()));
                 let key = key.ok_or("a grouping expression that the input does not provide")?;
                 if references.iter().any(|known| known.1 == key) {
