@@ -22,6 +22,9 @@ pub trait Server {
 
     /// The order of two values of the argument of an aggregate.
     fn order(&mut self, aggregate: usize, a: &[u8], b: &[u8]) -> Ordering;
+
+    /// Lets a long computation be cancelled.
+    fn check_for_interrupts(&mut self) {}
 }
 
 impl Sum {

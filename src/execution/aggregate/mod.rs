@@ -1,5 +1,6 @@
 //! Vectorized aggregation: groups and their transition states. Independent of PostgreSQL.
 
+mod big_moments;
 mod changes;
 mod clustered;
 mod exact;

@@ -1,23 +1,27 @@
 //! Exact sums and sums of squares, for the variance of integers and numerics.
 
 use super::OutOfMemory;
+use super::big_moments::{BigMoments, is_extreme};
 use super::exact::{Server, Sums};
 use super::members::Members;
 use super::wire::Reader;
 use crate::encoding::Selection;
 use crate::execution::batch::{Column, Values};
+use std::collections::HashMap;
 
 /// Both sums by group.
 #[derive(Debug, Default)]
 pub struct Squares {
     values: Sums,
     squares: Sums,
+    /// By group, the extreme numerics, which the two sums exclude.
+    extreme: HashMap<u32, BigMoments>,
 }
 
 impl Squares {
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.values.memory() + self.squares.memory()
+        self.values.memory() + self.squares.memory() + self.extreme.values().map(BigMoments::memory).sum::<usize>()
     }
 
     /// Makes room for so many groups.
@@ -34,7 +38,8 @@ impl Squares {
         members: Members<'_>,
         server: &mut dyn Server,
     ) -> Result<(), OutOfMemory> {
-        self.values.add(column, rows, members, server)?;
+        let rows = self.add_extreme(column, rows, members, server);
+        self.values.add(column, &rows, members, server)?;
         let words = column.words();
         for row in rows.iter() {
             let group = members.of(row);
@@ -58,8 +63,33 @@ impl Squares {
         Ok(())
     }
 
+    /// Adds the extreme numerics, and returns the other rows.
+    fn add_extreme(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        server: &mut dyn Server,
+    ) -> Selection {
+        let Values::Bytes(bytes) = &column.values else { return *rows };
+        let value = |row| bytes.value(bytes.entry(column.place(row)));
+        let extreme = rows.filter(|row| is_extreme(value(row)));
+        for row in extreme.iter() {
+            server.check_for_interrupts();
+            if let Some(moments) = BigMoments::of_value(value(row)) {
+                self.extreme.entry(members.of(row)).or_default().add(&moments);
+            }
+        }
+        rows.and_not(&extreme)
+    }
+
     /// Appends the sums of a group, for [`Self::merge`].
     pub fn save(&self, group: usize, out: &mut Vec<u8>) {
+        let extreme = self.extreme(group);
+        out.push(extreme.is_some().into());
+        if let Some(moments) = extreme {
+            moments.save(out);
+        }
         self.values.save(group, out);
         self.squares.save(group, out);
     }
@@ -71,16 +101,35 @@ impl Squares {
         from: &mut Reader<'_>,
         server: &mut dyn Server,
     ) -> Result<Option<()>, OutOfMemory> {
+        if from.byte() == Some(1) {
+            server.check_for_interrupts();
+            let Some(moments) = BigMoments::load(from) else { return Ok(None) };
+            self.extreme.entry(group).or_default().add(&moments);
+        }
         let Some(()) = self.values.merge(group, from, server)? else { return Ok(None) };
         self.squares.merge(group, from, server)
     }
 
     /// How many values a group has.
     pub fn count(&self, group: usize) -> u64 {
-        self.values.count(group)
+        self.values.count(group) + self.extreme(group).map_or(0, |moments| moments.count)
     }
 
-    /// The sums of a group, as numerics with their headers.
+    fn extreme(&self, group: usize) -> Option<&BigMoments> {
+        self.extreme.get(&(group as u32))
+    }
+
+    /// The moments of all values of a group, if some are extreme and all are finite.
+    pub fn big_moments(&self, group: usize, server: &mut dyn Server) -> Option<BigMoments> {
+        let extreme = self.extreme(group)?;
+        server.check_for_interrupts();
+        let (sum, squares) = self.numerics(group, server);
+        let mut all = BigMoments::of_sums(self.values.count(group), &sum, &squares)?;
+        all.add(extreme);
+        Some(all)
+    }
+
+    /// The sums of a group without its extreme values, as numerics with their headers.
     pub fn numerics(&self, group: usize, server: &mut dyn Server) -> (Vec<u8>, Vec<u8>) {
         (self.values.numeric(group, server), self.squares.numeric(group, server))
     }

@@ -65,6 +65,8 @@ pub enum Outcome {
     /// A numeric with its header, to be divided by a number.
     Quotient(Vec<u8>, u64),
     Spread(Spread),
+    /// A numeric as text, which may exceed the range of the type.
+    NumericLiteral(String),
     /// `None` without values.
     Sketch(Option<Box<Sketch>>),
 }
@@ -315,6 +317,9 @@ impl Aggregate {
         let count = squares.count(group);
         if count <= u64::from(sample) {
             return Outcome::Null;
+        }
+        if let Some(moments) = squares.big_moments(group, server) {
+            return Outcome::NumericLiteral(moments.variance(sample, root));
         }
         let (sum, squares) = squares.numerics(group, server);
         Outcome::Spread(Spread { sum, squares, count, sample, root })

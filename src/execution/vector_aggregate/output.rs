@@ -76,6 +76,10 @@ pub unsafe fn datum(outcome: Outcome, call: &Call) -> Option<Datum> {
             Outcome::Bytes(bytes) => copied(&bytes),
             Outcome::Sketch(sketch) => call.approximate.as_ref()?.result(sketch.map(|sketch| *sketch))?,
             Outcome::Spread(spread) => spread::numeric(&spread),
+            Outcome::NumericLiteral(text) => {
+                let text = copied((text + "\0").as_bytes()).cast_mut_ptr();
+                pg_sys::OidInputFunctionCall(Oid::from(pg_sys::F_NUMERIC_IN), text, pg_sys::InvalidOid, -1)
+            }
             Outcome::Quotient(sum, count) => {
                 let sum = copied(&sum);
                 let count = pg_sys::OidFunctionCall1Coll(

@@ -42,6 +42,10 @@ impl aggregate::Server for Server {
         unsafe { computed(pg_sys::F_NUMERIC_MUL, a, b) }
     }
 
+    fn check_for_interrupts(&mut self) {
+        pgrx::check_for_interrupts!();
+    }
+
     fn order(&mut self, aggregate: usize, a: &[u8], b: &[u8]) -> Ordering {
         let Some(Some((function, collation))) = self.comparisons.get_mut(aggregate) else { return a.cmp(b) };
         // Of long texts a few thousand take their time.

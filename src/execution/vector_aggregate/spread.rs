@@ -1,13 +1,13 @@
 //! Variance and standard deviation of integers and numerics, computed from exact sums with PostgreSQL's result scale.
 
 use super::server::copied;
+use crate::encoding::NumericParts;
 use crate::execution::aggregate::Spread;
+use crate::pg::executor::values::pointed_bytes;
 use pgrx::pg_sys::{self, Datum, Oid};
 
 /// Bits of a numeric's header that only NaN and infinities have.
 const SPECIAL: u16 = 0xc000;
-/// Digits behind those of the result that a root is computed with, so that rounding it twice is rounding it once.
-const MORE_DIGITS: i32 = 20;
 
 /// What `numeric_stddev_internal` of numeric.c computes, by functions that can be called.
 ///
@@ -48,8 +48,13 @@ pub unsafe fn numeric(spread: &Spread) -> Datum {
         if !spread.root {
             return variance;
         }
-        let digits = single(pg_sys::F_SCALE, variance).value() as i32;
+        let Some(NumericParts::Finite { scale, weight, .. }) = NumericParts::of(pointed_bytes(variance, -1)) else {
+            return variance;
+        };
+        let digits = i32::from(scale);
+        // A root of k units in the last place is at least 1 / (8k + 6) units from a tie. With more guard digits than k has, rounding twice is exact.
+        let guard_digits = (2 * (i32::from(weight) + 1) + digits).max(0) + 2;
         let round = |value: Datum, digits: i32| call(pg_sys::F_ROUND_NUMERIC_INT4, value, Datum::from(digits));
-        round(single(pg_sys::F_SQRT_NUMERIC, round(variance, digits + MORE_DIGITS)), digits)
+        round(single(pg_sys::F_SQRT_NUMERIC, round(variance, digits + guard_digits)), digits)
     }
 }
