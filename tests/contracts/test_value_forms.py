@@ -1,8 +1,8 @@
 """Values give the same results in every form in which PostgreSQL hands them over: compressed, out of line, with a short header, missing from an old row."""
 
 import os
-import tarfile
 import signal
+import tarfile
 import threading
 from pathlib import Path
 
