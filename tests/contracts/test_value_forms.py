@@ -354,4 +354,5 @@ def test_sorts_end_when_they_are_cancelled(server, database):
         took = [seconds for seconds in took if seconds is not None]
         # Freeing VectorTopN's rows takes about a twentieth of the statement's time. At full size tuplesort holds them, and frees them at once.
         assert len(took) > 2 and max(took) < whole / settings.size(5, 25), f"{sql}: {took} of {whole} s"
+        assert sorted(took)[len(took) // 2] <= whole / settings.size(8, 50), f"{sql}: {took} of {whole} s"
     session.close()
