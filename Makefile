@@ -15,8 +15,13 @@ SIZE ?= ci
 export OROCHI_SIZE := $(SIZE)
 MAJOR ?= 18
 pg18 := $(CURDIR)/.build/pg18/bin/pg_config
-# A target for each test file, but for those that have one below.
-single := $(filter-out demo upgrade query-fuzz,$(subst _,-,$(patsubst tests/test_%.py,%,$(wildcard tests/test_*.py))))
+# Released targets that run one test file each. New files get none: use scripts/test server FILE.
+single := acceptance approximate basic-sql bloom bulk-changes citus-page cluster-connections cluster-hypertables cluster-maintenance cluster-objects \
+  cluster-plans cluster-queries cluster-raft cluster-reads cluster-statements cluster-tables cluster-transactions cluster-writes columnar-scan \
+  commit-races compaction copy-faults copy-workers crash differential docs error-fields exhausted-memory extension-upgrade faults fetches \
+  functions hot-rows hypertable-crash hypertables inspect jobs join-sizes joined-subqueries known-marks large-writes mover mover-fire objects \
+  order parallel-groups parallel-join preload pressure recluster reindex reuse seam shared-cache source-map standby statistics tiers tpch \
+  turns vector-aggregate vector-clients vector-indexes vector-join vector-top-n vectors workers
 
 .DEFAULT_GOAL := help
 .PHONY: $(single) $(shell sed -nE 's/^([a-z-]+):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
@@ -76,7 +81,7 @@ check-unit: ## only the tests that cargo runs
 
 # What tests of full size print are figures.
 $(single):
-	@scripts/test server tests/test_$(subst -,_,$@).py $(if $(filter full,$(SIZE)),-rP)
+	@scripts/test server tests/*/test_$(subst -,_,$@).py $(if $(filter full,$(SIZE)),-rP)
 
 pipelines: ## the tests of pipelines
 	@scripts/test server tests/pipelines $(if $(filter full,$(SIZE)),-rP)
@@ -107,7 +112,7 @@ pipeline-limits: ## time for 20,000 files, and the memory of pipeline workers
 	@OROCHI_SIZE=full scripts/test server -s tests/pipelines/test_source_limits.py tests/pipelines/test_source_kafka.py::test_compressed_topic
 
 fuzz-queries: ## random queries on heaps and columnar tables, whose results have to be equal
-	@scripts/test server tests/test_query_fuzz.py
+	@scripts/test server tests/execution/test_query_fuzz.py
 
 upgrade: ## pg_upgrade of a server and of a cluster from 15 to 18
 	@scripts/upgrade

@@ -12,7 +12,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 BUDGET_MINUTES = {"edit": 2, "demo": 15, "cold": 60, "warm": 35}
-ONE_TEST = ["scripts/test", "server", "tests/test_functions.py", "-k", "test_sizes"]
+ONE_TEST = ["scripts/test", "server", "tests/timeseries/test_functions.py", "-k", "test_sizes"]
 #: A change to the body of a function that most modules call.
 EDITED, OLD, NEW = ROOT / "src/pg/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
 

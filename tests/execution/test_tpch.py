@@ -8,7 +8,7 @@ import pytest
 from harness import settings
 from harness.server import Server
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "benches"))
 import queries_tpch  # noqa: E402
 import results  # noqa: E402
 import tpch  # noqa: E402

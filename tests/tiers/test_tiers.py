@@ -8,7 +8,7 @@ import time
 import psycopg2
 import pytest
 
-import test_docs
+from extension import test_docs
 from harness import process, settings
 from harness.objects import SECRET_KEY, ObjectServer
 from harness.server import Server

@@ -18,9 +18,9 @@ from harness.querygen_schema import Schema
 from harness.server import Server
 from harness.session import ok, perform
 from harness.shards import Nodes
-from test_query_fuzz import copy_in, execute, has_icu
+from execution.test_query_fuzz import copy_in, execute, has_icu
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "benches"))
 import queries_tpch  # noqa: E402
 import results  # noqa: E402
 import tpcds  # noqa: E402

@@ -7,7 +7,7 @@ import pytest
 
 from harness import script, settings
 
-SCRIPTS = sorted((Path(__file__).parent / "basic").glob("*.sql"))
+SCRIPTS = sorted((Path(__file__).parents[1] / "basic").glob("*.sql"))
 MODES = list(script.MODES) if settings.COLUMNAR else ["row_store"]
 _numbers = itertools.count()
 #: What the statements of a script do on heaps of a server.

@@ -12,7 +12,7 @@ from harness.server import Server
 from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
-FILES = Path(__file__).parent / "files"
+FILES = Path(__file__).parents[1] / "files"
 RELEASED = ["0.1.0", "0.2.0-dev"]
 TABLES = ["wide", "wide_rows", "wide_sorted", "t", "m", "s"]
 

@@ -18,7 +18,7 @@ from harness import settings
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _COMMENT = re.compile(r"<!-- (?P<word>error|not run|without the library)(?:: (?P<rest>.+?))? -->")
 

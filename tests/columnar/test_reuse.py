@@ -21,7 +21,7 @@ RATIO = settings.size(4.0, 1.2)
 #: The longest that the mover may keep a session waiting for a row, in milliseconds. The small size also runs where everything is slow.
 LOCK_WAIT_MS = settings.size(1000, 100)
 #: Without feedback the primary does not know of the replica's snapshots: what they see is removed beneath them, and replay has to wait, or to
-#: cancel their queries after a while. With feedback the primary would keep it, for minutes, and of heaps as well; tests/test_mover_fire.py has that.
+#: cancel their queries after a while. With feedback the primary would keep it, for minutes, and of heaps as well; tests/columnar/test_mover_fire.py has that.
 REPLICA = {"hot_standby_feedback": "off", "max_standby_streaming_delay": "30s"}
 
 

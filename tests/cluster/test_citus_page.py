@@ -2,7 +2,7 @@
 
 import pytest
 
-import test_docs
+from extension import test_docs
 from harness import settings
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables, too")]

@@ -8,7 +8,7 @@ import pytest
 
 from harness import settings
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "demo"))
+sys.path.insert(0, str(Path(__file__).parents[2] / "demo"))
 import data  # noqa: E402
 import demo  # noqa: E402
 import sides  # noqa: E402
