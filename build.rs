@@ -4,7 +4,5 @@
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    // Checkouts share one target directory (scripts/common.sh), so a change of checkout has to force a rebuild.
-    println!("cargo:rerun-if-env-changed=OROCHI_CHECKOUT");
     println!("cargo:rustc-cdylib-link-arg=-Wl,--no-gc-sections");
 }

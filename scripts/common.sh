@@ -27,14 +27,13 @@ if is_root; then user_cache=/var/cache; else user_cache=$HOME/.cache; fi
 cache=$(realpath -sm "${OROCHI_CACHE_DIR:-${XDG_CACHE_HOME:-$user_cache}/orochi}")
 export OROCHI_CACHE_DIR=$cache
 pgrx_version=$(sed -nE 's/^pgrx = .*"=([0-9.]+)".*/\1/p' Cargo.toml)
+version=$(sed -nE '0,/^version = "(.*)"/s//\1/p' Cargo.toml)
 export PGRX_HOME=$cache/pgrx-$pgrx_version
 export PATH=$PGRX_HOME/bin:$PATH
 # Raise the number when scripts/build-postgres has to produce different servers.
 postgres_cache=$cache/postgresql-v1
 # Cargo keys the contents by compiler, crate version and features.
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}
-# Cargo compares only modification times, and would accept another checkout's build. build.rs watches this variable.
-export OROCHI_CHECKOUT=$checkout
+export CARGO_TARGET_DIR=$(realpath -sm "${CARGO_TARGET_DIR:-$cache/target}")
 export USER=${USER:-$(id -un)}
 # cargo-pgrx would pass its own linker flags for the extension alone, and every dependency would be
 # compiled twice. build.rs passes the same flags to the one link that needs them.
@@ -42,6 +41,7 @@ export CARGO_PGRX_DISABLE_GC_SECTIONS_WORKAROUND=1
 # No example is built without pg_test; but a build that could contain some selects the features of the dependencies
 # as a build of the tests does, so that both share what is compiled.
 export PGRX_BUILD_FLAGS=--examples
+cargo_inputs=(Cargo.toml Cargo.lock build.rs clippy.toml orochi.control crates examples proptest-regressions sql src tests/files)
 
 say() { printf '\033[1m==> %s\033[0m\n' "$*"; }
 die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }
@@ -56,6 +56,16 @@ step() {
   [ "$result" = ok ]
 }
 
+# Runs a command in the build tree, a locked copy of the checkout. rustc reuses incremental state only at the same path,
+# and cargo compares modification times, which the copy changes only for files whose contents differ.
+in_build_tree() (
+  mkdir -p "$cache/source" && exec 9> "$cache/source.lock" || exit
+  flock --nonblock 9 || { echo "waiting for another build in $cache/source" >&2; flock 9; }
+  rsync --recursive --links --checksum --delete --relative "${cargo_inputs[@]}" "$cache/source" && cd "$cache/source" || exit
+  # A server that outlives the command must not hold the lock.
+  "$@" 9>&-
+)
+
 # Links a directory of the cache into .build, where tests find it without these scripts.
 link_into_build() {
   local target=$1 link=$build/$2
@@ -69,6 +79,9 @@ link_into_build() {
 as_root() {
   if is_root; then "$@"; else sudo "$@"; fi
 }
+
+# Takes the arguments of install(1), and uses sudo only if necessary.
+put() { install -D "$@" 2> /dev/null || as_root install -D "$@"; }
 
 # The user PostgreSQL runs as: it refuses to run as root.
 server_user() {
