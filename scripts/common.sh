@@ -41,7 +41,7 @@ export CARGO_PGRX_DISABLE_GC_SECTIONS_WORKAROUND=1
 # No example is built without pg_test; but a build that could contain some selects the features of the dependencies
 # as a build of the tests does, so that both share what is compiled.
 export PGRX_BUILD_FLAGS=--examples
-cargo_inputs=(Cargo.toml Cargo.lock build.rs clippy.toml orochi.control crates examples proptest-regressions sql src tests/files)
+cargo_inputs=(Cargo.toml Cargo.lock build.rs clippy.toml orochi.control crates examples sql src tests/files)
 
 say() { printf '\033[1m==> %s\033[0m\n' "$*"; }
 die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }

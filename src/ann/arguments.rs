@@ -1,10 +1,10 @@
 //! Typed arguments of the SQL functions on vectors, borrowed from the detoasted value for the duration of the call.
 
-use super::element::Element;
-use super::sparse::Sparse;
 use super::stored::{self, corrupted};
 use crate::pg::error::OrochiError;
 use crate::pg::types::varlena;
+use orochi_vectors::element::Element;
+use orochi_vectors::sparse::Sparse;
 use pgrx::callconv::{Arg, ArgAbi};
 use pgrx::pg_sys::Datum;
 use pgrx::prelude::*;
@@ -42,7 +42,7 @@ impl<'call> Value<'call> {
 
     /// The length in bits, and the packed bits.
     pub fn bits(self) -> (usize, &'call [u8]) {
-        super::bits::split(self.0).unwrap_or_else(|| corrupted("bit"))
+        orochi_vectors::bits::split(self.0).unwrap_or_else(|| corrupted("bit"))
     }
 }
 
@@ -72,6 +72,6 @@ unsafe impl<'call> ArgAbi<'call> for NumberArray {
 }
 
 fn from_numeric(number: AnyNumeric) -> f64 {
-    let parsed = stored::checked(super::text::parse_number("real", &number.to_string()));
+    let parsed = stored::checked(orochi_vectors::text::parse_number("real", &number.to_string()));
     parsed.map_or(f64::NAN, f64::from)
 }

@@ -3,11 +3,11 @@
 //! The built-in `avg` uses the cheaper in-memory state of `aggregates.rs`.
 
 use super::arguments::{NumberArray, Value};
-use super::element::Element;
 use super::stored::{check_same_dimensions, checked, value_of};
-use super::text;
 use crate::pg::error::OrochiError;
 use half::f16;
+use orochi_vectors::element::Element;
+use orochi_vectors::text;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 

@@ -1,12 +1,12 @@
 //! Casts among arrays, `vector`, `halfvec` and `sparsevec`.
 
 use super::arguments::{NumberArray, Value};
-use super::element::Element;
-use super::sparse::Sparse;
-use super::sparse_io::SparseBuf;
 use super::stored::{checked, sparse_value, value_of};
-use super::text;
 use half::f16;
+use orochi_vectors::element::Element;
+use orochi_vectors::sparse::Sparse;
+use orochi_vectors::sparse_io::SparseBuf;
+use orochi_vectors::text;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 

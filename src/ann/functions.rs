@@ -1,14 +1,14 @@
 //! The SQL functions of `vector` and `halfvec`, and the distances of `bit`.
 
 use super::arguments::Value;
-use super::bits;
-use super::distance::Op;
-use super::element::Element;
 use super::stored::{check_same_dimensions, checked, raise, returned, value, value_of};
-use super::text::{self, Fault};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame;
 use crate::pg::types::{varlena, wire};
+use orochi_vectors::bits;
+use orochi_vectors::distance::Op;
+use orochi_vectors::element::Element;
+use orochi_vectors::text::{self, Fault};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
@@ -265,6 +265,6 @@ mod unit {
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0, 3.0]), Ordering::Less);
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0]), Ordering::Greater);
         assert_eq!(compare(&[-0.0f32], &[0.0]), Ordering::Equal);
-        assert!(crate::ann::distance::cosine_similarity(&[0.0f32], &[1.0]).is_nan());
+        assert!(orochi_vectors::distance::cosine_similarity(&[0.0f32], &[1.0]).is_nan());
     }
 }

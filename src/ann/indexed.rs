@@ -1,9 +1,9 @@
 //! What `hnsw` and `ivfflat` share apart from scans: the indexed column, row identifiers and VACUUM callbacks.
 
-use super::space::Space;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::{self, vacuum};
+use orochi_vectors::space::Space;
 use pgrx::PgSqlErrorCode;
 use pgrx::pg_sys::{self, IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
 

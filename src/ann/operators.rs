@@ -3,12 +3,12 @@
 //! An exact search calls one for each row, and pgrx's error guard costs more than the distance. So valid operands that are not
 //! toasted take a path that raises nothing.
 
-use super::distance::{Op, cosine_similarity, sum};
-use super::element::Element;
 use super::stored;
 use crate::pg::fmgr::frame;
 use crate::pg::types::varlena;
 use half::f16;
+use orochi_vectors::distance::{Op, cosine_similarity, sum};
+use orochi_vectors::element::Element;
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
 
 /// # Safety

@@ -1,11 +1,11 @@
 //! The SQL functions of `sparsevec`, which `sparsevec.sql` declares.
 
 use super::arguments::Value;
-use super::distance::Op;
 use super::functions::{comparisons, norm, normalized, parse_typmod, receive_arguments};
-use super::sparse::Sparse;
-use super::sparse_io::{self, SparseBuf};
 use super::stored::{check_same_dimensions, checked, sparse_value};
+use orochi_vectors::distance::Op;
+use orochi_vectors::sparse::Sparse;
+use orochi_vectors::sparse_io::{self, SparseBuf};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;

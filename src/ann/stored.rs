@@ -1,10 +1,10 @@
 //! Datums of the vector types. A dense payload is the number of dimensions, two zero bytes and the elements.
 
-use super::element::Element;
-use super::sparse::Sparse;
-use super::text::{self, Fault};
 use crate::pg::error::OrochiError;
 use crate::pg::types::varlena;
+use orochi_vectors::element::Element;
+use orochi_vectors::sparse::Sparse;
+use orochi_vectors::text::{self, Fault};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::Datum;
 

@@ -1,16 +1,11 @@
 //! Recognizes calls of the aggregates that build a sketch from values.
 
-use super::{digest, distinct, percentile_sql};
+use super::percentile_sql;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{Ref, items};
+use orochi_sketches::SketchKind;
+use orochi_sketches::{digest, distinct};
 use pgrx::pg_sys::{self, Aggref};
-
-/// The state of an aggregate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SketchKind {
-    HyperLogLog { precision: u8 },
-    Digest { size: u32 },
-}
 
 /// What it returns.
 pub enum Output {
@@ -75,7 +70,7 @@ impl SketchCall {
                     Output::Percentiles(fractions) => fractions,
                     Output::Sketch | Output::Count => &[0.5],
                 };
-                let header = super::bytes::to_text(&percentile_sql::state_header(fractions));
+                let header = orochi_sketches::bytes::to_text(&percentile_sql::state_header(fractions));
                 format!(
                     "E'\\{header}'::bytea || orochi_internal.tdigest_send(orochi.tdigest_agg({argument}, {size}){filter})"
                 )

@@ -1,16 +1,16 @@
 //! The type `tdigest` and its accessors.
 
-use super::bytes::{Malformed, from_text, to_text};
-use super::digest::Digest;
 use super::percentile_sql::fraction_of;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::wire;
+use orochi_sketches::bytes::{Malformed, from_text, to_text};
+use orochi_sketches::digest::Digest;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 
 fn malformed(error: Malformed) -> OrochiError {
-    error.of("tdigest")
+    super::invalid_value("tdigest", error)
 }
 
 /// A digest from the bytes of a value.

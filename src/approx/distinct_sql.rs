@@ -1,12 +1,12 @@
 //! Type `hyperloglog`, and the aggregates that count distinct values.
 
-use super::bytes::{Malformed, from_text, to_text};
-use super::distinct::{DEFAULT_PRECISION, Distinct, PRECISIONS};
 use super::hashing::Hasher;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
 use crate::pg::fmgr::frame;
 use crate::pg::types::wire;
+use orochi_sketches::bytes::{Malformed, from_text, to_text};
+use orochi_sketches::distinct::{DEFAULT_PRECISION, Distinct, PRECISIONS};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::pg_sys::panic::ErrorReport;
@@ -22,7 +22,7 @@ struct Counting {
 }
 
 fn malformed(error: Malformed) -> OrochiError {
-    error.of("hyperloglog")
+    super::invalid_value("hyperloglog", error)
 }
 
 fn read(bytes: &[u8]) -> Distinct {

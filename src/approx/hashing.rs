@@ -4,13 +4,12 @@
 //! and numeric loses its sign and magnitude. The affected values have a *revised* hash; all others keep PostgreSQL's.
 
 mod containers;
-pub mod scalars;
 
 use crate::pg::catalog;
 use crate::pg::error::OrochiError;
 use crate::pg::types::varlena;
+use orochi_sketches::hash::{self, Hash};
 use pgrx::pg_sys::{self, Datum, Oid};
-pub use scalars::Hash;
 use std::ffi::{CStr, c_int};
 
 unsafe extern "C" {
@@ -100,16 +99,16 @@ impl Hasher {
         // SAFETY: the method was chosen by the value's type, and so states its layout.
         unsafe {
             match self.method {
-                Method::Integer(2) => scalars::integer((word as i16).into()),
-                Method::Integer(4) => scalars::integer((word as i32).into()),
-                Method::Integer(_) => scalars::integer(word),
-                Method::Float8 => scalars::float(word),
+                Method::Integer(2) => hash::integer((word as i16).into()),
+                Method::Integer(4) => hash::integer((word as i32).into()),
+                Method::Integer(_) => hash::integer(word),
+                Method::Float8 => hash::float(word),
                 Method::Bytes if (*self.entry).typlen == 16 => bytes(&*value.cast_mut_ptr::<[u8; 16]>()),
                 Method::Numeric => numeric(varlena::bytes(value)),
                 Method::Interval => {
                     let interval = value.cast_mut_ptr::<pg_sys::Interval>().read_unaligned();
                     let days = i64::from(interval.month) * 30 + i64::from(interval.day);
-                    scalars::integer(days.wrapping_mul(86_400_000_000).wrapping_add(interval.time))
+                    hash::integer(days.wrapping_mul(86_400_000_000).wrapping_add(interval.time))
                 }
                 Method::TimeTz => Hash::revised_bytes(&*value.cast_mut_ptr::<[u8; 12]>(), 0),
                 Method::EnumLabel => {

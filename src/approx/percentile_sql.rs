@@ -1,9 +1,9 @@
 //! The aggregates that keep a digest: `approx_percentile`, `approx_median`, `tdigest_agg` and `rollup`.
 
-use super::digest::{DEFAULT_SIZE, Digest, SIZES};
 use super::digest_sql::read;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
+use orochi_sketches::digest::{DEFAULT_SIZE, Digest, SIZES};
 use pgrx::datum::Internal;
 use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;

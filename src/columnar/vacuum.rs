@@ -9,12 +9,12 @@ use super::store::key::{Item, KeyRange, RowNumber, block_start};
 use super::store::row_set::RowSet;
 use super::store::{Store, metapage, tid, tombstones};
 use super::stripe::blob::ReadError;
-use crate::encoding::Selection;
 use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::horizon::{self, Horizon, newer};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use crate::pg::{OpenRel, Rel, compat};
+use orochi_encoding::Selection;
 use pgrx::pg_sys;
 
 /// How often VACUUM of a table tells standbys of single transactions.

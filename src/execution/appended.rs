@@ -3,11 +3,11 @@
 //! The Append is not asked for rows, since it would return them one at a time. It only chooses the next child, so it
 //! still controls pruning and the assignment of children to parallel workers.
 
-use super::batch::Kind;
 use super::batch_node::Batch;
 use super::batch_source::Source;
 use super::custom_node;
 use crate::pg::error::OrochiError;
+use orochi_kernels::batch::Kind;
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{AppendState, NodeTag, PlanState};
 

@@ -1,9 +1,9 @@
 //! The interface that batch-producing nodes register in addition to their custom scan methods.
 
-use super::batch::Column;
 use super::custom_node::{self, Methods};
-use crate::encoding::Selection;
 use crate::pg::error::{OrRaise, OrochiError};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::Column;
 use pgrx::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, Plan, PlanState, PlannedStmt};
 use std::rc::Rc;
 use std::sync::OnceLock;

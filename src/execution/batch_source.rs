@@ -1,19 +1,19 @@
 //! Input of vectorized nodes: batches from vectorized children, or rows from other nodes collected into batches.
 
 use super::appended;
-use super::batch::{Column, Kind, MAX_ROWS};
 use super::batch_node::{Batch, batch_giver};
 use super::batch_path::can_project;
 use super::coalescing::Coalescer;
 use super::expression::Gatherer;
 use super::subquery_scan;
-use crate::encoding::Selection;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
-use crate::pg::memory::page_faults;
 use crate::pg::memory::reserve;
 use crate::pg::memory::stack;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
+use orochi_kernels::page_faults;
 use pgrx::pg_sys::{self, PlanState};
 use std::rc::Rc;
 

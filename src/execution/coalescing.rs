@@ -1,11 +1,11 @@
 //! Merges sparse batches. After a selective filter, the fixed cost per batch of each later operator exceeds its cost for the rows.
 
-use super::batch::{Kind, MAX_ROWS};
 use super::batch_node::Batch;
 use super::expression::too_large;
-use super::join::Stored;
-use crate::encoding::Selection;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Kind, MAX_ROWS};
+use orochi_kernels::join::Stored;
 use std::rc::Rc;
 
 /// Batches with more rows pass through.

@@ -3,13 +3,11 @@
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
 //! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
 //! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the executor nodes.
-//! - [`batch`], [`expression`], [`aggregate`], [`join`], [`order`]: their data structures and kernels.
+//! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`], [`spread`]: parallel coordination and spill files.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
-mod aggregate;
 mod appended;
-mod batch;
 mod batch_node;
 pub mod batch_path;
 mod batch_source;
@@ -18,8 +16,6 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
-mod join;
-mod order;
 pub mod ranks;
 mod record_block;
 mod records;

@@ -1,7 +1,7 @@
 //! Estimates the rank of a value in a column from its statistics.
 
-use crate::encoding::first_integer;
 use crate::pg::catalog::statistic;
+use orochi_encoding::first_integer;
 use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 

@@ -1,12 +1,12 @@
 //! Serializes rows as records in spill files.
 
-use super::aggregate::{Reader, put};
-use super::batch::{Column, Kind, MAX_ROWS, Values};
 use super::expression::Gatherer;
 use super::record_block;
-use crate::encoding::Decimal;
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
+use orochi_encoding::Decimal;
+use orochi_kernels::aggregate::{Reader, put};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use pgrx::pg_sys::Datum;
 
 /// Records one after the other, no more than a batch has rows.

@@ -1,7 +1,7 @@
 //! Settings of the vectorized executor, with the reasons for their defaults.
 
 use crate::pg::server::guc::{boolean, int, text};
-use crate::simd::{self, Level};
+use orochi_simd::Level;
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucSetting, PostgresGucEnum};
 use std::ffi::c_void;
 
@@ -83,7 +83,7 @@ pub fn init() {
 }
 
 extern "C-unwind" fn assign_simd_level(value: i32, _extra: *mut c_void) {
-    simd::limit(match SimdLevel::from_ordinal(value) {
+    orochi_simd::limit(match SimdLevel::from_ordinal(value) {
         SimdLevel::Baseline => Level::Baseline,
         SimdLevel::Avx2 => Level::Avx2,
         SimdLevel::Auto | SimdLevel::Avx512 => Level::Avx512,

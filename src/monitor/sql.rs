@@ -13,7 +13,7 @@ fn version() -> &'static str {
 /// Instructions that loops over columns use in this session: the best that the processor has, as far as `orochi.simd_level` allows.
 #[pg_extern(volatile, parallel_safe)]
 fn simd_level() -> &'static str {
-    crate::simd::level().name()
+    orochi_simd::level().name()
 }
 
 /// Runs all health checks. Some run in a subtransaction, which a parallel query does not allow.

@@ -3,7 +3,7 @@
 //! A blob is split into objects of [`PART`] bytes. It is read in blocks whose checksums the reader knows, so the caches can verify
 //! whatever they store.
 
-use crate::encoding::checksum;
+use orochi_encoding::checksum;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

@@ -8,11 +8,11 @@ from functools import cache
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-SOURCES = HERE.parent.parent / "src/encoding"
+SOURCES = HERE.parent.parent / "crates/encoding/src"
 # Stripe structure, statistics and shared types. Every other file is measured, so a new codec is included by default.
 NOT_CODECS = {
-    "aligned", "bloom", "column", "directory", "error", "footer", "footer_codec", "meta", "mod", "permutation",
-    "reader", "sample", "selection", "sketch", "statistics", "types", "writer", "zone",
+    "aligned", "bloom", "column", "directory", "error", "footer", "footer_codec", "lib", "meta", "permutation",
+    "reader", "sample", "search", "selection", "sketch", "statistics", "types", "writer", "zone",
 }
 CODECS = {path for path in SOURCES.glob("*.rs") if path.stem not in NOT_CODECS}
 

@@ -4,21 +4,12 @@
 //!
 //! One core. A ratio is bytes of the values as they lie in memory to bytes stored; a rate is values a second, best of several passes.
 
-#[allow(dead_code, unused_imports)]
-#[path = "../../../src/encoding/mod.rs"]
-mod encoding;
-#[path = "../../../src/search.rs"]
-mod search;
-#[allow(dead_code)]
-#[path = "../../../src/simd.rs"]
-mod simd;
-
 use std::error::Error;
 use std::hint::black_box;
 use std::path::Path;
 use std::time::Instant;
 
-use encoding::{
+use orochi_encoding::{
     AlignedBuf, ByteSource, ColumnType, Compression, Decoder, EncodingError, Limits, MAX_VECTOR_ROWS, Order, Selection,
     StripeWriter, Value, Vector, read_directory, read_footer, read_vector,
 };

@@ -18,8 +18,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     if entities.is_empty() {
         return Err(format!("{section} describes no SQL objects").into());
     }
-    let root = SqlGraphEntity::ExtensionRoot(ControlFile::from_path_with_cargo_version(Path::new(control_file), version)?);
+    let root =
+        SqlGraphEntity::ExtensionRoot(ControlFile::from_path_with_cargo_version(Path::new(control_file), version)?);
     let versioned_library = false;
-    PgrxSql::build(std::iter::once(root).chain(entities), "orochi".into(), versioned_library)?.write(&mut std::io::stdout().lock())?;
+    PgrxSql::build(std::iter::once(root).chain(entities), "orochi".into(), versioned_library)?
+        .write(&mut std::io::stdout().lock())?;
     Ok(())
 }

@@ -3,17 +3,12 @@
 //! The table is encoded into a temporary file. As many rows as fit `maintenance_work_mem` are then linked in memory, by parallel
 //! workers, and written out. The remaining rows are inserted into the pages one by one.
 
-use super::codec::Codec;
-use super::graph::{Graph, Id, NONE};
 use super::insert::{add_row, checked_key};
 use super::layout::{Header, Meta, PAGE};
-use super::memory::{Memory, Shape};
 use super::options::Options;
 use super::pages::Pages;
-use super::placement::{Placement, place};
 use crate::ann::indexed::{Tid, key_of, space_of, tid_of};
 use crate::ann::search::Include;
-use crate::ann::space::is_sparse;
 use crate::pg::Rel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::index::build_scan::parallel::{Participant, worker_main};
@@ -21,6 +16,11 @@ use crate::pg::index::build_scan::{self, Build, report_done, report_phase, repor
 use crate::pg::index::index_pages::{append, log_all, write_initial};
 use crate::pg::sort::maintenance_memory;
 use crate::pg::storage::temp_file::TempFile;
+use orochi_vectors::hnsw::codec::Codec;
+use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
+use orochi_vectors::hnsw::memory::{Memory, Shape};
+use orochi_vectors::hnsw::placement::{Placement, place};
+use orochi_vectors::space::is_sparse;
 use pgrx::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use std::ffi::{CStr, c_char};

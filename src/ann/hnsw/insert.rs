@@ -1,9 +1,6 @@
 //! Insertion of a row into the graph on pages.
 
-use super::codec::dimensions_of;
-use super::graph::{Graph, Id, NONE};
 use super::layout::Header;
-use super::linking;
 use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::{Tid, check_dimensions, tid_of};
@@ -12,6 +9,9 @@ use crate::pg::Rel;
 use crate::pg::index::index_pages::WriterLock;
 use crate::pg::memory::ScratchContext;
 use crate::pg::types::varlena;
+use orochi_vectors::hnsw::codec::dimensions_of;
+use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
+use orochi_vectors::hnsw::linking;
 use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
 use std::slice::from_raw_parts;
 

@@ -6,9 +6,9 @@
 //! In version 1, and if a node would not fit a page, codes are stored separately: each page of nodes is followed by the pages
 //! with their codes. Version 1 has only exact codes and no payload.
 
-use super::codec::Codec;
-use super::graph::{Entry, Id, NONE};
 use crate::ann::indexed::Tid;
+use orochi_vectors::hnsw::codec::Codec;
+use orochi_vectors::hnsw::graph::{Entry, Id, NONE};
 use std::ops::Range;
 
 pub use crate::pg::index::index_pages::CONTENT as PAGE;

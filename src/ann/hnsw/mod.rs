@@ -3,23 +3,16 @@
 //! A node is a vector in one layer: its code, and links to other nodes of that layer. A vector that is also in a higher layer
 //! has another node there, which points to the one below. Rows with equal codes form a chain behind one linked node.
 //!
-//! - Free of PostgreSQL: [`codec`] (codes and distances), [`graph`] (search), [`linking`] (insertion), [`memory`] (the graph
-//!   during a build), [`placement`] (which nodes share a page) and [`node_set`].
+//! - Algorithms: [`orochi_vectors::hnsw`].
 //! - Storage: [`layout`] and [`pages`], for both format versions.
 //! - Callbacks: [`handler`], [`options`], [`build`], [`insert`], [`scan`], and [`vacuum`] with [`repair`].
 
 mod build;
-mod codec;
-mod graph;
 mod handler;
 mod insert;
 mod layout;
-mod linking;
-mod memory;
-mod node_set;
 mod options;
 mod pages;
-mod placement;
 mod repair;
 mod scan;
 mod vacuum;

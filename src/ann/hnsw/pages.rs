@@ -1,14 +1,14 @@
 //! The graph on the pages of an index. Where two pages are locked at once, the lower block is locked first.
 
-use super::codec::Codec;
-use super::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
 use super::layout::{Header, LINK_COUNT, Layout, Meta, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
-use crate::ann::space::{Metric, Space, is_sparse};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::index_pages::{Patch, extend, patch_pages, prefetch, read};
 use bytemuck::bytes_of;
+use orochi_vectors::hnsw::codec::Codec;
+use orochi_vectors::hnsw::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
+use orochi_vectors::space::{Metric, Space, is_sparse};
 use std::ops::Range;
 
 /// An open index.

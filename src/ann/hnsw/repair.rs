@@ -1,14 +1,14 @@
 //! Makes the graph independent of its dead nodes. New paths are added before the links to dead nodes are removed, so concurrent
 //! scans keep finding every row.
 
-use super::graph::{Entry, Found, Graph, Id, NONE, descend};
 use super::layout::Header;
-use super::linking::{append_link, choose, link_back, nearest};
-use super::node_set::NodeSet;
 use super::options::Options;
 use super::pages::Pages;
 use crate::pg::index::index_pages::wait_for_writers;
 use crate::pg::index::vacuum::breathe;
+use orochi_vectors::hnsw::graph::{Entry, Found, Graph, Id, NONE, descend};
+use orochi_vectors::hnsw::linking::{append_link, choose, link_back, nearest};
+use orochi_vectors::hnsw::node_set::NodeSet;
 
 /// The headers of all nodes, read page by page.
 pub fn headers(pages: &Pages) -> impl Iterator<Item = (Id, Header)> {

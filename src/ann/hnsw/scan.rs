@@ -1,15 +1,15 @@
 //! The candidates of a scan: from the graph, and from a sequential pass over the nodes if a complete scan needs most of them.
 
-use super::codec::Query;
-use super::graph::{Beam, Found, Graph, Id, NONE, descend};
 use super::insert::checked_key;
 use super::layout::Header;
-use super::node_set::NodeSet;
 use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::vector_bytes;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::pg::Rel;
+use orochi_vectors::hnsw::codec::Query;
+use orochi_vectors::hnsw::graph::{Beam, Found, Graph, Id, NONE, descend};
+use orochi_vectors::hnsw::node_set::NodeSet;
 use pgrx::pg_sys::Datum;
 use std::collections::BinaryHeap;
 

@@ -7,15 +7,15 @@
 //!
 //! Every step leaves a valid index, and the next VACUUM completes an interrupted one. It needs at most 6 bytes per node.
 
-use super::graph::{Graph, Id, NONE};
 use super::layout::{Header, State};
-use super::node_set::NodeSet;
 use super::pages::Pages;
 use super::repair::{headers, repair};
 use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
 use crate::pg::index::index_pages::wait_for_writers;
 use crate::pg::index::vacuum::{self, Removed};
+use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
+use orochi_vectors::hnsw::node_set::NodeSet;
 use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 
 /// `ambulkdelete`.

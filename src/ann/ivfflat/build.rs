@@ -2,8 +2,6 @@
 //!
 //! `maintenance_work_mem` first holds the sample and the centroids, and is then divided among the processes.
 
-use super::centroids::Centroids;
-use super::kmeans::Sample;
 use super::lists::Lists;
 use super::loader::Loader;
 use crate::pg::Rel;
@@ -12,6 +10,8 @@ use crate::pg::index::build_scan::parallel::{self, Participant};
 use crate::pg::index::build_scan::{self, Build};
 use crate::pg::index::index_pages::{append, log_all, write_initial};
 use crate::pg::index::reloptions::{self, Choice};
+use orochi_vectors::ivfflat::centroids::Centroids;
+use orochi_vectors::ivfflat::kmeans::Sample;
 use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
 use pgrx::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
 use std::ffi::c_char;

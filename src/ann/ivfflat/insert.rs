@@ -1,11 +1,11 @@
 //! Inserts into an existing index.
 
-use super::centroids::{Centroids, assignment_space};
 use super::layout::{self, NO_PAGE};
 use super::lists::{Head, Lists};
 use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::{extend_by_one, patch, patch_pages};
 use lru::LruCache;
+use orochi_vectors::ivfflat::centroids::{Centroids, assignment_space};
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -1,11 +1,8 @@
 //! An open index: its metapage and its directory of lists.
 
-use super::centroids::Centroids;
-use super::codec::{Codec, is_quantizable};
 use super::layout::{self, Layout, NO_PAGE, TID_BYTES};
 use crate::ann::indexed::{refuse_pages, space_of, tid_of};
 use crate::ann::search::Include;
-use crate::ann::space::Space;
 use crate::ann::stored::element_bytes;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -13,6 +10,9 @@ use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::{CONTENT, patch, read};
 use crate::pg::server::random;
 use bytemuck::{bytes_of, pod_read_unaligned};
+use orochi_vectors::ivfflat::centroids::Centroids;
+use orochi_vectors::ivfflat::codec::{Codec, is_quantizable};
+use orochi_vectors::space::Space;
 use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
 
 const MAGIC: u32 = 0x4f52_4956;

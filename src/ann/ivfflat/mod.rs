@@ -4,11 +4,8 @@
 //! Entries never move between pages and pages never leave their list, so scans, inserts and VACUUM lock one list page at a time.
 
 mod build;
-mod centroids;
-mod codec;
 mod handler;
 mod insert;
-mod kmeans;
 mod layout;
 mod lists;
 mod loader;

@@ -1,6 +1,5 @@
 //! Searches: each round scans the next `ivfflat.probes` lists and yields their entries as candidates for reranking.
 
-use super::codec::Probe;
 use super::layout::{self, NO_PAGE, TID_BYTES};
 use super::lists::Lists;
 use crate::ann::indexed::wanted;
@@ -8,6 +7,7 @@ use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings
 use crate::ann::stored::element_bytes;
 use crate::pg::Rel;
 use crate::pg::index::index_pages::{prefetch, read};
+use orochi_vectors::ivfflat::codec::Probe;
 use pgrx::pg_sys::Datum;
 
 pub struct ListSearch {

@@ -3,12 +3,13 @@
 //! PostgreSQL's hash is kept for a flat container of values that keep theirs. It combines the members' hashes linearly, so that members of
 //! nested containers can trade places or cancel out.
 
-use super::{Hash, Hasher, Method};
+use super::{Hasher, Method};
 use crate::pg::compat;
 use crate::pg::error::OrRaise;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::stack;
 use crate::pg::types::varlena;
+use orochi_sketches::hash::Hash;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ptr::null_mut;
 

@@ -7,10 +7,10 @@ use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::store::{Store, tid};
 use crate::columnar::stripe;
-use crate::encoding::StripeMeta;
 use crate::pg::Rel;
 use crate::pg::copy::RowTarget;
 use crate::pg::error::OrochiError;
+use orochi_encoding::StripeMeta;
 
 /// Makes the entries of all rows of some stripes that this command has written.
 pub fn index(table: Rel, target: &mut RowTarget, stripes: &[StripeMeta]) -> Result<(), OrochiError> {

@@ -6,7 +6,7 @@
 //! A worker that hits an invalid line reports its number and waits. Once the others have processed their pending input,
 //! the leader lets the worker with the earliest invalid line raise its error, which matches serial COPY.
 
-use crate::encoding::StripeSummary;
+use orochi_encoding::StripeSummary;
 
 /// To a worker: lines, as [`super::batch`] has them.
 pub const ROWS: u8 = 1;

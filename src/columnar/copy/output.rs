@@ -6,9 +6,9 @@ use crate::columnar::store::key::ROWS_PER_BLOCK;
 use crate::columnar::stripe;
 use crate::columnar::stripe::blob::BlobWriter;
 use crate::columnar::write::reservation::{self, Interval};
-use crate::encoding::{StripeMeta, StripeSummary};
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
+use orochi_encoding::{StripeMeta, StripeSummary};
 use pgrx::pg_sys;
 
 /// What a message of a worker was about.

@@ -4,12 +4,12 @@ use super::{batch, message};
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer::writer_error;
-use crate::encoding::{Finished, Limits};
 use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
 use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{OpenRel, Rel};
+use orochi_encoding::{Finished, Limits};
 use pgrx::{pg_guard, pg_sys};
 
 /// Name under which PostgreSQL finds [`orochi_copy_worker`].

@@ -2,8 +2,8 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, Keep, OpenStripe};
-use crate::encoding::{MAX_VECTOR_ROWS, Selection};
 use crate::pg::error::OrochiError;
+use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
 
 /// What cannot be read, or contradicts itself.
 pub struct Finding {

@@ -2,8 +2,8 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{Keep, OpenStripe};
-use crate::encoding::{MAX_VECTOR_ROWS, MAX_VECTORS_WITHOUT, Selection, Sketch};
 use crate::pg::error::OrochiError;
+use orochi_encoding::{MAX_VECTOR_ROWS, MAX_VECTORS_WITHOUT, Selection, Sketch};
 
 /// About how many there are: by the stripe's statistics, or by the values themselves where there are few. `None` if it is not known.
 pub fn count(store: &Store, stripe: &OpenStripe, column: usize) -> Result<Option<i64>, OrochiError> {

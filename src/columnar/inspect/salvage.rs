@@ -6,9 +6,9 @@ use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::{self, Described};
-use crate::encoding::Position;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
+use orochi_encoding::Position;
 use pgrx::pg_sys;
 
 /// Hands out each row that the latest snapshot sees; what cannot be read becomes NULL, and a warning.

@@ -4,9 +4,9 @@ use super::check::{self, Finding};
 use super::{distinct, for_each_stripe, open_owned, salvage};
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
-use crate::encoding::ColumnDirectory;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
+use orochi_encoding::ColumnDirectory;
 use pgrx::prelude::*;
 
 /// How many bytes one byte stands for; none where nothing is stored.
@@ -99,7 +99,7 @@ fn columnar_stats(
 }
 
 /// How many vectors have which property, most first: `integers 140, dictionary 7`. Vectors without bytes are left out.
-fn tally(directory: &ColumnDirectory, name: impl Fn(&crate::encoding::VectorEntry) -> &'static str) -> String {
+fn tally(directory: &ColumnDirectory, name: impl Fn(&orochi_encoding::VectorEntry) -> &'static str) -> String {
     let mut counts: Vec<(usize, &'static str)> = Vec::new();
     for entry in directory.entries().iter().filter(|entry| entry.stored_len > 0) {
         let name = name(entry);

@@ -9,7 +9,6 @@ use crate::columnar::stripe::blob;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer;
-use crate::encoding::{DeleteBitmap, StripeMeta};
 use crate::pg::access::heap::{self, TM_Result};
 use crate::pg::access::page::on_one_page;
 use crate::pg::access::page_delete;
@@ -17,6 +16,7 @@ use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{DeleteBitmap, StripeMeta};
 use pgrx::pg_sys;
 use std::time::Instant;
 

@@ -6,11 +6,11 @@ use crate::columnar::store::Store;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::write_buffer;
-use crate::encoding::DeleteBitmap;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
+use orochi_encoding::DeleteBitmap;
 
 /// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
 /// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.

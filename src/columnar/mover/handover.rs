@@ -6,10 +6,10 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, tid};
 use crate::columnar::stripe::{self, Described, blob};
 use crate::columnar::write::write_buffer::writer_error;
-use crate::encoding::{AlignedBuf, ByteSource, DeleteBitmap, StripeMeta};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{AlignedBuf, ByteSource, DeleteBitmap, StripeMeta};
 use pgrx::pg_sys::ItemPointerData;
 use serde::{Deserialize, Serialize};
 

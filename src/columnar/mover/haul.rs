@@ -9,12 +9,12 @@ use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::blob::{self, BlobWriter};
 use crate::columnar::stripe::{self, Described, OpenStripe, far};
 use crate::columnar::write::write_buffer;
-use crate::encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};
 use crate::objects::ask::Objects;
 use crate::objects::blob::{PART, parts};
 use crate::objects::fault::Fault;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
+use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};
 
 /// Bytes that are copied at a time.
 const COPIED: u64 = 1 << 20;

@@ -9,11 +9,11 @@ use crate::columnar::store::key::{RowNumber, SPARSE_SPAN};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::options::Options;
-use crate::encoding::StripeMeta;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
+use orochi_encoding::StripeMeta;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -14,13 +14,13 @@ use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::{ordering, write_buffer};
-use crate::encoding::{EncodingError, Limits, Position};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::sort::{RowSorter, SortKey, maintenance_memory};
 use crate::pg::transaction::snapshot::LatestMvcc;
+use orochi_encoding::{EncodingError, Limits, Position};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 

@@ -8,11 +8,11 @@ use crate::columnar::store::slot::OwnSlot;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::{self, Described, OpenStripe, blob};
 use crate::columnar::write::write_buffer;
-use crate::encoding::{DeleteBitmap, Position, StripeMeta};
 use crate::pg::access::heap::{self, TM_Result};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
+use orochi_encoding::{DeleteBitmap, Position, StripeMeta};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

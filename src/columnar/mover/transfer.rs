@@ -10,11 +10,11 @@ use super::rewrite::{all_missing, command, describe, describe_anew, fresh_snapsh
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described};
-use crate::encoding::DeleteBitmap;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::DeleteBitmap;
 use std::cell::RefCell;
 use std::collections::HashMap;
 

@@ -6,9 +6,9 @@ use crate::columnar::store::key::{KeyRange, ROWS_PER_BLOCK, RowNumber, block_sta
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, row, slot, tid};
 use crate::columnar::stripe::{self, OpenStripe};
-use crate::encoding::Position;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::Position;
 use pgrx::pg_sys;
 use std::rc::Rc;
 

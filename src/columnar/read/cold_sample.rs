@@ -6,9 +6,9 @@
 use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, OpenStripe};
-use crate::encoding::{MAX_VECTOR_ROWS, checksum};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{MAX_VECTOR_ROWS, checksum};
 use pgrx::pg_sys;
 use std::collections::BTreeMap;
 

@@ -12,10 +12,10 @@ use crate::columnar::store::{Store, metapage, row, slot, tid};
 use crate::columnar::stripe::far::{self, lookahead::Lookahead};
 use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
-use crate::encoding::{Position, RowBlock, Selection};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
+use orochi_encoding::{Position, RowBlock, Selection};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

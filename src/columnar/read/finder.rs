@@ -3,9 +3,9 @@
 use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, OpenStripe};
-use crate::encoding::Position;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::Position;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 

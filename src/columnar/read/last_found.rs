@@ -7,9 +7,9 @@ use super::lookup::Found;
 use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::OpenStripe;
-use crate::encoding::Position;
 use crate::pg::Rel;
 use crate::pg::access::relation::FileId;
+use orochi_encoding::Position;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 

@@ -8,11 +8,11 @@ use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, System};
 use crate::columnar::stripe::column_scan::ColumnScan;
 use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
-use crate::encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use access::{Access, spare};
 use held::Held;
+use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -8,12 +8,12 @@ use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Probe, Store, metapage};
 use crate::columnar::stripe::{self, Described, OpenStripe, known_tombstones};
-use crate::encoding::Position;
 use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap, SnapIdentity};
+use orochi_encoding::Position;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ops::Range;
@@ -276,7 +276,7 @@ impl Seen {
 #[cfg(test)]
 mod unit {
     use super::*;
-    use crate::encoding::StripeMeta;
+    use orochi_encoding::StripeMeta;
 
     #[test]
     fn finds_all_stripes_around_a_row() {

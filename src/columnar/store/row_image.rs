@@ -1,8 +1,8 @@
 //! Deforms row store images in place. An image is a heap tuple from `t_infomask2` onward.
 
-use crate::encoding::{Physical, next_value};
 use crate::pg::access::tuple::IMAGE_SKIP;
 use crate::pg::executor::values;
+use orochi_encoding::{Physical, next_value};
 use pgrx::pg_sys;
 use std::ops::Range;
 

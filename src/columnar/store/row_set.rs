@@ -1,7 +1,7 @@
 //! Sets of row numbers, optimized for dense ranges.
 
 use super::key::RowNumber;
-use crate::encoding::{DeleteBitmap, EncodingError};
+use orochi_encoding::{DeleteBitmap, EncodingError};
 
 /// Numbers that share a bitmap.
 const CHUNK: u64 = 1 << 16;

@@ -4,11 +4,11 @@ use super::bulk_tombstone::{SpanRows, rows_of_word};
 use super::key::{Item, KeyRange, RowNumber, Span};
 use super::relation::Seen;
 use super::{Store, Stored};
-use crate::encoding::{Selection, StripeMeta};
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{Selection, StripeMeta};
 use std::ops::RangeInclusive;
 
 /// Of 64 rows that follow each other: the first's number by 64, and a bit for each.

@@ -3,14 +3,14 @@
 use super::pieces::Pieces;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, metapage};
-use crate::encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
 use crate::objects::fault::Fault;
 use crate::pg::access::heap;
 use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
-use crate::simd::kernel;
+use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
+use orochi_simd::kernel;
 use pgrx::pg_sys;
 
 /// Bytes of one piece.
@@ -232,7 +232,7 @@ kernel! {
         const DISTANCE: usize = 16 * LINE;
         let ((lines, rest), (targets, target_rest)) = (source.as_chunks::<LINE>(), target.as_chunks_mut::<LINE>());
         for (line, target) in lines.iter().zip(targets) {
-            crate::simd::prefetch_element(line, DISTANCE);
+            orochi_simd::prefetch_element(line, DISTANCE);
             *target = *line;
         }
         target_rest.copy_from_slice(rest);

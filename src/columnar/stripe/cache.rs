@@ -5,10 +5,10 @@ use super::codes::Codes;
 use super::known_tombstones::Known;
 use super::pieces::Pieces;
 use crate::columnar::settings;
-use crate::encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlock, Vector};
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
 use lru::LruCache;
+use orochi_encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlock, Vector};
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -5,10 +5,10 @@
 
 use super::OpenStripe;
 use super::cache::{self, Entry, Part};
-use crate::ann::exact::{Bounds, CodeBlock};
 use crate::columnar::store::Store;
-use crate::encoding::{AlignedBuf, ByteSource, EncodingError, Vector, checksum, varlena_content};
 use crate::pg::error::OrochiError;
+use orochi_encoding::{AlignedBuf, ByteSource, EncodingError, Vector, checksum, varlena_content};
+use orochi_vectors::exact::{Bounds, CodeBlock};
 use std::rc::Rc;
 
 /// What the cache holds for a vector that has been searched.

@@ -5,9 +5,9 @@ use super::window::Window;
 use super::{Keep, OpenStripe};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
-use crate::encoding::{Encoding, Method, Physical, Vector};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::is_parallel_worker;
+use orochi_encoding::{Encoding, Method, Physical, Vector};
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -40,7 +40,7 @@ impl ColumnScan {
         let is_cacheable = is_compressed_text(store, stripe, column, vector)?
             && *self.is_repeated.get_or_insert_with(|| mark_scanned(stripe, column));
         if is_cacheable && let Some(Entry::Vector(found)) = cache::get(file, blob, part) {
-            crate::simd::prefetch(&found.data()[..found.data().len().min(PREFETCH_BYTES)]);
+            orochi_simd::prefetch(&found.data()[..found.data().len().min(PREFETCH_BYTES)]);
             charge(found.memory());
             return Ok(found);
         }

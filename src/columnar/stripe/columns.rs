@@ -1,7 +1,7 @@
 //! How PostgreSQL's types are stored in stripes.
 
-use crate::encoding::{ColumnType, Order, Physical};
 use crate::pg::executor::values;
+use orochi_encoding::{ColumnType, Order, Physical};
 use pgrx::pg_sys;
 
 /// The stored type of each column of a row descriptor.

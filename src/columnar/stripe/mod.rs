@@ -17,11 +17,6 @@ mod window;
 
 use super::store::key::{Item, KeyRange, RowNumber};
 use super::store::{Store, Stored, metapage, tid};
-use crate::encoding::{
-    AlignedBuf, BlobRef, ByteSource, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, FarRef, Finished,
-    Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
-    Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
-};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -31,6 +26,11 @@ use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
 use far::usage::Usage;
+use orochi_encoding::{
+    AlignedBuf, BlobRef, ByteSource, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, FarRef, Finished,
+    Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
+    Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
+};
 use pgrx::pg_sys;
 use pieces::Pieces;
 use std::cell::{Cell, OnceCell, RefCell};

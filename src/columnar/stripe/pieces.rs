@@ -3,8 +3,8 @@
 use super::blob;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, Stored, tid};
-use crate::encoding::BlobRef;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::BlobRef;
 use pgrx::itemptr::item_pointer_get_both;
 use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};

@@ -3,8 +3,8 @@
 
 use super::cache::Located;
 use super::{Described, OpenStripe};
-use crate::encoding::DeleteBitmap;
 use crate::pg::access::relation::FileId;
+use orochi_encoding::DeleteBitmap;
 use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::VecDeque;

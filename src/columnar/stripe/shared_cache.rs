@@ -7,8 +7,8 @@
 use super::OpenStripe;
 use super::ring::{self, Key};
 use crate::columnar::settings;
-use crate::encoding::{Position, RowBlock, Vector, flat};
 use crate::pg::server::shared_words::{PARTS, SharedWords};
+use orochi_encoding::{Position, RowBlock, Vector, flat};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);
@@ -70,8 +70,9 @@ pub(super) fn find_row(stripe: &OpenStripe, vector: usize, number: u64) -> Optio
     let offset = u32::try_from(number.checked_sub(least)?).ok()?;
     AREA.read(part, |words| {
         let offsets: &[u32] = bytemuck::try_cast_slice(ring::get(words, hash, &key)?).ok()?;
-        let index =
-            crate::search::among_even(offsets, offset.into(), greatest.saturating_sub(least), |it| *it < offset);
+        let index = orochi_encoding::search::among_even(offsets, offset.into(), greatest.saturating_sub(least), |it| {
+            *it < offset
+        });
         Some((offsets.get(index) == Some(&offset)).then_some(index as u16))
     })
 }

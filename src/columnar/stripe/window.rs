@@ -2,7 +2,7 @@
 //! would cost more than decoding.
 
 use super::blob::{BlobSource, ReadError};
-use crate::encoding::{AlignedBuf, ByteSource, VectorEntry};
+use orochi_encoding::{AlignedBuf, ByteSource, VectorEntry};
 
 const MAX_BYTES: u64 = 32 << 10;
 

@@ -1,10 +1,10 @@
 //! Table-level options for writing stripes.
 
 use crate::columnar::settings;
-use crate::encoding::Compression;
 use crate::pg::Rel;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use orochi_encoding::Compression;
 use std::fmt;
 
 /// Name of the label provider.

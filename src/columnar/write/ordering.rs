@@ -5,12 +5,12 @@
 
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::PROVIDER;
-use crate::encoding::has_equality_hash;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values;
 use crate::pg::sort::SortKey;
 use crate::pg::{OpenRel, Rel, compat};
+use orochi_encoding::has_equality_hash;
 use pgrx::pg_sys;
 use std::ffi::CStr;
 use std::fmt;

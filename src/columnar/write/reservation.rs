@@ -3,8 +3,8 @@
 use crate::columnar::store::key::{ROWS_PER_BLOCK, block_start};
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe;
-use crate::encoding::StripeMeta;
 use crate::pg::access::relation::NumberingLock;
+use orochi_encoding::StripeMeta;
 use pgrx::pg_sys;
 
 /// Virtual blocks that have numbers for as many rows.

@@ -1,7 +1,7 @@
 //! Converts a slot's datums to values for the stripe writer.
 
-use crate::encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
 use crate::pg::executor::values;
+use orochi_encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
 use pgrx::pg_sys;
 
 /// Values and NULL flags of a row, dropped columns included.

@@ -6,8 +6,6 @@ use super::node::{self, State};
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::scan;
 use crate::columnar::store::row_image::{Field, Layout};
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, Kind, column_of};
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Rows;
 use crate::execution::custom_node;
@@ -16,6 +14,8 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use nearest::{DistanceCall, Pruner, SharedSearch};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind, column_of};
 use pgrx::pg_sys::{self, CustomScanState, TableScanDesc, TupleDesc};
 use std::rc::Rc;
 

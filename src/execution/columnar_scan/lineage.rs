@@ -4,12 +4,12 @@ pub use super::batches::nearest::{NearestSearch, SharedSearch};
 use super::node;
 use super::predicate::Finder;
 use super::zone_filter::{Condition, Owner, SharedFilter};
-use crate::encoding::{Order, Test};
 use crate::execution::appended;
 use crate::execution::batch_node::{Keys, kind_of_node};
 use crate::execution::subquery_scan::Passthrough;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
+use orochi_encoding::{Order, Test};
 use pgrx::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
 
 /// Calls `found` with each scan that a column of a node's output comes from as it is, and what the column is there: through joins and Appends, as long as nothing else comes

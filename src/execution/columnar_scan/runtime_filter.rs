@@ -1,17 +1,17 @@
 //! Runtime join filters: a scan skips rows that cannot match a join above it.
 //!
 //! After reading its build side, a [join](crate::execution::vector_join) pushes a
-//! [filter](crate::execution::join::KeyFilter) for each key down to the probe-side scans, through joins, Appends and
+//! [filter](orochi_kernels::join::KeyFilter) for each key down to the probe-side scans, through joins, Appends and
 //! aggregations that group by the key. Filtered rows are not decoded, joined or aggregated. Stripes and vectors outside
 //! the key range are not read.
 
 use super::lineage;
 use super::node;
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, MAX_ROWS};
 use crate::execution::batch_node::Keys;
-use crate::execution::join::SharedKeys;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, MAX_ROWS};
+use orochi_kernels::join::SharedKeys;
 use pgrx::pg_sys::PlanState;
 use std::rc::Rc;
 

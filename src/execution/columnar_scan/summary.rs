@@ -3,9 +3,9 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, known_tombstones};
-use crate::encoding::{Order, Zone};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{Order, Zone};
 
 /// What stripes hold by their metadata alone; the scan leaves these out.
 pub struct Summary {

@@ -1,6 +1,6 @@
 //! Vectorized `date_bin`.
 
-use crate::execution::batch::{Column, Operand, bounds, multiples_below};
+use orochi_kernels::batch::{Column, Operand, bounds, multiples_below};
 use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
 

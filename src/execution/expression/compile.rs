@@ -6,10 +6,10 @@ use super::membership::Membership;
 use super::native::{Native, Way};
 use super::row_by_row::RowByRow;
 use super::{Node, Op, Program, Root, kind_of};
-use crate::execution::batch::{Comparison, Kind};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
+use orochi_kernels::batch::{Comparison, Kind};
 use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Adds expressions to a program.

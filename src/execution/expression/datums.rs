@@ -2,10 +2,10 @@
 
 use super::decimal_list::DecimalList;
 use crate::columnar::stripe::columns;
-use crate::encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
-use crate::execution::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
+use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
 //! Builds a column from small numerics.
 
 use super::datums::align_scales;
-use crate::encoding::Decimal;
-use crate::execution::batch::Decimals;
+use orochi_encoding::Decimal;
+use orochi_kernels::batch::Decimals;
 
 /// Decimals of the rows so far.
 #[derive(Default)]

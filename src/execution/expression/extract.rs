@@ -2,8 +2,8 @@
 
 use super::steps::{DAY, SECOND, Steps};
 use crate::calendar::date;
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, Decimals, Operand, Values, double_word};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Decimals, Operand, Values, double_word};
 use pgrx::pg_sys::{self, Oid};
 use std::ops::Range;
 use std::rc::Rc;

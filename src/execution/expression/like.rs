@@ -1,7 +1,7 @@
 //! LIKE as a substring search for the literals between `%` wildcards.
 
-use crate::execution::batch::same_bytes;
 use memchr::memmem::Finder;
+use orochi_kernels::batch::same_bytes;
 
 /// A pattern without underscores.
 #[derive(Debug)]

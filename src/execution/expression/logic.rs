@@ -1,10 +1,10 @@
 //! AND, OR, CASE and COALESCE, with short-circuit evaluation through row selections.
 
 use super::{Input, Program};
-use crate::encoding::{AlignedBuf, Selection};
-use crate::execution::aggregate::wide_numeric;
-use crate::execution::batch::{Bytes, Column, Decimals, Kind, Memory, Operand, Values};
 use crate::pg::error::OrochiError;
+use orochi_encoding::{AlignedBuf, Selection};
+use orochi_kernels::aggregate::wide_numeric;
+use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Operand, Values};
 use std::rc::Rc;
 
 /// How conditions are connected.
@@ -128,7 +128,7 @@ fn blend(kind: Kind, parts: &[(Selection, Rc<Column>)], len: usize) -> Result<Rc
         }
         Kind::Numeric => match blend_decimals(parts, len) {
             Some(values) => values,
-            None => blend_bytes(parts, len, crate::encoding::Physical::Varlena { align: 4 })?,
+            None => blend_bytes(parts, len, orochi_encoding::Physical::Varlena { align: 4 })?,
         },
         Kind::Bytes(physical) => blend_bytes(parts, len, physical)?,
     };
@@ -165,7 +165,7 @@ fn blend_decimals(parts: &[(Selection, Rc<Column>)], len: usize) -> Option<Value
 fn blend_bytes(
     parts: &[(Selection, Rc<Column>)],
     len: usize,
-    physical: crate::encoding::Physical,
+    physical: orochi_encoding::Physical,
 ) -> Result<Values, OrochiError> {
     let (mut bytes, mut starts) = (Vec::new(), vec![0u32; len]);
     for (rows, column) in parts {

@@ -2,11 +2,11 @@
 
 use super::native::Way;
 use super::row_by_row::RowByRow;
-use crate::encoding::{Physical, Selection};
-use crate::execution::batch::{Column, Values, content};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use hashbrown::HashSet;
+use orochi_encoding::{Physical, Selection};
+use orochi_kernels::batch::{Column, Values, content};
 use pgrx::pg_sys::{self, Oid};
 
 /// The array and what was found in it.
@@ -45,9 +45,9 @@ impl Membership {
         if self.members.is_none() {
             self.members = Some(self.find()?);
         }
-        let Some(members) = &self.members else { return Ok(Column::null(crate::execution::batch::Kind::Truth)) };
+        let Some(members) = &self.members else { return Ok(Column::null(orochi_kernels::batch::Kind::Truth)) };
         if members.absent {
-            return Ok(Column::null(crate::execution::batch::Kind::Truth));
+            return Ok(Column::null(orochi_kernels::batch::Kind::Truth));
         }
         let nulls = column.null_rows();
         let present = rows.and_not(&nulls);

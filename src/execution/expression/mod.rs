@@ -23,8 +23,6 @@ mod row_by_row;
 mod steps;
 mod substring;
 
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, Kind};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 pub use bins::{is_date_bin, length as interval_length};
@@ -33,6 +31,8 @@ pub use compile::{Compiler, is_native_comparison};
 pub use datums::{Datums, Gatherer, kind_of, too_large};
 use logic::Connective;
 use membership::Membership;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind};
 pub use plain::plain;
 use row_by_row::RowByRow;
 use std::rc::Rc;
@@ -128,7 +128,7 @@ impl Program {
         let result = self.compute(&mut op, index, rows, input);
         self.nodes[index].op = op;
         let column = result?;
-        let known_rows = if column.same { Selection::first(crate::execution::batch::MAX_ROWS) } else { *rows };
+        let known_rows = if column.same { Selection::first(orochi_kernels::batch::MAX_ROWS) } else { *rows };
         self.nodes[index].known = Some((known_rows, column.clone()));
         Ok(column)
     }

@@ -3,13 +3,13 @@
 use super::like::Pattern;
 use super::substring::{substrings, unfilled};
 use crate::columnar::stripe::columns;
-use crate::encoding::{Order, Selection};
-use crate::execution::batch::{
+use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
+use orochi_encoding::{Order, Selection};
+use orochi_kernels::batch::{
     Bytes, Column, Comparison, Exact, FloatOp, IntegerOp, Operand, Values, combine_decimals, compare_bytes,
     compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words, double, double_word,
     equal_bytes, float_arithmetic, float4, integer_arithmetic, unpadded,
 };
-use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
 
@@ -190,7 +190,7 @@ impl Native {
             Native::IntegerToFloat8 => words(each(a.words()?, |word| double_word(word as f64))),
             Native::Float4ToFloat8 => words(each(a.words()?, |word| double_word(float4(word).into()))),
             Native::IntegerToNumeric => {
-                let decimals = crate::execution::batch::Decimals::new(each(a.words()?, |word| word), 0);
+                let decimals = orochi_kernels::batch::Decimals::new(each(a.words()?, |word| word), 0);
                 // Not all integers can be made into numerics as decimals are.
                 let fits = decimals.bounds().0 > i64::MIN;
                 fits.then_some(Column { values: Values::Decimals(decimals), nulls, same })

@@ -1,9 +1,9 @@
 //! Decompresses inline-compressed varlenas, because comparison, hashing and length kernels work on raw bytes.
 
 use super::datums::too_large;
-use crate::encoding::{AlignedBuf, EncodingError, Selection};
-use crate::execution::batch::{Bytes, Column, Memory, Values};
 use crate::pg::error::OrochiError;
+use orochi_encoding::{AlignedBuf, EncodingError, Selection};
+use orochi_kernels::batch::{Bytes, Column, Memory, Values};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -2,10 +2,10 @@
 
 use super::Input;
 use super::datums::{Datums, Gatherer};
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, Kind};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind};
 use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, Datum, ExprContext, ExprState, TupleTableSlot};
 

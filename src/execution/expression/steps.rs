@@ -1,9 +1,9 @@
 //! Vectorized `date_trunc`. Fixed-length units are computed natively where the UTC offset does not change. Otherwise it
 //! is treated as a step function, so PostgreSQL's function is called a few times per step instead of per row.
 
-use crate::execution::batch::{bounds, multiples_below};
 use crate::pg::error::OrochiError;
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
+use orochi_kernels::batch::{bounds, multiples_below};
 use pgrx::pg_sys::{self, Oid};
 
 /// The result for all arguments of an interval, ends included.

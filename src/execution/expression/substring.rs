@@ -1,8 +1,8 @@
 //! Substrings by character position, and trimming of trailing spaces.
 
 use super::datums::Gatherer;
-use crate::encoding::{Physical, Selection};
-use crate::execution::batch::{Bytes, Column, Kind, unpadded};
+use orochi_encoding::{Physical, Selection};
+use orochi_kernels::batch::{Bytes, Column, Kind, unpadded};
 
 /// What a result is held as: a text.
 pub const TEXT: Kind = Kind::Bytes(Physical::Varlena { align: 4 });

@@ -1,13 +1,15 @@
 //! The parts of approximate aggregates that need PostgreSQL: hashing the argument, and returning the result.
 
-use crate::approx::call::{Output, SketchCall, SketchKind};
-use crate::approx::hashing::{self, Hasher, Method, scalars};
-use crate::encoding::Selection;
-use crate::execution::aggregate::Sketch;
-use crate::execution::batch::{Column, Values};
+use crate::approx::call::{Output, SketchCall};
+use crate::approx::hashing::{self, Hasher, Method};
 use crate::execution::expression::Datums;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{Ref, items};
+use orochi_encoding::Selection;
+use orochi_kernels::aggregate::Sketch;
+use orochi_kernels::batch::{Column, Values};
+use orochi_sketches::SketchKind;
+use orochi_sketches::hash;
 use pgrx::IntoDatum;
 use pgrx::pg_sys::{Aggref, Datum};
 use std::rc::Rc;
@@ -38,8 +40,8 @@ impl Approximate {
         let rows = if argument.same { Selection::first(1) } else { *rows }.and_not(&argument.null_rows());
         let mut hashes = vec![0; len];
         match (hasher.method, &argument.values) {
-            (Method::Integer(_), Values::Words(words)) => scalars::hash_integers(words, &mut hashes),
-            (Method::Float8, Values::Words(words)) => scalars::hash_floats(words, &mut hashes),
+            (Method::Integer(_), Values::Words(words)) => hash::hash_integers(words, &mut hashes),
+            (Method::Float8, Values::Words(words)) => hash::hash_floats(words, &mut hashes),
             (Method::Bytes, Values::Bytes(bytes)) => {
                 let contents = bytes.contents();
                 let hash = |entry| hashing::bytes(contents.get(entry)).0 as i64;
@@ -62,9 +64,11 @@ impl Approximate {
     /// The aggregate's result in the current memory context.
     pub fn result(&self, sketch: Option<Sketch>) -> Option<Datum> {
         match (&self.call.output, sketch) {
-            (Output::Count, Some(Sketch::Distinct(mut distinct))) => {
-                distinct.count().map_err(|error| error.of("hyperloglog")).or_raise().into_datum()
-            }
+            (Output::Count, Some(Sketch::Distinct(mut distinct))) => distinct
+                .count()
+                .map_err(|error| crate::approx::invalid_value("hyperloglog", error))
+                .or_raise()
+                .into_datum(),
             (Output::Count, None) => 0i64.into_datum(),
             (Output::Percentile(fraction), Some(Sketch::Digest(mut digest))) => digest.quantile(*fraction).into_datum(),
             (Output::Percentiles(fractions), Some(Sketch::Digest(mut digest))) => {

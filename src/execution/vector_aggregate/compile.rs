@@ -9,12 +9,12 @@ use super::server::Server;
 use super::shape::Shape;
 use super::spill::Spill;
 use super::state::{Call, State};
-use crate::execution::aggregate::{Equality, Function, Groups, Order};
-use crate::execution::batch::Kind;
 use crate::execution::expression::{Compiler, kind_of};
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
+use orochi_kernels::aggregate::{Equality, Function, Groups, Order};
+use orochi_kernels::batch::Kind;
 use pgrx::pg_sys::{self, *};
 use std::result::Result;
 

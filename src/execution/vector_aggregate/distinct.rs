@@ -5,11 +5,11 @@ use super::plan::Mode;
 use super::server::Server;
 use super::spill::Spill;
 use super::state::{State, short, trouble};
-use crate::encoding::Selection;
-use crate::execution::aggregate::{Equality, Groups, Members};
-use crate::execution::batch::{Column, Kind, MAX_ROWS};
 use crate::execution::expression::Program;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::aggregate::{Equality, Groups, Members};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use pgrx::pg_sys;
 
 impl State {

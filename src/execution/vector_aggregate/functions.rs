@@ -2,13 +2,12 @@
 
 use super::approximate::Approximate;
 use crate::columnar::stripe::columns;
-use crate::encoding;
-use crate::execution::aggregate::{Equality, Function, Order};
-use crate::execution::batch::Kind;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
 use crate::pg::node::Ref;
+use orochi_kernels::aggregate::{Equality, Function, Order};
+use orochi_kernels::batch::Kind;
 use pgrx::pg_sys::{self, Aggref, Oid};
 use std::ffi::CStr;
 
@@ -116,15 +115,15 @@ unsafe fn extreme(call: &Aggref, argument: Oid) -> Option<Function> {
             _ => return None,
         };
         let order = match (columns::order(argument), kind_of(argument)?) {
-            (encoding::Order::Signed, Kind::Word(_)) => Order::Words,
+            (orochi_encoding::Order::Signed, Kind::Word(_)) => Order::Words,
             (_, Kind::Float4) => Order::Float4,
             (_, Kind::Float8) => Order::Float8,
             (_, Kind::Numeric) => Order::Numeric,
-            (encoding::Order::Bytes, Kind::Bytes(physical)) => {
+            (orochi_encoding::Order::Bytes, Kind::Bytes(physical)) => {
                 let by_bytes = sorted_by_bytes(call.inputcollid, argument);
                 match physical {
-                    encoding::Physical::Varlena { .. } if by_bytes => Order::Memory,
-                    encoding::Physical::Fixed { .. } if by_bytes => Order::Fixed,
+                    orochi_encoding::Physical::Varlena { .. } if by_bytes => Order::Memory,
+                    orochi_encoding::Physical::Fixed { .. } if by_bytes => Order::Fixed,
                     _ => Order::Server,
                 }
             }
@@ -148,13 +147,17 @@ pub unsafe fn equality_of(expression: *mut pg_sys::Node) -> Option<Equality> {
         }
         match (kind_of(type_oid)?, columns::order(type_oid)) {
             (Kind::Truth, _) => Some(Equality::Whole),
-            (Kind::Word(_), order) if order != encoding::Order::None => Some(Equality::Whole),
+            (Kind::Word(_), order) if order != orochi_encoding::Order::None => Some(Equality::Whole),
             (Kind::Float4, _) => Some(Equality::Float4),
             (Kind::Float8, _) => Some(Equality::Float8),
             (Kind::Numeric, _) => Some(Equality::Numeric),
-            (Kind::Bytes(encoding::Physical::Varlena { .. }), encoding::Order::Bytes) => Some(Equality::Content),
-            (Kind::Bytes(encoding::Physical::Varlena { .. }), encoding::Order::Padded) => Some(Equality::Padded),
-            (Kind::Bytes(_), encoding::Order::Bytes) => Some(Equality::Whole),
+            (Kind::Bytes(orochi_encoding::Physical::Varlena { .. }), orochi_encoding::Order::Bytes) => {
+                Some(Equality::Content)
+            }
+            (Kind::Bytes(orochi_encoding::Physical::Varlena { .. }), orochi_encoding::Order::Padded) => {
+                Some(Equality::Padded)
+            }
+            (Kind::Bytes(_), orochi_encoding::Order::Bytes) => Some(Equality::Whole),
             _ => None,
         }
     }

@@ -6,12 +6,12 @@
 use super::plan::Grouping;
 use super::spill::merge_states;
 use super::state::{State, short};
-use crate::encoding::Selection;
-use crate::execution::aggregate::KeyValue;
-use crate::execution::batch::{Column, Kind, MAX_ROWS, Values};
 use crate::execution::records::{self, Records};
 use crate::pg::compat::{self, int_list, pointers};
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::aggregate::KeyValue;
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, List, Node, NodeTag, PlannerInfo, SortGroupClause};
 use std::ffi::c_void;

@@ -2,9 +2,6 @@
 
 use super::shape::Shape;
 use super::state::{State, short, trouble};
-use crate::encoding::{Order, Selection};
-use crate::execution::aggregate::{self, Function, Members, Reader};
-use crate::execution::batch::{Column, Kind, Values};
 use crate::execution::columnar_scan::lineage::ScanColumn;
 use crate::execution::columnar_scan::node;
 use crate::execution::columnar_scan::summary::{Known, Summary};
@@ -12,6 +9,9 @@ use crate::execution::columnar_scan::zone_filter::SharedFilter;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{Order, Selection};
+use orochi_kernels::aggregate::{self, Function, Members, Reader};
+use orochi_kernels::batch::{Column, Kind, Values};
 use pgrx::pg_sys::{self, CustomScanState, PlanState, Var};
 
 /// What was asked of the stripes: for each aggregate the column, if it has one.

@@ -1,6 +1,6 @@
 //! VectorAggregate: vectorized hash aggregation.
 //!
-//! The hash table is keyed by machine words (see [`Groups`](super::aggregate::Groups)), and transition states are
+//! The hash table is keyed by machine words (see [`Groups`](orochi_kernels::aggregate::Groups)), and transition states are
 //! arrays indexed by group. The node's slots have the child's columns, with only the keys filled in, followed by the
 //! aggregates. PostgreSQL evaluates HAVING and the target list.
 

@@ -4,8 +4,8 @@ use super::plan::Mode;
 use super::server::copied;
 use super::spread;
 use super::state::{Call, State};
-use crate::execution::aggregate::{KeyValue, Outcome};
-use crate::execution::batch::float4_word;
+use orochi_kernels::aggregate::{KeyValue, Outcome};
+use orochi_kernels::batch::float4_word;
 use pgrx::pg_sys::{self, Datum, Oid, TupleTableSlot};
 
 /// Puts a group into a slot, values in the current memory context.

@@ -5,10 +5,10 @@
 //! references to the child's output; `custom_private` holds a [`Shape`](super::shape::Shape).
 
 use super::functions::{equality_of, function_of};
-use crate::execution::aggregate::Equality;
-use crate::execution::batch::Kind;
 use crate::execution::expression::kind_of;
 use crate::pg::compat::pointers;
+use orochi_kernels::aggregate::Equality;
+use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag, TargetEntry};
 use std::ffi::c_void;

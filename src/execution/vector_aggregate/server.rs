@@ -1,7 +1,7 @@
 //! Callbacks from the aggregation kernels into PostgreSQL.
 
-use crate::execution::aggregate;
 use crate::pg::executor::values::pointed_bytes;
+use orochi_kernels::aggregate;
 use pgrx::pg_sys::{self, Datum, FmgrInfo, Oid};
 use std::cmp::Ordering;
 

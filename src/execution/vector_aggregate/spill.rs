@@ -4,15 +4,15 @@
 use super::server::Server;
 use super::state::{State, short, trouble};
 use super::together::GROUPS;
-use crate::encoding::{Physical, Selection};
-use crate::execution::aggregate::{Aggregate, Groups, KeyValue, Reader, put};
-use crate::execution::batch::{Column, Kind, MAX_ROWS, content};
 use crate::execution::records::{self, Records};
 use crate::execution::spread::{self, BITS, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::{fetch_columns, pointed_bytes};
 use crate::pg::storage::temp_file::TempFile;
+use orochi_encoding::{Physical, Selection};
+use orochi_kernels::aggregate::{Aggregate, Groups, KeyValue, Reader, put};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, content};
 use pgrx::pg_sys::{self, Datum};
 
 /// So often groups are spread: beyond that memory has to do.

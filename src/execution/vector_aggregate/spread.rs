@@ -1,9 +1,9 @@
 //! Variance and standard deviation of integers and numerics, computed from exact sums with PostgreSQL's result scale.
 
 use super::server::copied;
-use crate::encoding::NumericParts;
-use crate::execution::aggregate::Spread;
 use crate::pg::executor::values::pointed_bytes;
+use orochi_encoding::NumericParts;
+use orochi_kernels::aggregate::Spread;
 use pgrx::pg_sys::{self, Datum, Oid};
 
 /// Bits of a numeric's header that only NaN and infinities have.

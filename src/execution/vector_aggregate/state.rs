@@ -5,15 +5,15 @@ use super::batches::Output;
 use super::plan::Mode;
 use super::server::Server;
 use super::spill::Spill;
-use crate::encoding::Selection;
-use crate::execution::aggregate::{
-    Aggregate, Equality, Function, Groups, Members, OutOfMemory, Trouble, Waiting, add_all,
-};
-use crate::execution::batch::{Column, Kind, MAX_ROWS};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::{Input, Program, Root};
 use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::aggregate::{
+    Aggregate, Equality, Function, Groups, Members, OutOfMemory, Trouble, Waiting, add_all,
+};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use pgrx::pg_sys::Oid;
 use std::rc::Rc;
 

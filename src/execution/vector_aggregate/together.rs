@@ -6,12 +6,12 @@
 //! two may hold a shared group.
 
 use super::state::{State, short};
-use crate::execution::aggregate::{KeyValue, OutOfMemory, Reader};
-use crate::execution::batch::Kind;
 use crate::execution::records::{Records, broken};
 use crate::execution::shared_state::{Member, SharedState};
 use crate::execution::spread::FILES;
 use crate::pg::error::OrochiError;
+use orochi_kernels::aggregate::{KeyValue, OutOfMemory, Reader};
+use orochi_kernels::batch::Kind;
 use pgrx::pg_sys::{MemoryContext, MemoryContextSwitchTo, dsa_area};
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -1,11 +1,11 @@
 //! Reading the build side.
 
 use super::state::{State, short};
-use crate::execution::batch::Column;
 use crate::execution::batch_node::Batch;
-use crate::execution::join::{Marks, Stored};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use orochi_kernels::batch::Column;
+use orochi_kernels::join::{Marks, Stored};
 use pgrx::pg_sys::{self, MemoryContext};
 use std::rc::Rc;
 

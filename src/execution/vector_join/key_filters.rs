@@ -5,8 +5,8 @@ use super::state::{State, short};
 use crate::execution::batch_node::Keys;
 use crate::execution::columnar_scan::lineage::column_of;
 use crate::execution::columnar_scan::runtime_filter;
-use crate::execution::join::{KeyFilter, SharedKeys};
 use crate::pg::error::OrochiError;
+use orochi_kernels::join::{KeyFilter, SharedKeys};
 use pgrx::pg_sys::{CustomScanState, Node, PlanState};
 
 /// What is known of each key.

@@ -1,6 +1,6 @@
 //! VectorJoin: a vectorized hash join.
 //!
-//! The build side is materialized as columns with a chained hash table (see [`Table`](super::join::Table)), and the
+//! The build side is materialized as columns with a chained hash table (see [`Table`](orochi_kernels::join::Table)), and the
 //! probe side is streamed in batches. [`Way`](plan::Way) is the join type. If the build side exceeds the memory limit,
 //! both sides are hash-partitioned into temporary files and joined one partition at a time.
 //!

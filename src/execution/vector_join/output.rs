@@ -2,11 +2,11 @@
 
 use super::build::Contexts;
 use super::state::{Joined, State};
-use crate::encoding::Selection;
-use crate::execution::batch::Column;
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::{Datums, Input};
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::Column;
 use pgrx::pg_sys::{self, TupleTableSlot};
 use std::rc::Rc;
 

@@ -2,11 +2,11 @@
 
 use super::plan::Shape;
 use super::semi_keys::KeyColumns;
-use crate::execution::batch::{Column, Kind};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::Input;
-use crate::execution::join::Stored;
 use crate::pg::error::OrochiError;
+use orochi_kernels::batch::{Column, Kind};
+use orochi_kernels::join::Stored;
 use std::rc::Rc;
 
 /// The probe side's rows of pairs.

@@ -2,8 +2,6 @@
 
 use super::plan::{self, Columns, Shape, Way};
 use super::{node, semi_keys};
-use crate::execution::aggregate::Equality;
-use crate::execution::batch::Kind;
 use crate::execution::batch_path::{
     BatchPath, any_source, batch_cost, batch_source, can_project, fitting_target, gives_batches, have_kinds,
 };
@@ -15,6 +13,8 @@ use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use orochi_kernels::aggregate::Equality;
+use orochi_kernels::batch::Kind;
 
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;

@@ -4,11 +4,11 @@ use super::build::Contexts;
 use super::pairs::{Lefts, Pairs, Rights};
 use super::plan::Way;
 use super::state::{Joined, Phase, State};
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, MAX_ROWS};
 use crate::execution::batch_node::Batch;
-use crate::execution::join::NONE;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, MAX_ROWS};
+use orochi_kernels::join::NONE;
 use std::rc::Rc;
 
 /// Rows come out where they lie if at least one of so many does; otherwise they are put together.

@@ -3,10 +3,10 @@
 //! SQL cannot reference the subquery of `a.k IN (SELECT b.k ...)`, but the planner may use `b.k` in place of `a.k` for a later join.
 //! A right semi join emits only build rows, so it returns the equal build key for such a column.
 
-use crate::execution::batch::Kind;
 use crate::execution::columnar_scan::lineage::column_of;
 use crate::execution::expression::kind_of;
 use crate::pg::compat::pointers;
+use orochi_kernels::batch::Kind;
 use pgrx::pg_sys::{self, EquivalenceMember, Node, RestrictInfo};
 use std::rc::Rc;
 

@@ -3,8 +3,6 @@
 
 use super::build::Contexts;
 use super::state::{Phase, State};
-use crate::encoding::Selection;
-use crate::execution::batch::{Column, Kind, MAX_ROWS};
 use crate::execution::batch_node::Batch;
 use crate::execution::records::{self, Records};
 use crate::execution::shared_state::SharedState;
@@ -12,6 +10,8 @@ use crate::execution::spread::{BITS, FILES, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -6,11 +6,11 @@
 
 use super::build::Contexts;
 use super::state::{Phase, State, short};
-use crate::execution::batch::Kind;
-use crate::execution::join::{Fault, Whole, describe};
 use crate::execution::shared_state::{Member, SharedState};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
+use orochi_kernels::batch::Kind;
+use orochi_kernels::join::{Fault, Whole, describe};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -158,7 +158,7 @@ impl State {
 
 fn trouble(fault: Fault) -> OrochiError {
     match fault {
-        Fault::Memory => short(crate::execution::aggregate::OutOfMemory),
+        Fault::Memory => short(orochi_kernels::aggregate::OutOfMemory),
         Fault::Broken => OrochiError::Internal("inconsistent shared build side in parallel VectorJoin".into()),
     }
 }

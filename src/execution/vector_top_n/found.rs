@@ -2,12 +2,12 @@
 
 use super::sorter::Sorter;
 use super::state::{Goal, State};
-use crate::encoding::Selection;
-use crate::execution::batch::Column;
 use crate::execution::expression::Gatherer;
-use crate::execution::order::{Key, KeyColumn, SortKey};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::fetch_columns;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::Column;
+use orochi_kernels::order::{Key, KeyColumn, SortKey};
 use pgrx::pg_sys::{self, MinimalTuple, TupleTableSlot};
 
 /// Rows in their order.

@@ -1,10 +1,10 @@
 //! The current top-N candidates.
 
 use super::rows::forget;
-use crate::encoding::{Selection, Test};
-use crate::execution::order::{Best, Entry, Key, KeyColumn, Leaders, SortKey};
 use crate::execution::vector_aggregate::Server;
 use crate::pg::error::OrochiError;
+use orochi_encoding::{Selection, Test};
+use orochi_kernels::order::{Best, Entry, Key, KeyColumn, Leaders, SortKey};
 use pgrx::pg_sys::MinimalTuple;
 
 /// Comparisons after which interrupts are served.
@@ -192,6 +192,6 @@ fn tuple(entry: Entry<Place>) -> Option<MinimalTuple> {
     }
 }
 
-fn short(_: crate::execution::aggregate::OutOfMemory) -> OrochiError {
+fn short(_: orochi_kernels::aggregate::OutOfMemory) -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the per-group rows of VectorTopN.".into() }
 }

@@ -5,14 +5,14 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
-use crate::encoding::Zone;
 use crate::execution::columnar_scan::lineage::ScanColumn;
 use crate::execution::columnar_scan::node;
 use crate::execution::columnar_scan::zone_filter::all_can_pass;
-use crate::execution::order::{SortKey, Way, ranges};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::Zone;
+use orochi_kernels::order::{SortKey, Way, ranges};
 use pgrx::pg_sys::{CustomScanState, PlanState};
 
 /// Fewer vectors are read in one go.

@@ -3,8 +3,6 @@
 use super::node;
 use super::plan::{self, SortColumn, Wanted};
 use crate::columnar::stripe::columns;
-use crate::encoding::Order;
-use crate::execution::batch::Kind;
 use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{batch_cost, batch_source};
 use crate::execution::custom_node::Methods;
@@ -13,6 +11,8 @@ use crate::execution::settings;
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use orochi_encoding::Order;
+use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
 

@@ -1,10 +1,10 @@
 //! Storage for candidate rows.
 
-use crate::encoding::Selection;
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::Datums;
 use crate::pg::compat;
 use crate::pg::memory::new_context;
+use orochi_encoding::Selection;
 use pgrx::pg_sys::{self, Datum, MemoryContext, MinimalTuple, TupleDesc};
 
 /// Tuples in memory of their own.

@@ -5,18 +5,18 @@ use super::kept::Kept;
 use super::passes::{self, Pass};
 use super::rows::Rows;
 use super::sorter::Sorter;
-use crate::encoding::{Selection, Test};
-use crate::execution::aggregate::Equality;
-use crate::execution::batch::Kind;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
 use crate::execution::columnar_scan::lineage::{ScanColumn, SharedSearch};
 use crate::execution::columnar_scan::zone_filter::Owner;
-use crate::execution::order::Way;
-use crate::execution::order::{Best, Key, KeyColumn, Leaders, SortKey};
 use crate::execution::vector_aggregate::Server;
 use crate::pg;
 use crate::pg::error::OrochiError;
+use orochi_encoding::{Selection, Test};
+use orochi_kernels::aggregate::Equality;
+use orochi_kernels::batch::Kind;
+use orochi_kernels::order::Way;
+use orochi_kernels::order::{Best, Key, KeyColumn, Leaders, SortKey};
 use pgrx::pg_sys;
 
 /// So many rows that are kept here take time to free when the query is cancelled, for each has values of its own.

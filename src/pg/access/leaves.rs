@@ -15,7 +15,7 @@ use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
 use crate::pg::storage::recent_pages;
-use crate::search;
+use orochi_encoding::search;
 use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
 use std::cell::RefCell;
 

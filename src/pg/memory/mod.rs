@@ -1,6 +1,5 @@
 //! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
 
-pub mod page_faults;
 pub mod reserve;
 pub mod stack;
 mod tracked_local;

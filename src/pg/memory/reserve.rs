@@ -6,9 +6,9 @@
 //! process has a reserve. A callback at the bottom of the error context stack releases it before the guard sees the
 //! ERROR, and the allocator releases it when a small allocation fails.
 
-use super::page_faults::advise_huge_pages;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded::{geterrcode, palloc, pfree};
+use orochi_kernels::page_faults::advise_huge_pages;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::UnsafeCell;

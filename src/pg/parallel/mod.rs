@@ -1,7 +1,6 @@
 //! Parallel workers of a command: PostgreSQL's parallel contexts, with shared memory and message queues.
 
 pub mod barrier;
-pub mod block;
 
 use crate::pg::server::process;
 use pgrx::pg_sys;

@@ -5,7 +5,6 @@
 //! and the number of fact rows in it. The dimension's row estimate is scaled up to produce that join size. Estimates
 //! are never lowered, and heap-only queries are unaffected.
 
-use crate::encoding::{Order, Test};
 use crate::execution::columnar_scan::estimate::known_conditions;
 use crate::execution::columnar_scan::zone_filter::Condition;
 use crate::execution::ranks::{Ranks, ranks};
@@ -13,6 +12,7 @@ use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use orochi_encoding::{Order, Test};
 use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 use std::result::Result;

@@ -3,11 +3,11 @@
 use super::growth::Distinct;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, Keep, OpenStripe, columns};
-use crate::encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
 //! Extrapolates a table's distinct count from sketches of its parts.
 
-use crate::encoding::Sketch;
+use orochi_encoding::Sketch;
 
 /// Sketches of the parts that were looked at, and of every other one of them: how the number grows from these to those tells how it goes on.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Distinct {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::{ColumnType, Order};
+    use orochi_encoding::{ColumnType, Order};
 
     fn of(parts: impl Iterator<Item = Vec<u64>>) -> Distinct {
         let mut distinct = Distinct::default();

@@ -6,12 +6,12 @@ use crate::columnar::store::key::{Item, Key, KeyRange, RowNumber};
 use crate::columnar::store::row_image::{Field, Layout};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, Stored, row};
-use crate::encoding::Selection;
 use crate::pg::access::keyscan::contains;
 use crate::pg::access::page;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::Selection;
 use pgrx::pg_sys;
 
 /// What a scan has come to.

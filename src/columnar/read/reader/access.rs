@@ -1,6 +1,6 @@
 //! Converts the values of a vector to datums.
 
-use crate::encoding::{Nulls, Vector};
+use orochi_encoding::{Nulls, Vector};
 use pgrx::pg_sys::Datum;
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
 //! Decoded vectors per column: the current ones, and spare buffers for reuse.
 
-use crate::encoding::Vector;
+use orochi_encoding::Vector;
 use std::rc::Rc;
 
 /// At most one vector of each column.

@@ -3,10 +3,10 @@
 use super::RowReader;
 use crate::columnar::store::{Store, slot};
 use crate::columnar::stripe::{Keep, shared_cache};
-use crate::encoding::Position;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use orochi_encoding::Position;
 use pgrx::pg_sys::{self, Datum};
 
 impl RowReader {

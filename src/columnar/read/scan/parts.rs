@@ -5,8 +5,8 @@ use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::row_image::Layout;
-use crate::encoding::Vector;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Vector;
 use pgrx::pg_sys;
 use std::rc::Rc;
 

@@ -4,21 +4,21 @@
 //! and only rows whose bound does not exceed the k-th distance are read. Their distances are computed by the ordinary SQL function.
 
 use super::{Batches, TableInput};
-use crate::ann::exact::{Bounds, DistanceFunction};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::read::scan;
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::codes::{Codes, Quantized};
-use crate::encoding::{AlignedBuf, Selection};
 use crate::execution::appended;
-use crate::execution::batch::{Column, Kind};
 use crate::execution::columnar_scan::{lineage, node};
 use crate::execution::expression::{Compiler, Gatherer, Program, Root};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::NodeRef;
+use orochi_encoding::{AlignedBuf, Selection};
+use orochi_kernels::batch::{Column, Kind};
+use orochi_vectors::exact::{Bounds, DistanceFunction};
 use pgrx::pg_sys::{self, FuncExpr, OpExpr, PlanState, TargetEntry};
 use std::cell::RefCell;
 use std::ffi::CStr;

@@ -5,7 +5,7 @@
 
 use super::HEADER;
 use crate::pg::{Rel, compat};
-use crate::simd::prefetch_line;
+use orochi_simd::prefetch_line;
 use pgrx::pg_sys::{self, Buffer};
 use std::ops::Range;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::Relaxed};

@@ -1,0 +1,415 @@
+//! The `min` and `max` aggregates.
+
+use super::exact::{Server, wide_numeric};
+use super::members::{Members, each_run, prefetch_states, side_by_side};
+use super::wire::{Reader, put};
+use super::{OutOfMemory, grow};
+use crate::batch::{Column, MAX_ROWS, Operand, Values, content, double, double_order, float4};
+use orochi_encoding::{Selection, canonical_numeric};
+use orochi_simd::kernel;
+use std::cmp::Ordering;
+use std::ops::Range;
+
+/// How the values of an argument are ordered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// As words.
+    Words,
+    Float4,
+    Float8,
+    Numeric,
+    /// By their bytes, without a header.
+    Memory,
+    /// By their bytes, of a fixed number.
+    Fixed,
+    /// By PostgreSQL's function, which [`Server::order`] calls.
+    Server,
+}
+
+/// A value that may be the least or the greatest.
+#[derive(Debug, Clone, Copy)]
+enum Candidate<'a> {
+    Word(i64),
+    Decimal(i64, u8),
+    Bytes(&'a [u8]),
+}
+
+/// The same, kept.
+#[derive(Debug, Clone, Default)]
+enum Kept {
+    #[default]
+    Nothing,
+    Word(i64),
+    Decimal(i64, u8),
+    Bytes(Box<[u8]>),
+}
+
+/// The least or greatest value by group.
+#[derive(Debug)]
+pub struct Extremes {
+    /// Which of two values is kept: the one that is less, or the one that is greater.
+    wanted: Ordering,
+    order: Order,
+    kept: Vec<Kept>,
+    bytes: usize,
+}
+
+impl Extremes {
+    /// The greatest values, or the least.
+    pub fn new(greatest: bool, order: Order) -> Self {
+        let wanted = if greatest { Ordering::Greater } else { Ordering::Less };
+        Self { wanted, order, kept: Vec::new(), bytes: 0 }
+    }
+
+    /// Bytes held.
+    pub fn memory(&self) -> usize {
+        self.kept.capacity() * size_of::<Kept>() + self.bytes
+    }
+
+    /// Makes room for so many groups.
+    pub fn grow(&mut self, groups: usize) -> Result<(), OutOfMemory> {
+        grow(&mut self.kept, groups, Kept::Nothing)
+    }
+
+    /// Considers values that are not NULL. `aggregate` is what the server knows the order by.
+    pub fn add(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        aggregate: usize,
+        server: &mut dyn Server,
+    ) {
+        if let (Order::Words, Some(Operand::Each(words)), Members::Each(groups)) = (self.order, column.words(), members)
+        {
+            let (kept, is_max) = (self.kept.as_mut_slice(), self.wanted.is_gt());
+            prefetch_states(kept, rows, groups);
+            return rows.iter().for_each(|row| match &mut kept[groups[row] as usize] {
+                Kept::Word(best) => *best = if is_max { words[row].max(*best) } else { words[row].min(*best) },
+                empty => *empty = Kept::Word(words[row]),
+            });
+        }
+        if let Some((decimals, integers)) = column.decimals().filter(|(decimals, _)| decimals.shown.is_none()) {
+            return self.add_words(integers, Order::Words, rows, members, |extremes, group, integer| {
+                extremes.consider(group, Candidate::Decimal(integer, decimals.scale), aggregate, server);
+            });
+        }
+        if let Some(words) = column.words() {
+            // Floats without NaN and minus zero have the order of integers, and compare much faster so.
+            let floats = match (self.order, words, members) {
+                (Order::Float8, _, Members::One(_)) => side_by_side(words, rows),
+                (Order::Float8, Operand::Each(floats), _) => Some(floats),
+                _ => None,
+            };
+            if let Some(floats) = floats {
+                let mut keys = [0; MAX_ROWS];
+                if let Some(keys) = keys.get_mut(..floats.len())
+                    && to_keys(floats, keys)
+                {
+                    let rows = if let Members::One(_) = members { &Selection::first(floats.len()) } else { rows };
+                    return self.add_words(Operand::Each(keys), Order::Words, rows, members, |extremes, group, key| {
+                        extremes.consider_key(group, key, key_of, aggregate, server);
+                    });
+                }
+            }
+            let plain = self.order == Order::Words;
+            return self.add_words(words, self.order, rows, members, |extremes, group, word| {
+                if plain {
+                    extremes.consider_key(group, word, |word| word, aggregate, server);
+                } else {
+                    extremes.consider(group, Candidate::Word(word), aggregate, server);
+                }
+            });
+        }
+        for row in rows.iter() {
+            let place = column.place(row);
+            let candidate = match &column.values {
+                Values::Words(_) => return,
+                Values::Decimals(decimals) => {
+                    let decimal = decimals.decimal(place);
+                    Candidate::Decimal(decimal.value, decimal.scale)
+                }
+                Values::Bytes(bytes) => Candidate::Bytes(bytes.value(bytes.entry(place))),
+                Values::Truth(truth) => Candidate::Word(truth.contains(place).into()),
+            };
+            self.consider(members.of(row), candidate, aggregate, server);
+        }
+    }
+
+    /// Hands out the best word of each run of rows that belong to one group.
+    fn add_words(
+        &mut self,
+        words: Operand<'_>,
+        order: Order,
+        rows: &Selection,
+        members: Members<'_>,
+        mut consider: impl FnMut(&mut Self, u32, i64),
+    ) {
+        if let (Order::Words, Members::One(group)) = (order, members)
+            && let Some(words) = side_by_side(words, rows)
+        {
+            return consider(self, group, if self.wanted.is_gt() { greatest(words) } else { least(words) });
+        }
+        if let (Order::Words, Operand::Each(words)) = (order, words) {
+            let is_greatest = self.wanted.is_gt();
+            if let Members::One(group) = members {
+                let selected = rows.iter().map(|row| words[row]);
+                let best = if is_greatest { selected.reduce(i64::max) } else { selected.reduce(i64::min) };
+                return best.into_iter().for_each(|best| consider(self, group, best));
+            }
+            let mut best = |run: Range<usize>, group: u32| {
+                let words = words.get(run).unwrap_or_default().iter().copied();
+                if let Some(best) = if is_greatest { words.max() } else { words.min() } {
+                    consider(self, group, best);
+                }
+            };
+            if each_run(rows, members, &mut best).is_some() {
+                return;
+            }
+        }
+        let mut run: Option<(u32, i64)> = None;
+        for row in rows.iter() {
+            let (group, new) = (members.of(row), words.get(row));
+            match &mut run {
+                Some((known, best)) if *known == group => {
+                    if order_words(order, *best, new) != self.wanted {
+                        *best = new;
+                    }
+                }
+                _ => {
+                    if let Some((group, best)) = run.replace((group, new)) {
+                        consider(self, group, best);
+                    }
+                }
+            }
+        }
+        if let Some((group, best)) = run {
+            consider(self, group, best);
+        }
+    }
+
+    /// The same for a word whose key has the order of integers; `key_of` makes the one of the other.
+    #[inline]
+    fn consider_key(
+        &mut self,
+        group: u32,
+        key: i64,
+        key_of: impl Fn(i64) -> i64,
+        aggregate: usize,
+        server: &mut dyn Server,
+    ) {
+        match self.kept.get_mut(group as usize) {
+            Some(Kept::Word(known)) if self.order == Order::Words || is_plain(*known) => {
+                if key.cmp(&key_of(*known)) == self.wanted {
+                    *known = key_of(key);
+                }
+            }
+            _ => self.consider(group, Candidate::Word(key_of(key)), aggregate, server),
+        }
+    }
+
+    /// Of equal values the last stays, as with PostgreSQL's functions.
+    fn consider(&mut self, group: u32, new: Candidate<'_>, aggregate: usize, server: &mut dyn Server) {
+        let Some(kept) = self.kept.get_mut(group as usize) else { return };
+        let known = match kept {
+            Kept::Nothing => None,
+            Kept::Word(word) => Some(Candidate::Word(*word)),
+            Kept::Decimal(value, scale) => Some(Candidate::Decimal(*value, *scale)),
+            Kept::Bytes(bytes) => Some(Candidate::Bytes(bytes)),
+        };
+        if known.is_some_and(|known| compare(self.order, known, new, aggregate, server) == self.wanted) {
+            return;
+        }
+        if let Kept::Bytes(bytes) = kept {
+            self.bytes -= bytes.len();
+        }
+        *kept = match new {
+            Candidate::Word(word) => Kept::Word(word),
+            Candidate::Decimal(value, scale) => Kept::Decimal(value, scale),
+            Candidate::Bytes(bytes) => {
+                self.bytes += bytes.len();
+                Kept::Bytes(bytes.into())
+            }
+        };
+    }
+
+    /// The value of a group as a word, or as bytes with their header.
+    pub fn value(&self, group: usize) -> Option<Result<i64, Vec<u8>>> {
+        match self.kept.get(group)? {
+            Kept::Nothing => None,
+            Kept::Word(word) => Some(Ok(*word)),
+            Kept::Decimal(value, scale) => Some(Err(wide_numeric((*value).into(), *scale))),
+            Kept::Bytes(bytes) => Some(Err(bytes.to_vec())),
+        }
+    }
+
+    /// Appends the value of a group, for [`Self::merge`].
+    pub fn save(&self, group: usize, out: &mut Vec<u8>) {
+        match self.value(group) {
+            None => out.push(0),
+            Some(Ok(word)) => {
+                out.push(1);
+                out.extend_from_slice(&word.to_le_bytes());
+            }
+            Some(Err(bytes)) => {
+                out.push(2);
+                put(out, Some(&bytes));
+            }
+        }
+    }
+
+    /// Considers what [`Self::save`] wrote.
+    pub fn merge(
+        &mut self,
+        group: u32,
+        from: &mut Reader<'_>,
+        aggregate: usize,
+        server: &mut dyn Server,
+    ) -> Option<()> {
+        let candidate = match from.byte()? {
+            0 => return Some(()),
+            1 => Candidate::Word(from.word()?),
+            _ => Candidate::Bytes(from.value()??),
+        };
+        self.consider(group, candidate, aggregate, server);
+        Some(())
+    }
+}
+
+kernel! {
+    fn greatest(words: &[i64]) -> i64 {
+        words.iter().fold(i64::MIN, |best, word| best.max(*word))
+    }
+}
+
+kernel! {
+    fn least(words: &[i64]) -> i64 {
+        words.iter().fold(i64::MAX, |best, word| best.min(*word))
+    }
+}
+
+/// Turns the bits of a float into an integer with the same order, and back.
+#[inline(always)]
+fn key_of(bits: i64) -> i64 {
+    bits ^ ((bits >> 63) as u64 >> 1) as i64
+}
+
+/// Whether the bits are those of a float that no other bits are equal to: neither NaN nor minus zero.
+#[inline(always)]
+fn is_plain(float: i64) -> bool {
+    (float != i64::MIN) & (float & i64::MAX <= f64::INFINITY.to_bits() as i64)
+}
+
+kernel! {
+    /// Makes keys of floats; false if there is one that others are equal to though its bits are different.
+    fn to_keys(floats: &[i64], keys: &mut [i64]) -> bool {
+        let mut plain = true;
+        for (key, float) in keys.iter_mut().zip(floats) {
+            *key = key_of(*float);
+            plain &= is_plain(*float);
+        }
+        plain
+    }
+}
+
+fn compare(order: Order, a: Candidate<'_>, b: Candidate<'_>, aggregate: usize, server: &mut dyn Server) -> Ordering {
+    match (order, a, b) {
+        (_, Candidate::Word(a), Candidate::Word(b)) => order_words(order, a, b),
+        (_, Candidate::Decimal(a, scale), Candidate::Decimal(b, other)) if scale == other => a.cmp(&b),
+        (Order::Memory, Candidate::Bytes(a), Candidate::Bytes(b)) => bare(a).cmp(bare(b)),
+        (Order::Fixed, Candidate::Bytes(a), Candidate::Bytes(b)) => a.cmp(b),
+        (Order::Server, Candidate::Bytes(a), Candidate::Bytes(b)) => server.order(aggregate, a, b),
+        _ => compare_numerics(&image(a), &image(b)),
+    }
+}
+
+#[inline]
+fn order_words(order: Order, a: i64, b: i64) -> Ordering {
+    match order {
+        Order::Float4 => double_order(float4(a).into(), float4(b).into()),
+        Order::Float8 => double_order(double(a), double(b)),
+        _ => a.cmp(&b),
+    }
+}
+
+/// A value of a type whose order is that of its bytes, without the header that those of variable length have.
+fn bare(value: &[u8]) -> &[u8] {
+    content(orochi_encoding::Physical::Varlena { align: 4 }, value)
+}
+
+fn image(candidate: Candidate<'_>) -> std::borrow::Cow<'_, [u8]> {
+    match candidate {
+        Candidate::Word(word) => wide_numeric(word.into(), 0).into(),
+        Candidate::Decimal(value, scale) => wide_numeric(value.into(), scale).into(),
+        Candidate::Bytes(bytes) => bytes.into(),
+    }
+}
+
+/// The order of two numerics with their headers: minus infinity is least, infinity greater than all numbers, and NaN greater still.
+fn compare_numerics(a: &[u8], b: &[u8]) -> Ordering {
+    let key = |value| {
+        let (kind, weight, digits) = canonical_numeric(value).unwrap_or((2, 0, &[]));
+        let class = match kind {
+            4 => 0,
+            1 => 1,
+            0 if digits.is_empty() => 2,
+            0 => 3,
+            3 => 4,
+            _ => 5,
+        };
+        (class, weight, digits)
+    };
+    let ((class, weight, digits), (other_class, other_weight, other_digits)) = (key(a), key(b));
+    class.cmp(&other_class).then_with(|| {
+        let pairs =
+            |digits: &[u8]| digits.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)).collect::<Vec<_>>();
+        let magnitude = weight.cmp(&other_weight).then_with(|| pairs(digits).cmp(&pairs(other_digits)));
+        if class == 1 { magnitude.reverse() } else { magnitude }
+    })
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn floats_have_the_order_of_their_keys() {
+        let values = [f64::NEG_INFINITY, -1e300, -2.5, -1e-300, 0.0, 1e-300, 1.0, 7.25, f64::MAX, f64::INFINITY];
+        let words = values.map(|value: f64| value.to_bits() as i64);
+        let mut keys = [0; 10];
+        assert!(to_keys(&words, &mut keys) && keys.is_sorted());
+        assert_eq!(keys.map(key_of), words);
+        assert_eq!((key_of(greatest(&keys)), key_of(least(&keys))), (words[9], words[0]));
+        for special in [-0.0, f64::NAN, -f64::NAN] {
+            assert!(!to_keys(&[special.to_bits() as i64], &mut keys));
+        }
+    }
+
+    #[test]
+    fn numerics_have_their_order() {
+        let values = [
+            (-1_000_000i128, 1u8),
+            (-99_999, 0),
+            (-5, 3),
+            (0, 2),
+            (1, 4),
+            (5, 3),
+            (12, 3),
+            (1, 0),
+            (10_001, 4),
+            (99_999, 0),
+        ];
+        for (i, a) in values.iter().enumerate() {
+            for (j, b) in values.iter().enumerate() {
+                let found = compare_numerics(&wide_numeric(a.0, a.1), &wide_numeric(b.0, b.1));
+                assert_eq!(found, i.cmp(&j), "{a:?} {b:?}");
+            }
+        }
+        assert_eq!(compare_numerics(&wide_numeric(10, 1), &wide_numeric(1, 0)), Ordering::Equal);
+        let special = |word: u16| [&(6u32 << 2).to_le_bytes()[..], &word.to_le_bytes()].concat();
+        let (nan, plus, minus) = (special(0xc000), special(0xd000), special(0xf000));
+        assert!(compare_numerics(&minus, &wide_numeric(-99_999, 0)).is_lt());
+        assert!(compare_numerics(&plus, &wide_numeric(i128::MAX, 0)).is_gt());
+        assert!(compare_numerics(&nan, &plus).is_gt());
+    }
+}

@@ -1,0 +1,265 @@
+//! The fixed-size codes that nodes store instead of vectors, and the distances estimated from them.
+//!
+//! A key is the payload of a SQL value, whose first four bytes are its dimensions. Cosine distance is searched as the
+//! squared L2 distance between normalised vectors.
+
+use crate::distance::Op;
+use crate::distance::quantizer::{self, Codes};
+use crate::space::{Metric, ROUNDING, Space, cosine_bound, is_sparse, normalize};
+use crate::sparse::Sparse;
+
+/// Vectors with up to this many dimensions are stored exactly.
+const MAX_EXACT_DIMENSIONS: u16 = 32;
+/// A smaller sample says too little about future rows.
+const MIN_SAMPLE: usize = 32;
+/// Elements of a sparse code: at least, without a sample, and at most.
+const SPARSE_CAPACITY: [usize; 3] = [32, 192, 1000];
+/// Standard deviations of the quantization error that [`l2_bound`] allows for.
+const SIGMAS: f64 = 6.0;
+const KEY_HEADER: usize = 4;
+
+#[derive(Debug, Clone)]
+pub enum Codec {
+    /// The stored form of the vector itself.
+    Exact(Space),
+    /// Eight bits per dimension of the rotated difference from a centre.
+    Quantized { space: Space, center: Vec<f32>, codes: Codes },
+    /// The largest elements. Words: their number, the norm of the others, `capacity` indices, `capacity` values.
+    Sparse { metric: Metric, capacity: usize },
+}
+
+/// A query vector, prepared for one codec.
+pub enum Query {
+    Exact(Space, Vec<u8>),
+    Quantized(Metric, quantizer::Query),
+    /// A sparse code with all elements.
+    Sparse(Metric, Vec<u8>),
+}
+
+pub fn dimensions_of(key: &[u8]) -> u32 {
+    key.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
+}
+
+impl Codec {
+    /// The codec of a new index, fitted to a sample of its keys; `None` for an unknown operator class.
+    pub fn train(class: i32, dimensions: u32, sample: &[Vec<u8>]) -> Option<Self> {
+        let sample = if sample.len() < MIN_SAMPLE { &[] } else { sample };
+        if is_sparse(class) {
+            let [min, default, max] = SPARSE_CAPACITY;
+            let mut counts: Vec<usize> =
+                sample.iter().filter_map(|key| Some(Sparse::from_bytes(key)?.indices.len())).collect();
+            counts.sort_unstable();
+            let capacity = counts.get(counts.len() * 19 / 20).map_or(default, |count| *count).clamp(min, max);
+            return Some(Self::Sparse { metric: Metric::of(class)?, capacity: capacity.min(dimensions as usize) });
+        }
+        let space = Space::of(class, dimensions.try_into().ok()?)?;
+        if space.is_bit() || space.dimensions <= MAX_EXACT_DIMENSIONS {
+            return Some(Self::Exact(space));
+        }
+        // A translation would change the order of inner products.
+        let sample = if space.metric == Metric::InnerProduct { &[] } else { sample };
+        let vectors: Vec<Vec<f32>> = sample.iter().filter_map(|key| elements(space, key)).collect();
+        let median = |dimension: usize| {
+            let mut column: Vec<f32> = vectors.iter().map(|vector| vector[dimension]).collect();
+            if column.is_empty() { 0.0 } else { *column.select_nth_unstable_by(vectors.len() / 2, f32::total_cmp).1 }
+        };
+        Some(Self::quantized(space, (0..dimensions as usize).map(median).collect()))
+    }
+
+    pub fn quantized(space: Space, center: Vec<f32>) -> Self {
+        Self::Quantized { space, center, codes: Codes::new() }
+    }
+
+    pub fn metric(&self) -> Metric {
+        match self {
+            Self::Exact(space) | Self::Quantized { space, .. } => space.metric,
+            Self::Sparse { metric, .. } => *metric,
+        }
+    }
+
+    /// Size of a code.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Exact(space) => space.bytes(),
+            Self::Quantized { space, .. } => quantizer::code_bytes(space.dimensions.into()),
+            Self::Sparse { capacity, .. } => 8 + 8 * capacity,
+        }
+    }
+
+    /// `None` for a zero vector under cosine distance, which is not indexed.
+    pub fn encode(&self, key: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            Self::Exact(space) => space.stored(&key[KEY_HEADER..]),
+            Self::Quantized { space, center, .. } => {
+                let mut code = vec![0; self.bytes()];
+                quantizer::encode(&transform(*space, center, key)?, &mut code);
+                Some(code)
+            }
+            Self::Sparse { metric, capacity } => encode_sparse(*metric, Some(*capacity), key),
+        }
+    }
+
+    /// Prepares a query. Without a usable key all rows are equally far, and any vector will do.
+    pub fn query(&self, key: Option<&[u8]>) -> Query {
+        match self {
+            Self::Exact(space) => {
+                Query::Exact(*space, key.and_then(|key| self.encode(key)).unwrap_or_else(|| vec![0; space.bytes()]))
+            }
+            Self::Quantized { space, center, .. } => {
+                let vector = key.and_then(|key| transform(*space, center, key));
+                Query::Quantized(space.metric, quantizer::Query::new(vector.as_ref().unwrap_or(center)))
+            }
+            Self::Sparse { metric, .. } => Query::Sparse(
+                *metric,
+                key.and_then(|key| encode_sparse(*metric, None, key)).unwrap_or_else(|| vec![0; 8]),
+            ),
+        }
+    }
+
+    /// The estimated distance between two codes.
+    #[inline(always)]
+    pub fn between(&self, a: &[u8], b: &[u8]) -> f32 {
+        match self {
+            Self::Exact(space) => exact_distance(*space, a, b),
+            Self::Quantized { space, codes, .. } => match space.metric {
+                Metric::InnerProduct => -codes.dot(a, b),
+                Metric::L1 => codes.l1(a, b),
+                _ => codes.l2_squared(a, b),
+            },
+            Self::Sparse { metric, .. } => sparse_distance(*metric, a, b),
+        }
+    }
+}
+
+impl Query {
+    /// The estimated distance, on the scale of [`Codec::between`].
+    #[inline(always)]
+    pub fn distance(&self, code: &[u8]) -> f32 {
+        match self {
+            Self::Exact(space, query) => exact_distance(*space, query, code),
+            Self::Quantized(Metric::InnerProduct, query) => -query.dot(code),
+            Self::Quantized(Metric::L1, query) => query.l1(code),
+            Self::Quantized(_, query) => query.l2_squared(code),
+            Self::Sparse(metric, query) => sparse_distance(*metric, query, code),
+        }
+    }
+
+    /// A lower bound of the SQL operator's result.
+    pub fn lower_bound(&self, code: &[u8]) -> f64 {
+        match self {
+            Self::Exact(space, query) => space.lower_bound(query, code),
+            Self::Quantized(Metric::InnerProduct, query) => query.negative_dot_bound(code),
+            Self::Quantized(Metric::L1, query) => query.l1_bound(code),
+            Self::Quantized(Metric::Cosine, query) => cosine_bound(l2_bound(query, code)),
+            Self::Quantized(_, query) => l2_bound(query, code),
+            Self::Sparse(metric, query) => {
+                let (estimate, omitted) = (f64::from(self.distance(code)), f64::from(decode_sparse(code).1));
+                let estimate = estimate - ROUNDING * estimate.abs();
+                match metric {
+                    Metric::InnerProduct => {
+                        estimate - omitted * norm(Metric::L2, decode_sparse(query).0.values.iter().copied())
+                    }
+                    Metric::L1 => estimate - omitted,
+                    Metric::Cosine => cosine_bound(estimate.sqrt() - omitted),
+                    _ => estimate.sqrt() - omitted,
+                }
+            }
+        }
+    }
+}
+
+/// A probabilistic lower bound of the L2 distance. The quantization error of a rotated vector has a random direction, so only a
+/// small part of it points towards the query. A violation could cost a row its place, but not put rows out of order.
+fn l2_bound(query: &quantizer::Query, code: &[u8]) -> f64 {
+    let (squared, error) = (f64::from(query.l2_squared(code)), f64::from(quantizer::error(code)));
+    let projected = error * SIGMAS / (code.len() as f64).sqrt();
+    let likely = (squared * (1.0 - ROUNDING) - error * error - 2.0 * projected * squared.sqrt()).sqrt();
+    // `max` ignores the NaN that a negative radicand gives.
+    query.l2_bound(code).max(likely - f64::from(query.error()))
+}
+
+fn exact_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
+    if space.metric == Metric::Cosine { Space { metric: Metric::L2, ..space } } else { space }.part(a, b)
+}
+
+fn elements(space: Space, key: &[u8]) -> Option<Vec<f32>> {
+    let mut vector: Vec<f32> = space.numbers(&key[KEY_HEADER..]).collect();
+    (space.metric != Metric::Cosine || normalize(&mut vector)).then_some(vector)
+}
+
+/// Centres and rotates a vector. Both preserve distances, and reduce the quantization error of embeddings that have a common
+/// offset or a few dominant dimensions.
+fn transform(space: Space, center: &[f32], key: &[u8]) -> Option<Vec<f32>> {
+    let mut vector = elements(space, key)?;
+    vector.iter_mut().zip(center).for_each(|(element, center)| *element -= center);
+    if space.metric != Metric::L1 {
+        let (length, block) = (vector.len(), 1 << vector.len().ilog2());
+        rotate(&mut vector[..block]);
+        if block < length {
+            rotate(&mut vector[length - block..]);
+        }
+    }
+    Some(vector)
+}
+
+/// A Walsh-Hadamard transform after fixed pseudo-random sign changes. Part of the stored format.
+fn rotate(block: &mut [f32]) {
+    let scale = (block.len() as f32).sqrt().recip();
+    for (position, element) in (1u32..).zip(block.iter_mut()) {
+        let sign = position.wrapping_mul(position).wrapping_mul(0x9e37_79b9) & 1 << 31;
+        *element *= f32::from_bits(scale.to_bits() | sign);
+    }
+    for step in (0..block.len().ilog2()).map(|power| 1 << power) {
+        for pair in block.chunks_exact_mut(2 * step) {
+            let (left, right) = pair.split_at_mut(step);
+            left.iter_mut().zip(right).for_each(|(a, b)| (*a, *b) = (*a + *b, *a - *b));
+        }
+    }
+}
+
+fn norm(metric: Metric, values: impl Iterator<Item = f32>) -> f64 {
+    match metric {
+        Metric::L1 => values.map(|value| f64::from(value.abs())).sum(),
+        _ => values.map(|value| f64::from(value).powi(2)).sum::<f64>().sqrt(),
+    }
+}
+
+fn encode_sparse(metric: Metric, capacity: Option<usize>, key: &[u8]) -> Option<Vec<u8>> {
+    let vector = Sparse::from_bytes(key)?;
+    let mut values = vector.values.to_vec();
+    if metric == Metric::Cosine && !normalize(&mut values) {
+        return None;
+    }
+    let capacity = capacity.unwrap_or(values.len());
+    let mut entries: Vec<(u32, f32)> = vector.indices.iter().copied().zip(values).collect();
+    let mut words = vec![0u32; 2 + 2 * capacity];
+    if entries.len() > capacity {
+        entries.sort_by(|a, b| b.1.abs().total_cmp(&a.1.abs()));
+        words[1] = (norm(metric, entries.drain(capacity..).map(|entry| entry.1)) as f32).next_up().to_bits();
+        entries.sort_unstable_by_key(|entry| entry.0);
+    }
+    words[0] = entries.len() as u32;
+    for (position, (index, value)) in entries.into_iter().enumerate() {
+        (words[2 + position], words[2 + capacity + position]) = (index, value.to_bits());
+    }
+    Some(bytemuck::cast_slice(&words).to_vec())
+}
+
+/// The stored elements, and the norm of the omitted ones.
+fn decode_sparse(code: &[u8]) -> (Sparse<'_>, f32) {
+    let words: &[u32] = bytemuck::cast_slice(code);
+    let (indices, values) = words[2..].split_at(words.len() / 2 - 1);
+    let count = indices.len().min(words[0] as usize);
+    let vector =
+        Sparse { dimensions: u32::MAX, indices: &indices[..count], values: bytemuck::cast_slice(&values[..count]) };
+    (vector, f32::from_bits(words[1]))
+}
+
+fn sparse_distance(metric: Metric, a: &[u8], b: &[u8]) -> f32 {
+    let (a, b) = (decode_sparse(a).0, decode_sparse(b).0);
+    match metric {
+        Metric::InnerProduct => -a.sum(Op::Product, b),
+        Metric::L1 => a.sum(Op::Absolute, b),
+        _ => a.sum(Op::Square, b),
+    }
+}
