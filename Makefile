@@ -4,7 +4,7 @@
 #   PG_CONFIG       the server to use; default Debian's PostgreSQL 15
 #   SIZE            ci or full: how much the tests, the gauges (memory, overhead, write-speed, size, scans, hypertable-copy, many-chunks, compression, encodings) and the benches do; default ci
 #   ARGS            further arguments of a bench, such as --queries 1,6 (--help lists them)
-#   TESTS           files or folders to which make test-full is limited
+#   TESTS           files or folders to which make test-all and make test-full are limited
 #   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and those of tests/every_major.txt on PG_CONFIG's server;
 #                   0: all on PG_CONFIG's server. Default 1, or 0 if PG_CONFIG is set
 ifndef PG_CONFIG
@@ -26,9 +26,15 @@ single := acceptance approximate basic-sql bloom bulk-changes citus-page cluster
 .DEFAULT_GOAL := help
 .PHONY: $(single) $(shell sed -nE 's/^([a-z-]+):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
 
-help: ## show this list
-	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
-	@echo '  make NAME         one test file; NAME is one of: $(single)'
+everyday := demo psql stop cluster install package test test-all check-unit lint bench help-all
+describe = sed -nE 's/^($(1)):.*\#\# (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 30
+
+help: ## list the everyday targets
+	@for target in $(everyday); do $(call describe,'$$target'); done
+
+help-all: ## list all targets, including benchmarks and groups of tests
+	@$(call describe,[a-z-]+)
+	@echo '  make NAME                   one test file; NAME is one of: $(single)'
 
 demo: ## start a private server with real data and show what Orochi does
 	@scripts/demo
@@ -55,14 +61,17 @@ check-install: ## install from a git URL (ARGS, default this repository) and run
 smoke: ## run the tests that depend on the PostgreSQL version on PG_CONFIG's server
 	@scripts/test smoke
 
-test: ## the gate: all deterministic tests and one short round of each stress test
 ifeq ($(OROCHI_TEST_18),1)
-	@scripts/setup source-build
-	@scripts/build-postgres 18
-	@OROCHI_MORE_PG_CONFIGS=$(pg18) scripts/test all
+run_tests := scripts/setup source-build && scripts/build-postgres 18 && OROCHI_MORE_PG_CONFIGS=$(pg18) scripts/test
 else
-	@scripts/test all
+run_tests := scripts/test
 endif
+
+test: ## run the gate: a fixed set of tests with a fixed seed
+	@$(run_tests) gate
+
+test-all: ## also run the slow tests, resuming an unfinished run; TESTS=... selects server tests
+	@$(run_tests) all $(TESTS)
 
 test-full: ## full-size fuzz and crash runs, PostgreSQL's own suites and all majors; TESTS=... selects server tests
 	@scripts/test-full $(TESTS)
@@ -76,7 +85,7 @@ build-times: ## time an edit and, at full size, the demo and CI: fails above the
 # How much a table is bloated depends on how fast the mover is beside the writers.
 reuse: export OROCHI_RELEASE := $(if $(filter full,$(SIZE)),1,0)
 
-check-unit: ## only the tests that cargo runs
+check-unit: ## run only the Rust tests (cargo pgrx test)
 	@scripts/test unit
 
 # What tests of full size print are figures.

@@ -21,7 +21,8 @@ jobs:
           path: |
             /usr/local/cargo/registry
             /var/cache/orochi
-          key: ${{ runner.os }}-cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/common.sh', 'scripts/setup') }}
+          # The commit is in the key, because a cache is never updated, and incremental state ages.
+          key: ${{ runner.os }}-cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/common.sh', 'scripts/setup') }}-${{ github.sha }}
           restore-keys: ${{ runner.os }}-cargo-
       # Formatting, clippy, `cargo pgrx test` and the server tests, on PostgreSQL 15 and 18.
       - name: Lint and test

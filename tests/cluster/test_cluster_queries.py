@@ -10,6 +10,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 
+from execution.test_query_fuzz import copy_in, execute, has_icu
 from harness import settings, shards
 from harness.querygen import Queries
 from harness.querygen_compare import difference
@@ -18,7 +19,6 @@ from harness.querygen_schema import Schema
 from harness.server import Server
 from harness.session import ok, perform
 from harness.shards import Nodes
-from execution.test_query_fuzz import copy_in, execute, has_icu
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "benches"))
 import queries_tpch  # noqa: E402
@@ -57,8 +57,7 @@ def three_nodes(installation):
 
 def test_tpch(nodes):
     """All 22, each from another node. Nation and region are whole on all."""
-    if tpch.generator() is None:
-        pytest.skip("the generator of TPC-H cannot be had")
+    assert tpch.generator(), "the TPC-H generator could not be downloaded"
     for server in nodes.servers:
         connection = server.connect()
         tpch.load(connection, "heap", "heap", SCALE)

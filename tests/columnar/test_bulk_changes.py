@@ -1,10 +1,10 @@
 """UPDATE and DELETE of many stripe rows beside a heap: what others see, wait for and lock, and what is left afterwards."""
 
 import pytest
+from test_large_writes import in_background, wait_blocked
 
 from harness import settings
 from harness.session import blocks, ok, perform
-from test_large_writes import in_background, wait_blocked
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 SIDES = ("heap", "columnar")

@@ -5,11 +5,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from test_bulk_changes import SIDES, fill, sessions_of_a_side, told  # noqa: F401
+from test_large_writes import in_background, wait_blocked
 
 from harness import settings
 from harness.session import blocks, ok, perform
-from test_bulk_changes import SIDES, fill, sessions_of_a_side, told  # noqa: F401
-from test_large_writes import in_background, wait_blocked
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off"}

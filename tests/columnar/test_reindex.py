@@ -6,13 +6,13 @@ import time
 
 import psycopg2
 import pytest
+from test_large_writes import in_background
 
 from harness import process, settings, twins
 from harness.actors import Cast
 from harness.readers import Maintenance, Reader
 from harness.session import ok, perform
 from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter, Locker
-from test_large_writes import in_background
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 CHECK = """SELECT bt_index_parent_check(indexrelid, true) FROM pg_index JOIN pg_class c ON indrelid IN (c.oid, reltoastrelid)

@@ -3,10 +3,10 @@
 import random
 
 import pytest
+from test_bulk_changes import BULK, SIDES, fill, sessions_of_a_side, told  # noqa: F401
 
 from harness import settings
 from harness.session import ok, perform
-from test_bulk_changes import BULK, SIDES, fill, sessions_of_a_side, told  # noqa: F401
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 LEVELS = ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ")

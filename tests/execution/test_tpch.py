@@ -85,8 +85,7 @@ class Twins:
 @pytest.fixture(scope="module")
 def twins(installation):
     """Loaded tables on a server of their own."""
-    if tpch.generator() is None:
-        pytest.skip("the generator of TPC-H cannot be had")
+    assert tpch.generator(), "the TPC-H generator could not be downloaded"
     server = Server(installation, config=CONFIG, name="tpch")
     try:
         server.init().start()

@@ -13,6 +13,8 @@ from . import ports, settings
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 _PR_SET_PDEATHSIG = 1
+#: CPU time of the processes that were killed with their parent, which therefore never reported it.
+ORPHANED_SECONDS = []
 
 
 def credentials():
@@ -73,6 +75,16 @@ def _stat(pid):
     return fields[0], int(fields[1])
 
 
+def usage(pid):
+    """The parent of a process, and its CPU seconds including those of reaped children."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
+            fields = file.read(1024).rsplit(b")", 1)[1].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return None, 0.0
+    return int(fields[1]), sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
 def alive(pid):
     """Whether a process exists and is not a zombie."""
     stat = _stat(pid)
@@ -122,21 +134,26 @@ def kill_family(popen):
     family = children(popen.pid)
     for pid in family:
         send(pid, signal.SIGKILL)
+    ORPHANED_SECONDS.append(sum(usage(pid)[1] for pid in family))
     send(popen.pid, signal.SIGKILL)
     popen.wait()
     wait_until(lambda: not any(alive(pid) or _has_threads(pid) for pid in family), 30, "killed processes disappear")
 
 
-def wait_until(condition, seconds, what, interval=0.02):
-    """Polls until `condition()` is true and returns its value; raises TimeoutError naming `what`."""
-    deadline = time.monotonic() + seconds
+def wait_until(condition, seconds, what, interval=None):
+    """Polls until `condition()` is true and returns its value; raises TimeoutError naming `what`.
+
+    Without an `interval`, it backs off from 20 to 100 ms, because most conditions open a connection.
+    """
+    start = time.monotonic()
+    deadline = start + seconds
     while True:
         value = condition()
         if value:
             return value
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {seconds} s in vain: {what}")
-        time.sleep(interval)
+        time.sleep(min(0.1, 0.02 + (time.monotonic() - start) / 20) if interval is None else interval)
 
 
 def free_port():

@@ -1,51 +1,116 @@
-"""A plugin with which several pytest processes share the same tests: a file belongs to the process that reaches it first.
+"""A plugin with which several pytest processes share a suite: a file belongs to the process that reaches it first.
 
-The files of slow_files.txt start first, so that the processes finish together.
+The most expensive files start first, so that the processes finish together. A file whose tests all pass leaves their costs
+in the results directory, and a later run with that directory skips it unless it has changed.
 """
 
-import collections
-import functools
-import os
+import hashlib
+import re
+from collections import Counter, defaultdict
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 
-_SLOW_FILES = Path(__file__).parents[1] / "slow_files.txt"
-_seconds = collections.Counter()
+from . import costs
 
 
-def _file(node_id: str) -> str:
-    return node_id.partition("::")[0]
+def pytest_addoption(parser):
+    parser.addoption("--suite", choices=list(costs.BUDGETS), default="server", help="selects the recorded costs and the budget")
+    parser.addoption("--results", type=Path, help="the directory through which the processes coordinate; remove its *.claimed files to resume")
+    parser.addoption("--gate", action="store_true", help="skip slow tests, and fail if the recorded costs of the others exceed the budget")
 
 
-@functools.cache
-def _is_ours(file: str) -> bool:
-    try:
-        (Path(os.environ["OROCHI_SHARED_DIR"]) / quote(file, safe="")).touch(exist_ok=False)
-    except FileExistsError:
-        return False
-    return True
+def pytest_configure(config):
+    config.pluginmanager.register(SharedRun(config))
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The sort is stable, so the tests of a file keep their order."""
-    rank = {file: number for number, file in enumerate(_SLOW_FILES.read_text().split())}
-    items.sort(key=lambda item: (rank.get(_file(item.nodeid), len(rank)), _file(item.nodeid)))
+def is_slow(item):
+    """`slow(unless=PATTERN)` keeps the cases whose parameters match the regular expression in the gate."""
+    parameters = costs.name_of(item.nodeid).partition("[")[2][:-1]
+    return any("unless" not in marker.kwargs or not re.search(marker.kwargs["unless"], parameters) for marker in item.iter_markers("slow"))
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_protocol(item: pytest.Item) -> bool | None:
-    """Skips the files of other processes."""
-    return None if _is_ours(_file(item.nodeid)) else True
+class SharedRun:
+    def __init__(self, config):
+        self.config = config
+        self.owned = {}
+        self.remaining = Counter()
+        self.digests = {}
+        self.measured = defaultdict(Counter)
+        self.failed = set()
+        self.current = None
+        self.clock = 0.0
+        self.expected = 0.0
 
+    def path(self, file, suffix):
+        return self.config.option.results / f"{quote(file, safe='')}.{suffix}"
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    _seconds[_file(report.nodeid)] += report.duration
+    def passed_path(self, file):
+        return self.path(file, f"{self.digests[file]}.passed")
 
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items):
+        options = self.config.option
+        if options.gate:
+            self.config.hook.pytest_deselected(items=[item for item in items if is_slow(item)])
+            items[:] = [item for item in items if not is_slow(item)]
+        totals = costs.per_file(costs.read(costs.recorded_path(options.suite)), [costs.name_of(item.nodeid) for item in items])
+        self.expected = sum(totals.values())
+        if options.gate and self.expected > costs.BUDGETS[options.suite]:
+            raise pytest.UsageError(f"the gate's {options.suite} tests cost {self.expected:.0f} CPU seconds, and the budget is {costs.BUDGETS[options.suite]}. "
+                                    "Measure new tests with scripts/test record FILE, and mark expensive ones with pytest.mark.slow.")
+        # The sort is stable, so the tests of a file keep their order.
+        items.sort(key=lambda item: (-totals[costs.file_of(item.nodeid)], costs.file_of(item.nodeid)))
+        self.remaining.update(costs.file_of(item.nodeid) for item in items)
+        self.digests = {file: hashlib.sha256((self.config.rootpath / file).read_bytes()).hexdigest()[:16] for file in totals}
 
-def pytest_terminal_summary(terminalreporter) -> None:
-    terminalreporter.section("seconds per file")
-    for file, seconds in _seconds.most_common():
-        terminalreporter.line(f"{seconds:6.0f} {file}")
+    def pytest_report_collectionfinish(self):
+        return f"recorded cost: {self.expected:.0f} CPU seconds"
+
+    def claim(self, file):
+        try:
+            self.path(file, "claimed").touch(exist_ok=False)
+        except FileExistsError:
+            return False
+        return not self.passed_path(file).exists()
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item):
+        """Skips the files of other processes."""
+        file = costs.file_of(item.nodeid)
+        if file not in self.owned:
+            self.owned[file] = self.claim(file)
+            if self.owned[file]:
+                self.charge(None)
+        self.current = costs.name_of(item.nodeid)
+        return None if self.owned[file] else True
+
+    def charge(self, name):
+        """Attributes the CPU time since the last call."""
+        before, self.clock = self.clock, costs.cpu_seconds()
+        if name:
+            self.measured[costs.file_of(name)][name] += max(0.0, self.clock - before)
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(self, fixturedef):
+        """A shared fixture is not the cost of its first test. Those of the session are a constant, and are not recorded."""
+        if fixturedef.scope != "function":
+            self.charge(self.current)
+        yield
+        if fixturedef.scope != "function":
+            self.charge(None if fixturedef.scope == "session" else f"{costs.file_of(self.current)}::@{fixturedef.argname}")
+
+    def pytest_runtest_logreport(self, report):
+        if report.failed:
+            self.failed.add(costs.file_of(report.nodeid))
+
+    def pytest_runtest_logfinish(self, nodeid):
+        self.charge(self.current)
+        file = costs.file_of(nodeid)
+        self.remaining[file] -= 1
+        if not self.remaining[file]:
+            costs.write(self.path(file, "failed") if file in self.failed else self.passed_path(file), self.measured[file])
+
+    def pytest_terminal_summary(self, terminalreporter):
+        terminalreporter.line(f"measured cost: {sum(file.total() for file in self.measured.values()):.0f} CPU seconds in {len(self.measured)} files")
