@@ -69,7 +69,7 @@ pub unsafe fn check_plan(plan: *mut PlannedStmt) -> Result<(), OrochiError> {
         names.find_map(|name| version(CStr::from_ptr(name.aliasname).to_str().ok()?))
     };
     let Some(asked) = asked else { return Ok(()) };
-    map::current()?.map_or(Ok(()), |map| map.check_version(asked))
+    map::current()?.map_or(Ok(()), |map| map::check_version(&map, asked))
 }
 
 #[cfg(test)]

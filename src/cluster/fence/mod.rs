@@ -4,10 +4,10 @@
 //! a deadline, the lease, so it closes by itself if that worker stalls. It covers every database of the server.
 
 mod enforce;
-pub mod peers;
 pub mod settings;
 
 pub use enforce::{check_copy, check_plan};
+pub use orochi_raft::peers;
 
 use super::map::{self, NodeId};
 use crate::pg::error::OrochiError;

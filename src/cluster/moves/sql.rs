@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pgrx::extension_sql_file!("schema.sql", name = "shard_moves", requires = ["jobs"]);
 
 fn current_map() -> Rc<ClusterMap> {
-    map::current().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
+    map::current().or_raise().unwrap_or_else(|| Rc::new(map::alone([])))
 }
 
 fn require_superuser() {

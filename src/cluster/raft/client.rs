@@ -1,7 +1,7 @@
 //! The client through which backends send requests to the local Raft worker.
 
 use super::directory::Directory;
-use super::message::{LIMIT, Message, Reply, Request, Status, frame};
+use super::message::{LIMIT, Message, Reply, Request, Status};
 use super::state::{Command, Outcome};
 use crate::pg::error::OrochiError;
 use pgrx::PgSqlErrorCode;
@@ -77,9 +77,8 @@ pub fn exchange(framed: &[u8], within: Duration) -> Result<Vec<u8>, OrochiError>
 
 pub fn ask(request: Request, within: Duration) -> Result<Reply, OrochiError> {
     let wrong = |error: serde_json::Error| OrochiError::Internal(format!("invalid Raft message: {error}"));
-    let message = Message { cluster: String::new(), from: 0, to: 0, request };
-    let answer = exchange(&frame(&message).map_err(wrong)?, within)?;
-    serde_json::from_slice(&answer).map_err(wrong)
+    let answer = exchange(&Message::local(request).to_frame().map_err(wrong)?, within)?;
+    Reply::parse(&answer).map_err(wrong)
 }
 
 fn unexpected(reply: &Reply) -> OrochiError {

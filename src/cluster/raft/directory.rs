@@ -4,10 +4,12 @@
 //! give a copy away. Its log is another file, by inode and birth time. And tools that overwrite files in place, such as pg_rewind and pgBackRest, remove the
 //! marker, because its name is that of a temporary file.
 
+pub use orochi_raft::types::Identity;
+
 use super::state::{MemberId, State};
 use crate::cluster::fence::peers;
 use crate::cluster::map::{self, ClusterMap};
-use redb::Database;
+use orochi_raft::server::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
@@ -29,22 +31,6 @@ const INVITATION: &str = "invitation.json";
 const ADOPT: &str = "pgsql_tmp.adopt";
 /// pg_basebackup passes over names that begin like this.
 const SOCKET: &str = "pgsql_tmp.socket";
-
-/// Who this server is in the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    /// A random name that all members have in common.
-    pub cluster: String,
-    pub member: MemberId,
-    pub database: String,
-    /// The superuser as whom members connect to each other.
-    pub user: String,
-    /// For the first member: how others reach it.
-    pub founder: Option<(String, u16)>,
-    /// The cluster secret, which `connection::credentials` reads from the file. Clusters that were created before version 0.3.0 have none.
-    #[serde(default)]
-    pub secret: Option<String>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Note {
@@ -127,9 +113,9 @@ impl Directory {
         self.read(IDENTITY).ok()
     }
 
-    /// Opens the log, which has to be there.
-    pub fn log(&self) -> io::Result<Database> {
-        Database::open(self.0.join(LOG)).map_err(io::Error::other)
+    /// Opens the log, which must exist.
+    pub fn log(&self) -> io::Result<Log> {
+        Log::open(&self.0.join(LOG))
     }
 
     /// Where the worker listens.
@@ -185,7 +171,7 @@ impl Directory {
 
     fn start_log(&self, identity: Identity) -> io::Result<()> {
         self.write(map::MARKER, &true)?;
-        drop(Database::create(self.path(LOG)).map_err(io::Error::other)?);
+        Log::create(&self.path(LOG))?;
         File::open(self.path(LOG))?.sync_all()?;
         self.stamp(identity)
     }

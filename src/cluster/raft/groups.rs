@@ -20,7 +20,7 @@ pub fn ensure_group(name: &str, shards: u32) -> Result<Rc<ClusterMap>, OrochiErr
     // Until the end of the transaction this server does not become one of several.
     database::lock_extension(EXTENSION, false);
     let Some(map) = cutover::settled_map(name)? else {
-        return Ok(Rc::new(ClusterMap::alone([(name.to_owned(), shards)])));
+        return Ok(Rc::new(map::alone([(name.to_owned(), shards)])));
     };
     if map.groups.get(name).is_some_and(|known| u32::try_from(known.len()) == Ok(shards)) {
         return Ok(map);

@@ -2,12 +2,11 @@
 
 use super::directory::Identity;
 use super::types::Address;
-use crate::pg::client::remote::{Failure, Remote};
+use crate::pg::client::remote::{Failure, Remote, Rows};
+use orochi_raft::server::Connection;
 use std::ffi::CStr;
 use std::io;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
 
 /// A connection is made, and a message answered, within this time, or the connection is given up. Who asks may give up earlier; the next then waits.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -40,47 +39,43 @@ pub fn parameters<'a>(
 }
 
 /// One connection to a member, which is made when it is needed.
-#[derive(Clone)]
 pub struct Link {
     address: Address,
     database: String,
     user: String,
-    remote: Arc<Mutex<Option<Remote>>>,
+    remote: Option<Remote>,
 }
 
 impl Link {
     pub fn new(address: Address, identity: &Identity) -> Self {
         let (database, user) = (identity.database.clone(), identity.user.clone());
-        Self { address, database, user, remote: Arc::default() }
+        Self { address, database, user, remote: None }
     }
 
-    /// Has a message answered.
-    pub async fn exchange(&self, message: Vec<u8>) -> io::Result<Vec<u8>> {
-        let mut remote = self.remote.clone().lock_owned().await;
-        let link = self.clone();
-        // In a thread of its own, which goes on though nobody may wait any more: a connection that was begun is of use for the next message.
-        let exchange = move || {
-            let until = Instant::now() + PATIENCE;
-            let message = to_hex(&message);
-            if let Some(kept) = remote.as_ref().filter(|kept| kept.is_usable()) {
-                let rows = kept.query(STATEMENT, &[&message], until);
-                // Followers do not talk between elections, and the other may have restarted since the last: a vote would be lost. Messages may come twice.
-                if rows.is_ok() || kept.is_usable() || Instant::now() >= until {
-                    return rows;
-                }
+    fn query(&mut self, message: &str) -> Result<Rows, Failure> {
+        let until = Instant::now() + PATIENCE;
+        if let Some(kept) = self.remote.as_ref().filter(|kept| kept.is_usable()) {
+            let rows = kept.query(STATEMENT, &[message], until);
+            // Followers do not talk between elections, and the other may have restarted since the last: a vote would be lost. Messages may come twice.
+            if rows.is_ok() || kept.is_usable() || Instant::now() >= until {
+                return rows;
             }
-            *remote = None;
-            remote.insert(link.connect(until)?).query(STATEMENT, &[&message], until)
-        };
-        let rows = tokio::task::spawn_blocking(exchange).await.map_err(io::Error::other)?;
-        let rows = rows.map_err(|failure| io::Error::other(failure.message))?;
-        let answer = rows.first().and_then(|row| row.first()?.as_deref()).and_then(from_hex);
-        answer.ok_or_else(|| io::Error::other("empty or malformed Raft reply"))
+        }
+        self.remote = None;
+        self.remote.insert(self.connect(until)?).query(STATEMENT, &[message], until)
     }
 
     fn connect(&self, until: Instant) -> Result<Remote, Failure> {
         let port = self.address.port.to_string();
         Remote::connect(&parameters(&self.address, &port, &self.database, &self.user), until, || {})
+    }
+}
+
+impl Connection for Link {
+    fn exchange(&mut self, message: &[u8]) -> io::Result<Vec<u8>> {
+        let rows = self.query(&to_hex(message)).map_err(|failure| io::Error::other(failure.message))?;
+        let answer = rows.first().and_then(|row| row.first()?.as_deref()).and_then(from_hex);
+        answer.ok_or_else(|| io::Error::other("empty or malformed Raft reply"))
     }
 }
 

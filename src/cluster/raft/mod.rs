@@ -1,13 +1,9 @@
-//! Raft consensus on cluster membership and shard placements.
+//! The PostgreSQL side of Raft. The consensus itself is in [`orochi_raft`].
 //!
-//! - [`state`]: the replicated state and its commands; free of PostgreSQL.
-//! - [`log`], [`machine`], [`network`], [`types`]: openraft's traits. [`runtime`]: the async runtime. [`directory`]: a
-//!   member's files.
-//! - [`member`]: a running member. [`worker`]: its process. [`link`]: its connections, which carry each [`message`].
+//! - [`worker`]: a member's process. [`directory`]: its files. [`link`]: its connections.
 //! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
 //!   status reporting.
-//! - [`failover`]: standbys. [`voters`]: one vote per machine. [`resume`]: how restored, copied and upgraded servers
-//!   rejoin.
+//! - [`failover`]: standbys. [`resume`]: how restored, copied and upgraded servers rejoin.
 
 mod audit;
 pub mod client;
@@ -16,23 +12,17 @@ mod failover;
 pub mod groups;
 mod health;
 mod link;
-mod log;
-mod machine;
-mod member;
 pub mod membership;
-mod message;
-mod network;
 mod resume;
-mod runtime;
 mod sql;
-pub mod state;
-mod types;
 mod view;
-mod voters;
 mod worker;
 
 pub use groups::ensure_group;
 pub use membership::{Tables, set_tables};
+pub use orochi_raft::state;
+
+use orochi_raft::{message, types};
 
 /// Registers the worker and the health check. Once, in `_PG_init`.
 pub fn register() {

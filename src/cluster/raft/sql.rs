@@ -90,7 +90,7 @@ fn raft_step_down() -> Option<i32> {
 }
 
 fn map() -> Rc<ClusterMap> {
-    map::of_server().or_raise().unwrap_or_else(|| Rc::new(ClusterMap::alone([])))
+    map::of_server().or_raise().unwrap_or_else(|| Rc::new(map::alone([])))
 }
 
 /// Lists the nodes. A server alone is the only one.

@@ -1,28 +1,23 @@
 //! The Raft worker, one process per member. Its main thread interacts with PostgreSQL, and a second thread runs Raft.
 
-use super::directory::{Directory, Identity};
-use super::failover::{Exchange, executor::Executor};
+use super::directory::Directory;
+use super::failover::executor::Executor;
 use super::link::Link;
-use super::member::{Member, Pace, TICK};
-use super::message::{Departure, LIMIT, Message, frame};
-use super::network::{Channel, Channels};
+use super::message::Departure;
 use super::resume;
-use super::runtime::lock;
-use super::types::Address;
 use crate::cluster::fence::{self, Mode, peers::Peers};
 use crate::cluster::transaction;
 use crate::pg::client::libpq;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{process, threads};
 use crate::workers::services::{self, Seat, Service};
+use orochi_raft::failover::Exchange;
+use orochi_raft::runtime::lock;
+use orochi_raft::server::{Server, TICK};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
-use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
 
 /// What `orochi.workers()` calls it.
 pub const NAME: &str = "cluster";
@@ -116,75 +111,19 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
     }
 }
 
-/// Opens connections of PostgreSQL.
-#[derive(Clone)]
-struct Links(Arc<Identity>);
-
-impl Channels for Links {
-    type Channel = Link;
-
-    fn open(&self, address: &Address) -> Link {
-        Link::new(address.clone(), &self.0)
-    }
-}
-
-impl Channel for Link {
-    async fn exchange(&self, message: Vec<u8>) -> io::Result<Vec<u8>> {
-        Link::exchange(self, message).await
-    }
-}
-
-/// Takes part in the cluster until this server was removed from it.
+/// Takes part in the cluster until this server is removed from it.
 fn serve(exchange: Arc<Mutex<Exchange>>) -> io::Result<Departure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let directory = Directory::default();
-    let result = runtime.block_on(async {
-        let links = Links(Arc::new(directory.identity()?));
-        let member = Member::start(&directory, links, exchange, Pace::default()).await?;
-        let listener = listen(&directory)?;
-        let sessions = tokio::spawn(accept(listener, member.clone()));
-        let result = member.run().await;
-        sessions.abort();
-        result
-    });
-    // Threads may wait for a member that does not answer.
-    runtime.shutdown_background();
-    result
-}
-
-fn listen(directory: &Directory) -> io::Result<UnixListener> {
-    let path = directory.socket();
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(&path)?;
-    // Nobody else can enter the directory; this is for who changes that.
-    fs::set_permissions(&path, Permissions::from_mode(0o600))?;
-    Ok(listener)
-}
-
-async fn accept(listener: UnixListener, member: Member<Links>) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(talk(stream, member.clone()))),
-            // There are too many open files; some will be closed.
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
-        }
-    }
-}
-
-/// Answers one session until it ends.
-async fn talk(mut stream: UnixStream, member: Member<Links>) -> io::Result<()> {
-    loop {
-        let length = stream.read_u32().await? as usize;
-        if length > LIMIT {
-            return Err(ErrorKind::InvalidData.into());
-        }
-        let mut bytes = vec![0; length];
-        stream.read_exact(&mut bytes).await?;
-        let message: Message = serde_json::from_slice(&bytes)?;
-        let reply = member.answer(message).await;
-        stream.write_all(&frame(&reply)?).await?;
-    }
+    let identity = directory.identity()?;
+    let member = identity.member;
+    let server = Server {
+        identity: identity.clone(),
+        release: env!("CARGO_PKG_VERSION"),
+        log: directory.log()?,
+        socket: directory.socket(),
+        publish: Arc::new(move |state| directory.publish(state, member)),
+        connect: Arc::new(move |address| Box::new(Link::new(address.clone(), &identity))),
+        exchange,
+    };
+    server.run()
 }

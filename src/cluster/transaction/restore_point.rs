@@ -63,7 +63,7 @@ fn unlist(name: &str) -> Result<(), OrochiError> {
 }
 
 fn current_map() -> Result<Rc<ClusterMap>, OrochiError> {
-    Ok(map::current()?.unwrap_or_else(|| Rc::new(ClusterMap::alone([]))))
+    Ok(map::current()?.unwrap_or_else(|| Rc::new(map::alone([]))))
 }
 
 /// An LSN has the representation of a `bigint`.

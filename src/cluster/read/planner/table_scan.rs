@@ -53,7 +53,7 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     let (Some(map), Some(key)) = (map.or_raise(), DistributionKey::of(entry.relid)) else { return };
     if let Some(version) = part::version(&entry.name()) {
         snapshot::note_plan_of_part();
-        return map.check_version(version).or_raise();
+        return map::check_version(&map, version).or_raise();
     }
     if root.query().resultRelation == rel.index() || table_scope::is_local(entry) || is_excluded(root, rel) {
         return;

@@ -28,7 +28,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     }
     let part = statement.without(part::COPY_OPTION);
     if let (Some((_, version)), Some(map)) = (&part, map::current()?) {
-        map.check_version(version.parse().unwrap_or(0))?;
+        map::check_version(&map, version.parse().unwrap_or(0))?;
     }
     let (statement, is_part) = part.as_ref().map_or((statement, false), |(statement, _)| (statement, true));
     let Some(oid) = statement.open().map(|open| open.rel().oid()) else { return Ok(None) };

@@ -31,7 +31,7 @@ pub struct Changes {
 }
 
 pub fn apply(changes: &Changes) -> Result<(), OrochiError> {
-    map::current()?.map_or(Ok(()), |map| map.check_nodes(changes.map_version))?;
+    map::current()?.map_or(Ok(()), |map| map::check_nodes(&map, changes.map_version))?;
     let open = open(changes)?;
     let table = open.rel();
     let columns = stored_columns(table).into_iter();

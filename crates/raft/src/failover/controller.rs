@@ -8,9 +8,9 @@
 //! "May promote" includes proposals whose fate is unknown. So the primary begins to wait before it proposes a standby, and stops only when it sees a later
 //! [`Stamp`] without one. `synchronous_standby_names` remembers this across restarts.
 
-use crate::cluster::raft::runtime::Instant;
-use crate::cluster::raft::state::MemberId;
-use crate::cluster::raft::state::replicas::{Change, ReplicaSet, Stamp};
+use crate::runtime::Instant;
+use crate::state::MemberId;
+use crate::state::replicas::{Change, ReplicaSet, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

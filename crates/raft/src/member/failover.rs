@@ -1,14 +1,14 @@
 //! Runs the failover controller: gathers its input, publishes its orders and sends its proposals.
 
 use super::{Member, lock};
-use crate::cluster::raft::failover::Instructions;
-use crate::cluster::raft::failover::controller::{Access, Controller, Observation, Orders, Reports};
-use crate::cluster::raft::log::Store;
-use crate::cluster::raft::message::{Replication, Reply, Request};
-use crate::cluster::raft::network::Channels;
-use crate::cluster::raft::runtime::{Instant, sleep, spawn, timeout};
-use crate::cluster::raft::state::replicas::{Change, ReplicaSet};
-use crate::cluster::raft::state::{Command, MemberId};
+use crate::failover::Instructions;
+use crate::failover::controller::{Access, Controller, Observation, Orders, Reports};
+use crate::log::Store;
+use crate::message::{Replication, Reply, Request};
+use crate::network::Channels;
+use crate::runtime::{Instant, sleep, spawn, timeout};
+use crate::state::replicas::{Change, ReplicaSet};
+use crate::state::{Command, MemberId};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Chooses the Raft voters so that losing one machine costs at most one vote. Free of PostgreSQL.
 
 use super::state::MemberId;
-use crate::cluster::fence::peers::Role;
+use crate::peers::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub struct Candidate<'a> {

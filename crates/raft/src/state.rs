@@ -4,8 +4,8 @@
 pub mod moves;
 pub mod replicas;
 
-use crate::cluster::map::moves::Moves;
-use crate::cluster::map::{ClusterMap, Node, NodeId};
+use crate::map::moves::Moves;
+use crate::map::{ClusterMap, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,11 +1,27 @@
-//! The type configuration for openraft.
+//! A member's identity and address, and the type configuration for openraft.
 
 use super::runtime::Runtime;
 use super::state::{Command, MemberId, Outcome};
-use crate::cluster::fence::peers::Peer;
+use crate::peers::Peer;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::Cursor;
+
+/// Who this server is in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// A random name that all members have in common.
+    pub cluster: String,
+    pub member: MemberId,
+    pub database: String,
+    /// The superuser as whom members connect to each other.
+    pub user: String,
+    /// For the first member: how others reach it.
+    pub founder: Option<(String, u16)>,
+    /// The cluster secret, which `connection::credentials` reads from the file. Clusters that were created before version 0.3.0 have none.
+    #[serde(default)]
+    pub secret: Option<String>,
+}
 
 /// Where a member is reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

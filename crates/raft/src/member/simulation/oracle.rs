@@ -1,10 +1,10 @@
 //! The invariants that the simulation checks.
 
 use super::network::World;
-use crate::cluster::map::ClusterMap;
-use crate::cluster::raft::log::Store;
-use crate::cluster::raft::state::{MemberId, State};
-use crate::cluster::raft::types::{Entry, LogId, Vote};
+use crate::log::Store;
+use crate::map::ClusterMap;
+use crate::state::{MemberId, State};
+use crate::types::{Entry, LogId, Vote};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

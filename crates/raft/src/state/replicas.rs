@@ -3,9 +3,9 @@
 //! Removing a standby from the in-sync set and promoting it both name the node's [`Stamp`] and advance it, so at most one of them succeeds.
 
 use super::{MOST_NODES, MemberId, NodeState, Outcome, Refusal, State};
-use crate::cluster::fence::peers::{Peer, Peers, Role};
-use crate::cluster::map::{Node, NodeId};
-use crate::cluster::raft::types::Address;
+use crate::map::{Node, NodeId};
+use crate::peers::{Peer, Peers, Role};
+use crate::types::Address;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,6 @@ mod leader;
 
 pub use failover::TICK;
 
-use super::directory::{Directory, Identity};
 use super::failover::Exchange;
 use super::log::Store;
 use super::machine::{Machine, Publish};
@@ -15,8 +14,8 @@ use super::network::{Channels, Network};
 use super::runtime::{Instant, JoinHandle, lock, sleep, spawn, timeout};
 use super::state::replicas::{Change, Relocation};
 use super::state::{Command, MemberId};
-use super::types::{Address, LogId, Metrics, Raft};
-use crate::cluster::fence::peers::Peer;
+use super::types::{Address, Identity, LogId, Metrics, Raft};
+use crate::peers::Peer;
 use failover::Failover;
 use heartbeat::Heard;
 use openraft::error::{ClientWriteError, RaftError};
@@ -65,6 +64,7 @@ const STARTS: &str = "starts";
 #[derive(Clone)]
 pub struct Member<C: Channels> {
     identity: Arc<Identity>,
+    release: &'static str,
     raft: Raft,
     machine: Machine,
     network: Network<C>,
@@ -116,22 +116,10 @@ fn config(cluster: &str, pace: Pace) -> io::Result<Arc<Config>> {
 }
 
 impl<C: Channels> Member<C> {
-    /// Goes on where this member has stopped.
-    pub async fn start(
-        directory: &Directory,
-        channels: C,
-        exchange: Arc<Mutex<Exchange>>,
-        pace: Pace,
-    ) -> io::Result<Self> {
-        let (identity, store, files) = (directory.identity()?, Store::new(directory.log()?)?, directory.clone());
-        let member = identity.member;
-        Self::resume(identity, store, Arc::new(move |state| files.publish(state, member)), channels, exchange, pace)
-            .await
-    }
-
     /// Goes on with what was found on the disk.
-    async fn resume(
+    pub async fn resume(
         identity: Identity,
+        release: &'static str,
         store: Store,
         publish: Publish,
         channels: C,
@@ -149,6 +137,7 @@ impl<C: Channels> Member<C> {
         let raft = raft.await.map_err(io::Error::other)?;
         let member = Self {
             identity,
+            release,
             raft,
             machine,
             network,
@@ -372,7 +361,7 @@ impl<C: Channels> Member<C> {
             applied: metrics.last_applied.map_or(0, |entry| entry.index),
             version: self.machine.read(|state| state.version),
             replication: self.replication(),
-            release: env!("CARGO_PKG_VERSION").into(),
+            release: self.release.into(),
         }
     }
 

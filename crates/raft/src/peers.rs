@@ -1,6 +1,6 @@
 //! The list of all servers, which the Raft worker publishes for backends, for `orochi_ctl` and for backups.
 
-use crate::cluster::map::NodeId;
+use crate::map::NodeId;
 use serde::{Deserialize, Serialize};
 
 pub const FILE: &str = "orochi_cluster/peers.json";

@@ -3,8 +3,8 @@
 use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
-use crate::cluster::fence::peers::Peers;
-use crate::cluster::map::NodeId;
+use crate::map::NodeId;
+use crate::peers::Peers;
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
@@ -189,8 +189,25 @@ pub struct Other {
     pub trouble: Option<String>,
 }
 
+impl Message {
+    /// A session's request to the member on its own server.
+    pub fn local(request: Request) -> Self {
+        Self { cluster: String::new(), from: 0, to: 0, request }
+    }
+
+    pub fn to_frame(&self) -> serde_json::Result<Vec<u8>> {
+        frame(self)
+    }
+}
+
+impl Reply {
+    pub fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(bytes)
+    }
+}
+
 /// Writes a message with its length before it.
-pub fn frame<T: Serialize>(message: &T) -> serde_json::Result<Vec<u8>> {
+pub(crate) fn frame<T: Serialize>(message: &T) -> serde_json::Result<Vec<u8>> {
     let mut bytes = vec![0; 4];
     serde_json::to_writer(&mut bytes, message)?;
     let length = u32::try_from(bytes.len() - 4).unwrap_or(u32::MAX);

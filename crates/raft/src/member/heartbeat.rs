@@ -1,12 +1,12 @@
 //! Heartbeats between all members. They detect failures, and carry leases and new addresses.
 
 use super::{Member, Task, lock};
-use crate::cluster::raft::message::{Beat, Departure, Reply, Request};
-use crate::cluster::raft::network::{Channels, Way};
-use crate::cluster::raft::runtime::{Instant, sleep, timeout};
-use crate::cluster::raft::state::MemberId;
-use crate::cluster::raft::state::replicas::Relocation;
-use crate::cluster::raft::types::Address;
+use crate::message::{Beat, Departure, Reply, Request};
+use crate::network::{Channels, Way};
+use crate::runtime::{Instant, sleep, timeout};
+use crate::state::MemberId;
+use crate::state::replicas::Relocation;
+use crate::types::Address;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

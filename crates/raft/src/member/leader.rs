@@ -1,13 +1,13 @@
 //! The leader's work: brings Raft's voters and learners in line with the agreed members, one step at a time.
 
 use super::{Member, lock};
-use crate::cluster::fence::peers::Peers;
-use crate::cluster::raft::network::Channels;
-use crate::cluster::raft::runtime::{Instant, sleep, timeout};
-use crate::cluster::raft::state::replicas::Change;
-use crate::cluster::raft::state::{Command, MemberId, State};
-use crate::cluster::raft::types::{Address, Metrics};
-use crate::cluster::raft::voters::{self, Candidate};
+use crate::network::Channels;
+use crate::peers::Peers;
+use crate::runtime::{Instant, sleep, timeout};
+use crate::state::replicas::Change;
+use crate::state::{Command, MemberId, State};
+use crate::types::{Address, Metrics};
+use crate::voters::{self, Candidate};
 use openraft::{ChangeMembers, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

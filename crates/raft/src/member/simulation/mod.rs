@@ -7,8 +7,8 @@ mod network;
 mod oracle;
 
 use super::*;
-use crate::cluster::raft::runtime::simulated::{self, WORLD, spawn_in};
-use crate::cluster::raft::state::{Outcome, Refusal, State};
+use crate::runtime::simulated::{self, WORLD, spawn_in};
+use crate::state::{Outcome, Refusal, State};
 use disk::Disk;
 use network::{Server, Wires, World, kill};
 
@@ -56,7 +56,7 @@ fn start(world: &Shared, port: u16) {
     drop(spawn_in(process, live(world.clone(), port, identity, server.disk.clone(), pace)));
 }
 
-/// What the worker does: see `worker::serve`.
+/// What the worker does: see `Server::run`.
 async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Pace) {
     let serve = async {
         let (member, told) = (identity.member, world.clone());
@@ -68,7 +68,7 @@ async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Pa
         let wires = Wires { world: world.clone(), port };
         let observation = lock(&world).servers[&port].postgres.observe(port);
         let exchange = Arc::new(Mutex::new(Exchange { observation, instructions: None }));
-        let member = Member::resume(identity, store, Arc::new(publish), wires, exchange, pace).await?;
+        let member = Member::resume(identity, "test", store, Arc::new(publish), wires, exchange, pace).await?;
         lock(&world).servers.entry(port).or_default().member = Some(member.clone());
         member.run().await
     };
@@ -113,7 +113,7 @@ async fn leave(world: &Shared, port: u16, member: MemberId) {
     if let Some(old) = old
         && old.status().voters.is_empty()
     {
-        old.answer(Message { cluster: String::new(), from: 0, to: 0, request: Request::Leave }).await;
+        old.answer(Message::local(Request::Leave)).await;
         sleep(Duration::from_secs(1)).await;
     }
 }

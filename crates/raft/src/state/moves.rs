@@ -1,8 +1,8 @@
 //! The queue of shard moves. Raft records intents and results; the cutover transaction on the source decides.
 
 use super::{Outcome, Refusal, State};
-use crate::cluster::map::NodeId;
-use crate::cluster::map::moves::{Ending, Move, MoveResult};
+use crate::map::NodeId;
+use crate::map::moves::{Ending, Move, MoveResult};
 use serde::{Deserialize, Serialize};
 
 const MAX_QUEUED: usize = 4096;
@@ -166,7 +166,7 @@ impl State {
 #[cfg(test)]
 mod unit {
     use super::*;
-    use crate::cluster::raft::state::Command;
+    use crate::state::Command;
 
     /// Two nodes, and two queued moves from the first to the second.
     fn moving() -> State {

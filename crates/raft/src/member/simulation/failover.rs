@@ -3,8 +3,8 @@
 //! One check covers lost commits and stale reads: a server whose fence is open has every commit that any server has acknowledged.
 
 use super::*;
-use crate::cluster::raft::failover::controller::{Access, Observation, Orders, Progress, Settings};
-use crate::cluster::raft::state::replicas::Change;
+use crate::failover::controller::{Access, Observation, Orders, Progress, Settings};
+use crate::state::replicas::Change;
 
 /// A server's data directory and shared memory. Member ids equal ports.
 #[derive(Default)]

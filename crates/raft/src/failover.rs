@@ -1,0 +1,30 @@
+//! Failover decisions. The [`controller`] runs in the Raft thread, and reaches PostgreSQL through the [`Exchange`].
+
+pub mod controller;
+
+use super::state::MemberId;
+use super::types::Address;
+use crate::map::NodeId;
+use controller::{Observation, Orders};
+
+#[derive(Clone, Debug, Default)]
+pub struct Instructions {
+    pub orders: Orders,
+    /// The address of the node's primary.
+    pub primary: Address,
+    /// The node's standbys.
+    pub standbys: Vec<MemberId>,
+    /// Members for which this server must keep no replication slot.
+    pub obsolete_slots: Vec<MemberId>,
+    /// For the audit event of a promotion.
+    pub node: NodeId,
+    pub epoch: u64,
+    pub has_failed_over: bool,
+}
+
+#[derive(Default)]
+pub struct Exchange {
+    pub observation: Observation,
+    /// `None` until the first decision.
+    pub instructions: Option<Instructions>,
+}

@@ -1,0 +1,24 @@
+//! Raft consensus on cluster membership, shard placement and failover. Independent of PostgreSQL.
+//!
+//! - [`state`]: the replicated state and its commands. [`map`], [`peers`]: the parts of it that backends read.
+//! - [`server`]: runs a `member`, which answers each [`message`]. `voters`: one vote per machine.
+//! - [`failover`]: decisions about standbys and promotion.
+//! - `log`, `machine`, `network`, [`types`]: openraft's traits. [`runtime`]: tokio, or a simulation in tests.
+//!
+//! The entry points are neither generic nor async, so openraft and redb are instantiated only in this crate.
+
+#![forbid(unsafe_code)]
+
+pub mod failover;
+mod log;
+mod machine;
+pub mod map;
+mod member;
+pub mod message;
+mod network;
+pub mod peers;
+pub mod runtime;
+pub mod server;
+pub mod state;
+pub mod types;
+mod voters;
