@@ -1,6 +1,7 @@
 //! Failover decisions. The [`controller`] runs in the Raft thread, and reaches PostgreSQL through the [`Exchange`].
 
 pub mod controller;
+pub mod replay;
 
 use super::state::MemberId;
 use super::types::Address;
@@ -16,6 +17,8 @@ pub struct Instructions {
     pub standbys: Vec<MemberId>,
     /// Members for which this server must keep no replication slot.
     pub obsolete_slots: Vec<MemberId>,
+    /// The epoch whose commits this server must replay, as the in-sync standby or the next primary.
+    pub replay_epoch: Option<u64>,
     /// For the audit event of a promotion.
     pub node: NodeId,
     pub epoch: u64,

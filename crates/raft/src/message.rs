@@ -1,5 +1,6 @@
 //! Messages between Raft members, and between backends and their Raft worker. The format is length-prefixed JSON.
 
+use super::failover::replay::Obstacle;
 use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
@@ -116,6 +117,8 @@ pub struct Replication {
     pub resigned_from: Option<u64>,
     /// The bytes that each streaming standby has yet to replay.
     pub lags: BTreeMap<MemberId, u64>,
+    /// Version 0.3.0 neither sends nor reads this.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// How a member is.

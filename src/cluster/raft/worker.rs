@@ -95,6 +95,7 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
             attempt(&mut transaction::supervise);
         }
         let observation = executor.observe();
+        attempt(&mut || executor.save_acknowledged_position());
         lock(&exchange).observation = observation;
         let is_busy = instructions.map_or(started.elapsed() < LOG_INTERVAL, |it| !it.standbys.is_empty());
         if !seat.turn(if is_busy { TICK } else { POLL_INTERVAL }) {

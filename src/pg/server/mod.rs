@@ -11,6 +11,7 @@ pub mod locked_settings;
 pub mod lwlock;
 pub mod process;
 pub mod random;
+pub mod recovery;
 pub mod replication;
 pub mod restored;
 pub mod session_settings;

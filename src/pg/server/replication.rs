@@ -57,7 +57,7 @@ pub fn shut_down_immediately() {
     signal_postmaster(libc::SIGQUIT);
 }
 
-/// Requests promotion, as `pg_promote()` does. All received WAL is replayed first.
+/// Requests promotion, as `pg_promote()` does. Recovery can end before the end of the received WAL.
 pub fn promote() -> std::io::Result<()> {
     std::fs::write("promote", "").map(|()| signal_postmaster(libc::SIGUSR1))
 }

@@ -7,10 +7,15 @@
 //!
 //! "May promote" includes proposals whose fate is unknown. So the primary begins to wait before it proposes a standby, and stops only when it sees a later
 //! [`Stamp`] without one. `synchronous_standby_names` remembers this across restarts.
+//!
+//! A third covers replay: a server serves only if it has replayed all WAL that it acknowledged. This is checked before
+//! Raft promotes it, before recovery ends, and afterwards. A promoted standby that fails the check hands the node back.
 
+use super::replay::Obstacle;
 use crate::runtime::Instant;
 use crate::state::MemberId;
 use crate::state::replicas::{Change, ReplicaSet, Stamp};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -57,6 +62,16 @@ pub struct Observation {
     pub position: u64,
     /// The standbys that are streaming.
     pub standbys: BTreeMap<MemberId, Progress>,
+    pub obstacle: Option<Obstacle>,
+    /// The answer to [`Controller::replay_epoch`]; `None` while it is unknown.
+    pub replay: Option<Replay>,
+}
+
+/// Whether a server has replayed all WAL that it acknowledged in an epoch, and can leave or has left recovery.
+#[derive(Clone, Copy, Debug)]
+pub struct Replay {
+    pub epoch: u64,
+    pub is_complete: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,6 +98,9 @@ pub enum Orders {
         wait_for: Option<MemberId>,
     },
     Follow,
+    /// Follow, and remove what holds replay back: the primary is lost.
+    FinishReplay,
+    /// Finish replay, and only then end recovery.
     Promote,
     /// A former primary stays closed, and shuts down to be rewound.
     Resign {
@@ -103,6 +121,19 @@ pub struct Reports<'a> {
     /// The new primary no longer needs this server's vote or resignation.
     pub may_shut_down: bool,
     pub should_fail_back: bool,
+    /// The standbys that report an [`Obstacle`].
+    pub obstructed: Vec<MemberId>,
+    /// The standbys that are reachable and not in recovery, such as a former primary.
+    pub out_of_recovery: Vec<MemberId>,
+}
+
+/// The primary that a standby last followed.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    member: MemberId,
+    epoch: u64,
+    /// This server has proposed to hand the node back. That can commit at any time, so it must not serve.
+    is_recalled: bool,
 }
 
 /// How a standby keeps up.
@@ -143,6 +174,8 @@ pub struct Controller {
     me: MemberId,
     /// The epoch in which this data directory was last a primary's. Must be stored before the decision is acted on.
     pub served: Option<u64>,
+    /// Stored like `served`.
+    pub predecessor: Option<Predecessor>,
     /// A user has asked for a switchover, which may begin until this time.
     pub switch_until: Option<Instant>,
     term: Option<Term>,
@@ -151,15 +184,52 @@ pub struct Controller {
 type Decision = (Orders, Option<Change>);
 
 impl Controller {
-    pub fn new(me: MemberId, served: Option<u64>) -> Self {
-        Self { me, served, switch_until: None, term: None }
+    pub fn new(me: MemberId, served: Option<u64>, predecessor: Option<Predecessor>) -> Self {
+        Self { me, served, predecessor, switch_until: None, term: None }
+    }
+
+    /// The epoch whose commits this server must replay before it can serve.
+    pub fn replay_epoch(&self, set: &ReplicaSet) -> Option<u64> {
+        let epoch = set.stamp.epoch;
+        if set.primary == self.me && self.served != Some(epoch) {
+            epoch.checked_sub(1)
+        } else {
+            (set.in_sync == Some(self.me)).then_some(epoch)
+        }
+    }
+
+    fn has_replayed(&self, set: &ReplicaSet, seen: &Observation) -> Option<bool> {
+        seen.replay.filter(|replay| Some(replay.epoch) == self.replay_epoch(set)).map(|replay| replay.is_complete)
+    }
+
+    /// The next step in undoing a promotion. This server has never served, so its predecessor has every commit and has
+    /// not been rewound.
+    fn hand_back(&mut self, set: &ReplicaSet, seen: &Observation, reports: &Reports) -> Option<Change> {
+        let (stamp, is_short) = (set.stamp, self.has_replayed(set, seen) == Some(false));
+        let predecessor =
+            self.predecessor.as_mut().filter(|it| it.epoch + 1 == stamp.epoch && set.standbys.contains(&it.member))?;
+        // During recovery an operator can still repair this server, which may be the only one left.
+        let is_stuck = seen.obstacle.is_some_and(|obstacle| !obstacle.is_removable());
+        let should_yield = !seen.in_recovery || is_stuck && reports.out_of_recovery.contains(&predecessor.member);
+        predecessor.is_recalled |= is_short && should_yield;
+        predecessor.is_recalled.then_some(match set.in_sync {
+            Some(_) => Change::Promote { stamp, is_planned: true },
+            None => Change::SetInSync { stamp, standby: Some(predecessor.member) },
+        })
     }
 
     pub fn step(&mut self, set: &ReplicaSet, seen: &Observation, reports: &Reports, now: Instant) -> Decision {
         let epoch = set.stamp.epoch;
         let is_new = self.served != Some(epoch);
+        let has_replayed = self.has_replayed(set, seen) == Some(true);
+        // resume_node() retires all other copies, and accepts the loss of commits.
+        if set.primary == self.me && is_new && epoch > 0 && !set.standbys.is_empty() {
+            let change = self.hand_back(set, seen, reports);
+            if change.is_some() || !reports.is_lease_over || !(seen.in_recovery || has_replayed) {
+                return (Orders::Wait, change);
+            }
+        }
         let orders = match (set.primary == self.me, seen.in_recovery) {
-            (true, _) if is_new && epoch > 0 && !set.standbys.is_empty() && !reports.is_lease_over => Orders::Wait,
             (true, false) => {
                 self.served = Some(epoch);
                 self.term.take_if(|term| term.epoch != epoch);
@@ -171,9 +241,12 @@ impl Controller {
             (true, true) => Orders::Wait,
             (false, true) => {
                 self.served = None;
-                let takes_over = set.in_sync == Some(self.me) && reports.is_primary_lost;
-                let promote = Change::Promote { stamp: set.stamp, is_planned: false };
-                return (Orders::Follow, takes_over.then_some(promote));
+                self.predecessor = Some(Predecessor { member: set.primary, epoch, is_recalled: false });
+                if set.in_sync == Some(self.me) && reports.is_primary_lost {
+                    let promote = Change::Promote { stamp: set.stamp, is_planned: false };
+                    return (Orders::FinishReplay, has_replayed.then_some(promote));
+                }
+                Orders::Follow
             }
             (false, false) if self.served.is_some() => Orders::Resign { shut_down: reports.may_shut_down },
             (false, false) => Orders::Detach,
@@ -229,15 +302,21 @@ impl Term {
         let lease = reports.leases.get(&standby).map(|(until, _)| *until).filter(|_| self.is_barrier_passed);
         let is_ready = lease.is_some() && self.is_caught_up(standby, seen, reports, now);
 
+        let can_replay = !reports.obstructed.contains(&standby);
+        let has_replayed = |position| progress.is_some_and(|progress| progress.replayed >= position);
+
         let mut change = None;
         if self.proposed_at.is_some()
-            && (self.is_lost(standby, seen, reports, now) || set.in_sync.is_some_and(|it| it != standby))
+            && (self.should_replace(standby, set, seen, reports, now) || set.in_sync.is_some_and(|it| it != standby))
         {
             change = Some(Change::SetInSync { stamp, standby: None });
         } else if set.in_sync.is_none() && is_ready {
             self.proposed_at = Some(stamp.sequence);
             change = Some(Change::SetInSync { stamp, standby: Some(standby) });
-        } else if is_ready && progress.is_some_and(|progress| progress.replayed + MAX_REPLAY_LAG > seen.position) {
+        } else if is_ready
+            && can_replay
+            && progress.is_some_and(|progress| progress.replayed + MAX_REPLAY_LAG > seen.position)
+        {
             let is_stable =
                 self.in_sync_since.zip(seen.settings.failback_delay).is_some_and(|(since, delay)| now >= since + delay);
             if switch_until.take().is_some_and(|until| now < until) || is_stable && reports.should_fail_back {
@@ -252,10 +331,10 @@ impl Term {
             (None, None) => Access::Closed,
             (Some(switchover), Some(until)) if now < switchover.began + DRAIN_TIME => Access::Draining(until),
             (Some(switchover), _) => {
-                if now > switchover.began + SWITCHOVER_TIMEOUT {
+                if now > switchover.began + SWITCHOVER_TIMEOUT || !can_replay {
                     // A new stamp invalidates the proposal below.
                     change = change.or(Some(Change::SetInSync { stamp, standby: set.in_sync }));
-                } else if seen.is_closed && has_flushed(*switchover.final_position.get_or_insert(seen.position)) {
+                } else if seen.is_closed && has_replayed(*switchover.final_position.get_or_insert(seen.position)) {
                     change = change.or(Some(Change::Promote { stamp, is_planned: true }));
                 }
                 Access::Closed
@@ -269,14 +348,31 @@ impl Term {
         let current = self.wait_for.filter(|standby| set.standbys.contains(standby));
         // Otherwise the effect of the previous change could be mistaken for that of this one.
         let can_change = seen.named == self.wait_for && seen.is_settled;
-        let mut caught_up =
-            set.standbys.iter().copied().filter(|standby| self.is_caught_up(*standby, seen, reports, now));
         let required = current.or(set.standbys.first().copied()).filter(|_| seen.settings.require_standby);
-        let chosen = current.filter(|standby| !self.is_lost(*standby, seen, reports, now));
-        let chosen = chosen.or_else(|| caught_up.next().filter(|_| can_change)).or(required);
+        let chosen = current.filter(|standby| !self.should_replace(*standby, set, seen, reports, now));
+        let chosen = chosen.or_else(|| self.best_standby(set, seen, reports, now).filter(|_| can_change)).or(required);
         if chosen != self.wait_for {
             (self.wait_for, self.barrier, self.is_barrier_passed) = (chosen, None, false);
         }
+    }
+
+    /// One that cannot replay is better than none: it still stores the commits.
+    fn best_standby(&self, set: &ReplicaSet, seen: &Observation, reports: &Reports, now: Instant) -> Option<MemberId> {
+        let caught_up = set.standbys.iter().copied().filter(|standby| self.is_caught_up(*standby, seen, reports, now));
+        caught_up.min_by_key(|standby| reports.obstructed.contains(standby))
+    }
+
+    fn should_replace(
+        &self,
+        standby: MemberId,
+        set: &ReplicaSet,
+        seen: &Observation,
+        reports: &Reports,
+        now: Instant,
+    ) -> bool {
+        let can_replay = |standby| !reports.obstructed.contains(&standby);
+        self.is_lost(standby, seen, reports, now)
+            || !can_replay(standby) && self.best_standby(set, seen, reports, now).is_some_and(can_replay)
     }
 
     fn track(&mut self, seen: &Observation, now: Instant) {

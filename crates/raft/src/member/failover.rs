@@ -25,8 +25,9 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lets the sessions of a superseded primary report their errors, and `switchover()` its success.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
-/// Keys in the store: [`Controller::served`], and the length of the leases that were granted last.
+/// Keys in the store: [`Controller::served`], [`Controller::predecessor`], and the length of the leases that were granted last.
 const SERVED: &str = "served";
+const PREDECESSOR: &str = "predecessor";
 const LEASE: &str = "lease";
 
 pub struct Failover {
@@ -49,7 +50,11 @@ impl Failover {
     pub fn load(store: &Store, member: MemberId) -> io::Result<Self> {
         let (now, lease) = (Instant::now(), store.value(LEASE)?.unwrap_or_default());
         Ok(Self {
-            controller: Controller::new(member, store.value::<Option<u64>>(SERVED)?.flatten()),
+            controller: Controller::new(
+                member,
+                store.value::<Option<u64>>(SERVED)?.flatten(),
+                store.value(PREDECESSOR)?.flatten(),
+            ),
             leases: BTreeMap::new(),
             is_urgent: false,
             asked_at: now,
@@ -113,6 +118,7 @@ impl<C: Channels> Member<C> {
             in_recovery: seen.in_recovery,
             position: seen.position,
             missing,
+            obstacle: seen.obstacle,
             serves: epoch.filter(|_| failover.controller.served == epoch && !seen.in_recovery),
             resigned_from: failover.controller.served.filter(|_| has_resigned),
             lags: seen
@@ -166,6 +172,7 @@ impl<C: Channels> Member<C> {
             (voters.len() >= 3 || !voters.contains(&me)) && says(set.primary, &|it| it.serves == Some(set.stamp.epoch))
         };
         let silence = now.saturating_duration_since(failover.asked_at);
+        let (standbys, silent) = (set.standbys.iter().copied(), self.silent_for(2 * self.pace.beat));
         let reports = Reports {
             leases: &failover.leases,
             is_lease_over: now > failover.granted_until || set.standbys.iter().any(has_resigned),
@@ -174,15 +181,22 @@ impl<C: Channels> Member<C> {
                 .resigned_at
                 .is_some_and(|since| now > since + if is_dispensable() { SHUTDOWN_GRACE } else { HANDOVER_TIMEOUT }),
             should_fail_back: self.machine.read(|state| state.should_fail_back(set)),
+            obstructed: standbys.clone().filter(|standby| says(*standby, &|it| it.obstacle.is_some())).collect(),
+            out_of_recovery: standbys
+                .filter(|standby| !silent.contains(standby) && says(*standby, &|it| !it.in_recovery))
+                .collect(),
         };
-        let served = failover.controller.served;
+        let (served, predecessor) = (failover.controller.served, failover.controller.predecessor);
         let (orders, change) = failover.controller.step(set, &seen, &reports, now);
         if failover.controller.served != served {
             self.machine.store().set_value(SERVED, &failover.controller.served)?;
         }
+        if failover.controller.predecessor != predecessor {
+            self.machine.store().set_value(PREDECESSOR, &failover.controller.predecessor)?;
+        }
         failover.resigned_at = matches!(orders, Orders::Resign { .. }).then(|| failover.resigned_at.unwrap_or(now));
         failover.is_urgent = match orders {
-            Orders::Follow => {
+            Orders::Follow | Orders::FinishReplay => {
                 set.in_sync == Some(me) && (seen.settings.lease()..3 * seen.settings.lease()).contains(&silence)
             }
             Orders::Wait => now <= failover.granted_until,
@@ -196,6 +210,7 @@ impl<C: Channels> Member<C> {
                 primary: state.address_of(set.primary).unwrap_or_default(),
                 standbys: set.standbys.clone(),
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
+                replay_epoch: failover.controller.replay_epoch(set),
                 node: set.stamp.node,
                 epoch: set.stamp.epoch,
                 has_failed_over: state.has_failed_over(set.stamp.node),

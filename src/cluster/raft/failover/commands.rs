@@ -3,6 +3,7 @@
 use super::controller::SWITCHOVER_TIMEOUT;
 use super::executor::{STANDBY_NAMES, named_standby};
 use super::slot_name;
+use super::status::replay_problem;
 use crate::audit;
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
@@ -166,15 +167,13 @@ fn relocate(member: MemberId, address: Address) -> Result<(), OrochiError> {
 
 fn switch(node: i32) -> Result<(), OrochiError> {
     let (status, primary) = find_primary(node)?;
-    let failed = |detail| {
-        not_ready(
-            format!("could not switch over node {node}"),
-            detail,
-            "Check orochi.replication_status(), then retry.",
-        )
-    };
-    if !status.peers.standbys_of(node.cast_unsigned()).any(|standby| standby.in_sync) {
+    let refuse = |detail, hint| not_ready(format!("could not switch over node {node}"), detail, hint);
+    let failed = |detail| refuse(detail, "Check orochi.replication_status(), then retry.");
+    let Some(standby) = status.peers.standbys_of(node.cast_unsigned()).find(|standby| standby.in_sync) else {
         return Err(failed("It has no standby that is in sync."));
+    };
+    if let Some((detail, hint)) = replay_problem(&status, standby) {
+        return Err(refuse(detail, hint));
     }
     let request = Request::Switchover { primary: primary.member, epoch: primary.epoch, within: CATCH_UP_TIMEOUT };
     if !view::has_quorum(&status) || !matches!(client::ask(request, STEP_TIMEOUT)?, Reply::Done) {
@@ -184,7 +183,7 @@ fn switch(node: i32) -> Result<(), OrochiError> {
         let (status, new) = find_primary(node)?;
         let serves = view::beat_of(&status, new.member).is_some_and(|beat| beat.replication.serves == Some(new.epoch));
         // The old primary must answer before it shuts down.
-        Ok((new.epoch > primary.epoch && (serves || status.member == primary.member)).then_some(()))
+        Ok((new.member != primary.member && (serves || status.member == primary.member)).then_some(()))
     };
     wait_for(Instant::now() + CATCH_UP_TIMEOUT + 2 * SWITCHOVER_TIMEOUT, is_done)
         .map_err(|_| failed("The standby did not take over in time."))

@@ -1,12 +1,14 @@
 //! Carries out the controller's orders on this server, and observes the result.
 
-use super::controller::{Access, Observation, Orders, Progress, Settings};
+use super::controller::{Access, Observation, Orders, Progress, Replay, Settings};
+use super::replay::ReplayMonitor;
 use super::{Instructions, slot_name};
 use crate::audit::{Event, Operation};
 use crate::cluster::fence::{self, Mode, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
+use crate::cluster::raft::membership::not_written;
 use crate::cluster::raft::state::MemberId;
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, replication};
 use crate::workers::registry;
 use orochi_raft::runtime::Instant;
@@ -49,15 +51,27 @@ pub struct Executor {
     closed_as: Option<Mode>,
     is_promoting: bool,
     promotion: Option<Operation>,
+    replay: ReplayMonitor,
+    replay_epoch: Option<u64>,
 }
 
 impl Executor {
     pub fn new(identity: Identity) -> Self {
-        Self { identity, wait_for: named_standby(), closed_as: None, is_promoting: false, promotion: None }
+        Self {
+            identity,
+            wait_for: named_standby(),
+            closed_as: None,
+            is_promoting: false,
+            promotion: None,
+            replay: ReplayMonitor::load(),
+            replay_epoch: None,
+        }
     }
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
     pub fn execute(&mut self, instructions: &Instructions) {
+        self.replay_epoch = instructions.replay_epoch;
+        self.replay.tracker.set_epoch(self.replay_epoch);
         if server::in_recovery() {
             // The time for which clients wait at the fence counts from the promotion.
             fence::set(Mode::Unconfirmed, Some(fence::now()));
@@ -66,12 +80,20 @@ impl Executor {
             Orders::Wait => self.close(Mode::Unconfirmed),
             Orders::Detach => self.close(Mode::Detached),
             Orders::Serve { access, wait_for } => self.serve(access, wait_for),
-            Orders::Follow => {
+            Orders::Follow | Orders::FinishReplay => {
                 self.name_standby(None);
                 replication::configure(PRIMARY_SLOT, &slot_name(self.identity.member));
                 replication::configure(PRIMARY_CONNINFO, &self.conninfo(instructions));
+                if instructions.orders == Orders::FinishReplay {
+                    self.replay.expedite();
+                }
             }
-            Orders::Promote if !self.is_promoting => {
+            Orders::Promote if self.is_promoting => {}
+            Orders::Promote if self.replay.can_promote() == Some(false) => self.replay.expedite(),
+            Orders::Promote => {
+                if let Err(error) = self.replay.tracker.sync() {
+                    pgrx::log!("orochi: could not sync the acknowledged WAL position: {error}");
+                }
                 self.name_standby(None);
                 pgrx::log!("orochi: promoting this standby, which Raft has made the primary of its node");
                 if let Err(error) = replication::promote() {
@@ -80,7 +102,6 @@ impl Executor {
                 self.is_promoting = true;
                 self.promotion = Some(self.audit_promotion(instructions));
             }
-            Orders::Promote => {}
             Orders::Resign { shut_down } => {
                 self.close(Mode::Superseded);
                 if shut_down && settings::FENCING.get() {
@@ -188,7 +209,13 @@ impl Executor {
         }
     }
 
-    pub fn observe(&self) -> Observation {
+    pub fn save_acknowledged_position(&mut self) {
+        self.replay.tracker.save().map_err(not_written).or_raise();
+    }
+
+    pub fn observe(&mut self) -> Observation {
+        let in_recovery = server::in_recovery();
+        let (is_complete, obstacle) = self.replay.observe(in_recovery);
         let slots = replication::slots();
         let member = |pid| slots.iter().find(|slot| slot.pid == pid).and_then(member_of);
         let senders = replication::wal_senders();
@@ -209,7 +236,9 @@ impl Executor {
                 failback_delay: settings::failback_delay(),
                 require_standby: settings::REQUIRE_STANDBY.get(),
             },
-            in_recovery: server::in_recovery(),
+            in_recovery,
+            obstacle,
+            replay: self.replay_epoch.zip(is_complete).map(|(epoch, is_complete)| Replay { epoch, is_complete }),
             is_closed: self.closed_as.is_some(),
             has_resigned: self.closed_as == Some(Mode::Superseded),
             named,

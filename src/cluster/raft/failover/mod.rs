@@ -5,6 +5,7 @@
 
 mod commands;
 pub mod executor;
+mod replay;
 pub mod status;
 
 use orochi_raft::failover::{Instructions, controller};

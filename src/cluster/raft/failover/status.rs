@@ -9,6 +9,7 @@ use crate::cluster::raft::{resume, view};
 use crate::monitor::health::{HealthRow, Status as Health};
 use crate::pg::error::OrRaise;
 use crate::pg::server::{self, replication::setting};
+use orochi_raft::failover::replay::Obstacle;
 use pgrx::prelude::*;
 use std::time::Duration;
 
@@ -27,6 +28,30 @@ fn lag(status: &Status, standby: &Peer) -> Option<u64> {
     primary.replication.lags.get(&standby.member).copied()
 }
 
+/// Why a standby could not be promoted now, although it may have received every commit.
+pub fn replay_problem(status: &Status, standby: &Peer) -> Option<Finding> {
+    let report = &view::beat_of(status, standby.member)?.replication;
+    if standby.role == Role::Standby && !report.in_recovery {
+        return Some(("The standby is not in recovery.", "Stop it, run orochi_ctl prestart, and start it."));
+    }
+    Some(match report.obstacle? {
+        Obstacle::RecoveryTarget => (
+            "The standby has a recovery target, so it cannot be promoted.",
+            "Remove its recovery_target settings, and restart it.",
+        ),
+        Obstacle::InsufficientSettings => (
+            "The standby cannot replay WAL, because one of its settings is lower than the primary's.",
+            "Raise the setting that its log names, and restart it.",
+        ),
+        Obstacle::Paused => ("WAL replay is paused on the standby.", "Call pg_wal_replay_resume() there."),
+        Obstacle::Delayed => ("WAL replay is delayed on the standby.", "Set recovery_min_apply_delay = 0 there."),
+        Obstacle::Stalled => (
+            "WAL replay on the standby has stopped before the end of the received WAL.",
+            "Check its log, and end queries that conflict with recovery. If its WAL is damaged, start the primary, stop the standby, and run orochi_ctl prestart --clone.",
+        ),
+    })
+}
+
 /// Why the node would not survive the loss of its primary's machine.
 fn risk(status: &Status, node: NodeId) -> Option<Finding> {
     let (peers, machine) = (&status.peers, |member| status.machines.get(&member));
@@ -35,6 +60,9 @@ fn risk(status: &Status, node: NodeId) -> Option<Finding> {
     let is_single_machine = peers.members.iter().all(|peer| machine(peer.member) == machine(primary));
     let survives = |member| member != primary && (is_single_machine || machine(member) != machine(primary));
     let in_sync = peers.standbys_of(node).find(|standby| standby.in_sync && view::answers(status, standby.member));
+    if let Some(problem) = in_sync.and_then(|standby| replay_problem(status, standby)) {
+        return Some(problem);
+    }
     Some(match in_sync {
         None if peers.standbys_of(node).next().is_none() => NO_STANDBY,
         None if !view::answers(status, primary) => (
@@ -68,21 +96,25 @@ fn trouble(status: &Status, peer: &Peer) -> Option<Finding> {
             "The server is unreachable.",
             "Run orochi_ctl prestart and start it. If it has moved, call orochi.update_replica(); if it is lost, orochi.remove_replica().",
         ),
-        (Role::Primary, Some(true)) => (
+        (Role::Primary, Some(true)) if report?.obstacle.is_none() => (
             "The server is still in recovery.",
             "Wait until it has replayed its WAL. If it was put into recovery by hand, call pg_promote() there.",
         ),
         (Role::Standby, Some(false)) => {
             ("The server is not in recovery.", "Stop it, run orochi_ctl prestart, and start it.")
         }
-        (Role::Standby, _) if lag(status, peer).is_none() => (
-            "The server is not streaming from the primary.",
-            "Check its log, and the replication line of the primary's pg_hba.conf. If it has diverged or lacks WAL, stop it, run orochi_ctl prestart, and start it.",
-        ),
+        (Role::Standby, _)
+            if lag(status, peer).is_none() && report?.obstacle.is_none_or(|it| it == Obstacle::Stalled) =>
+        {
+            (
+                "The server is not streaming from the primary.",
+                "Check its log, and the replication line of the primary's pg_hba.conf. If it has diverged or lacks WAL, stop it, run orochi_ctl prestart, and start it.",
+            )
+        }
         _ if report?.missing.contains(&status.member) => {
             ("That server cannot connect to this one.", "Check pg_hba.conf here and the password file there.")
         }
-        _ => return None,
+        _ => return replay_problem(status, peer),
     })
 }
 

@@ -3,7 +3,8 @@
 //! One check covers lost commits and stale reads: a server whose fence is open has every commit that any server has acknowledged.
 
 use super::*;
-use crate::failover::controller::{Access, Observation, Orders, Progress, Settings};
+use crate::failover::controller::{Access, Observation, Orders, Progress, Replay, Settings};
+use crate::failover::replay::Obstacle;
 use crate::state::replicas::Change;
 
 /// A server's data directory and shared memory. Member ids equal ports.
@@ -20,9 +21,28 @@ pub struct Postgres {
     flushed: BTreeMap<MemberId, u64>,
     /// The worker's main thread stalls for this many ticks, while backends go on.
     stall: u64,
+    replay_epoch: Option<u64>,
+    /// Replay stops at this position.
+    replay_limit: Option<usize>,
+    /// The limit takes effect only at the promotion, as after a restart with a recovery target.
+    is_limit_hidden: bool,
+    /// Recovery has ended before the end of WAL.
+    is_short: bool,
 }
 
 impl Postgres {
+    fn is_stalled(&self) -> bool {
+        self.in_recovery && !self.is_limit_hidden && self.replay_limit.is_some_and(|limit| limit < self.wal.len())
+    }
+
+    fn promote(&mut self) {
+        if self.in_recovery && !self.is_stalled() && !self.is_short {
+            let end = self.replay_limit.take().unwrap_or(usize::MAX);
+            (self.named, self.in_recovery, self.is_short) = (None, false, end < self.wal.len());
+            self.wal.truncate(end);
+        }
+    }
+
     pub fn observe(&self, port: u16) -> Observation {
         Observation {
             settings: Settings {
@@ -34,6 +54,8 @@ impl Postgres {
             is_closed: !matches!(self.orders, Orders::Serve { access, .. } if access != Access::Closed),
             has_resigned: matches!(self.orders, Orders::Resign { .. }),
             named: self.named,
+            obstacle: (self.is_stalled() || self.is_short).then_some(Obstacle::Stalled),
+            replay: self.replay_epoch.map(|epoch| Replay { epoch, is_complete: !self.is_stalled() && !self.is_short }),
             is_settled: self.named == self.waits_for,
             position: self.wal.len() as u64,
             standbys: self
@@ -78,18 +100,21 @@ fn execute(world: &Shared, port: u16) {
         return;
     }
     let instructions = lock(&member.exchange).instructions.clone().unwrap_or_default();
-    postgres.orders = instructions.orders;
+    (postgres.orders, postgres.replay_epoch) = (instructions.orders, instructions.replay_epoch);
     match postgres.orders {
         Orders::Serve { wait_for, .. } => postgres.named = wait_for,
-        Orders::Follow => (postgres.named, postgres.upstream) = (None, instructions.primary.port),
-        Orders::Promote => (postgres.named, postgres.in_recovery) = (None, false),
+        Orders::Follow | Orders::FinishReplay => {
+            (postgres.named, postgres.upstream) = (None, instructions.primary.port)
+        }
+        Orders::Promote => postgres.promote(),
         _ => {}
     }
     if settles {
         postgres.waits_for = postgres.named;
     }
     lock(&member.exchange).observation = postgres.observe(port);
-    if postgres.orders == (Orders::Resign { shut_down: true }) {
+    if postgres.orders == (Orders::Resign { shut_down: true }) || postgres.is_short && postgres.orders == Orders::Detach
+    {
         drop(inner);
         kill(world, port, false);
     }
@@ -99,7 +124,7 @@ fn execute(world: &Shared, port: u16) {
 fn prestart(world: &mut World, port: u16, served: &BTreeMap<u16, u64>) {
     let newest = served.iter().max_by_key(|(_, epoch)| **epoch).map_or(port, |(port, _)| *port);
     let server = world.servers.get_mut(&port).unwrap();
-    if server.process.is_none() && served.contains_key(&port) && newest != port {
+    if server.process.is_none() && (served.contains_key(&port) || server.postgres.is_short) && newest != port {
         (server.postgres.in_recovery, server.postgres.upstream) = (true, newest);
     }
 }
@@ -114,6 +139,7 @@ fn stream(world: &mut World, port: u16) {
         let primary = &mut world.servers.get_mut(&upstream).unwrap().postgres;
         primary.flushed.insert(port.into(), primary.wal.len() as u64);
         world.servers.get_mut(&port).unwrap().postgres.wal = primary.wal.clone();
+        world.servers.get_mut(&port).unwrap().postgres.is_short = false;
     }
 }
 
@@ -158,6 +184,14 @@ async fn disturb(world: &Shared, servers: u16) {
     sleep(Duration::from_millis(time)).await;
 }
 
+/// Stops or resumes replay on each standby.
+fn limit_replay(world: &mut World, percent: u64) {
+    for Server { postgres, .. } in world.servers.values_mut() {
+        postgres.replay_limit = (world.random.happens(percent) && postgres.in_recovery).then_some(postgres.wal.len());
+        postgres.is_limit_hidden = world.random.happens(50);
+    }
+}
+
 fn heal(world: &Shared) {
     lock(world).cut.clear();
     lock(world).trouble = 0;
@@ -165,7 +199,7 @@ fn heal(world: &Shared) {
 }
 
 /// One node with a witness and one or two standbys. Returns the violations and the last epoch.
-async fn run(world: Shared, servers: u16, checks_lease: bool) -> (u64, u64) {
+async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: bool) -> (u64, u64) {
     assert!(create(&world, 1, 1, Some(("h".into(), 1))));
     start(&world, 1);
     for port in 2..=servers {
@@ -203,9 +237,14 @@ async fn run(world: Shared, servers: u16, checks_lease: bool) -> (u64, u64) {
     });
     sleep(Duration::from_secs(5)).await;
     for _ in 0..30 {
+        if limits_replay {
+            limit_replay(&mut lock(&world), 60);
+            sleep(LOOK).await;
+        }
         disturb(&world, servers).await;
         oracle::check(&mut lock(&world), true);
     }
+    limit_replay(&mut lock(&world), 0);
     for _ in 0..30 {
         heal(&world);
         let before = lock(&history).acknowledged.len();
@@ -222,8 +261,13 @@ async fn run(world: Shared, servers: u16, checks_lease: bool) -> (u64, u64) {
     panic!("the node does not recover: {:?}", newest(&world));
 }
 
-fn simulate(seed: u64, checks_lease: bool) -> (u64, u64) {
-    simulated::run(run(Arc::new(Mutex::new(World::new(seed, SERVERS))), 3 + (seed % 2) as u16, checks_lease))
+fn simulate(seed: u64, checks_lease: bool, limits_replay: bool) -> (u64, u64) {
+    simulated::run(run(
+        Arc::new(Mutex::new(World::new(seed, SERVERS))),
+        3 + (seed % 2) as u16,
+        checks_lease,
+        limits_replay,
+    ))
 }
 
 #[test]
@@ -231,7 +275,7 @@ fn failover_loses_nothing() {
     let mut promotions = 0;
     for seed in seeds() {
         let _seed = Seed(seed);
-        let (violations, epoch) = simulate(seed, true);
+        let (violations, epoch) = simulate(seed, true, false);
         assert_eq!(violations, 0);
         promotions += epoch;
     }
@@ -241,5 +285,13 @@ fn failover_loses_nothing() {
 
 #[test]
 fn ignoring_the_lease_is_detected() {
-    assert!((1..=20).any(|seed| simulate(seed, false).0 > 0));
+    assert!((1..=20).any(|seed| simulate(seed, false, false).0 > 0));
+}
+
+#[test]
+fn incomplete_replay_loses_nothing() {
+    for seed in seeds() {
+        let _seed = Seed(seed);
+        assert_eq!(simulate(seed, true, true).0, 0);
+    }
 }
