@@ -6,16 +6,24 @@ mod file;
 
 pub use file::*;
 pub use orochi_raft::map::{ClusterMap, Node, NodeId, moves};
+pub use orochi_raft::version::Version;
 
 use crate::pg::error::OrochiError;
 use crate::pg::server;
+use orochi_raft::peers::Peers;
 use pgrx::PgSqlErrorCode;
 
 /// The map of a standalone server, which holds all shards of these groups.
 pub fn alone(groups: impl IntoIterator<Item = (String, u32)>) -> ClusterMap {
     let node = Node { id: 1, host: "localhost".into(), port: server::port(), epoch: 0 };
     let groups = groups.into_iter().map(|(group, shards)| (group, vec![1; shards as usize]));
-    ClusterMap { me: 1, nodes: vec![node], groups: groups.collect(), ..ClusterMap::default() }
+    ClusterMap {
+        me: 1,
+        nodes: vec![node],
+        groups: groups.collect(),
+        cluster_version: Version::CURRENT,
+        ..ClusterMap::default()
+    }
 }
 
 /// The asking node and this one have to agree on who holds what.
@@ -40,5 +48,16 @@ fn stale(map: &ClusterMap, asked: u64) -> OrochiError {
             map.version
         ),
         hint: Some("Retry the statement."),
+    }
+}
+
+/// The protocol version of this server's cluster, in any database. Check it before writing or sending anything that
+/// an older node or standby could not read. A standalone server has the current version.
+pub fn cluster_version() -> Version {
+    match of_server() {
+        Ok(Some(map)) => map.cluster_version,
+        // Witnesses, joining nodes and copies have no valid map.
+        Ok(None) => Peers::read().map_or(Version::CURRENT, |peers| peers.cluster_version),
+        Err(_) => Peers::read().unwrap_or_default().cluster_version,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - [`state`]: the replicated state and its commands. [`map`], [`peers`]: the parts of it that backends read.
 //! - [`server`]: runs a `member`, which answers each [`message`]. `voters`: one vote per machine.
-//! - [`failover`]: decisions about standbys and promotion.
+//! - [`failover`]: decisions about standbys and promotion. [`version`]: compatibility between releases.
 //! - `log`, `machine`, `network`, [`types`]: openraft's traits. [`runtime`]: tokio, or a simulation in tests.
 //!
 //! The entry points are neither generic nor async, so openraft and redb are instantiated only in this crate.
@@ -21,4 +21,5 @@ pub mod runtime;
 pub mod server;
 pub mod state;
 pub mod types;
+pub mod version;
 mod voters;

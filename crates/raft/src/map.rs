@@ -2,6 +2,7 @@
 
 pub mod moves;
 
+use crate::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -36,6 +37,8 @@ pub struct ClusterMap {
     pub groups: BTreeMap<String, Vec<NodeId>>,
     #[serde(default)]
     pub moves: moves::Moves,
+    #[serde(default, skip_serializing_if = "Version::is_first")]
+    pub cluster_version: Version,
 }
 
 impl ClusterMap {

@@ -13,9 +13,11 @@ use super::message::{Beat, Departure, Message, Other, Reply, Request, Role, Stat
 use super::network::{Channels, Network};
 use super::runtime::{Instant, JoinHandle, lock, sleep, spawn, timeout};
 use super::state::replicas::{Change, Relocation};
+use super::state::versioning::Withheld;
 use super::state::{Command, MemberId};
 use super::types::{Address, Identity, LogId, Metrics, Raft};
 use crate::peers::Peer;
+use crate::version::Range;
 use failover::Failover;
 use heartbeat::Heard;
 use openraft::error::{ClientWriteError, RaftError};
@@ -197,6 +199,9 @@ impl<C: Channels> Member<C> {
             let is_retired = self.machine.read(|state| state.replicas.retired.contains(&message.from));
             return if is_retired { Reply::Retired } else { Reply::Removed };
         }
+        if !is_session && let Err(reason) = self.check_protocol(message.from, message.protocol) {
+            return Reply::Misdirected(reason);
+        }
         match message.request {
             Request::Append(request) => {
                 *lock(&self.led) = Instant::now();
@@ -244,6 +249,25 @@ impl<C: Channels> Member<C> {
         }
     }
 
+    fn check_protocol(&self, other: MemberId, protocol: Range) -> Result<(), String> {
+        let (me, accepted) =
+            (self.identity.member, Range::accepted_at(self.machine.read(|state| state.cluster_version)));
+        if accepted.overlaps(protocol) {
+            return Ok(());
+        }
+        Err(format!(
+            "incompatible Orochi versions: member {other} supports {protocol}, but member {me} requires {accepted}"
+        ))
+    }
+
+    /// Precedes every write to the log.
+    fn admit(&self, command: &Command) -> Result<(), Withheld> {
+        let protocol = |(member, heard): (&MemberId, &Heard)| Some((*member, heard.beat.as_ref()?.protocol));
+        let mut protocols: BTreeMap<_, _> = lock(&self.heard).iter().filter_map(protocol).collect();
+        protocols.insert(self.identity.member, Range::SUPPORTED);
+        self.machine.read(|state| state.admit(command, &|member| protocols.get(&member).copied().unwrap_or_default()))
+    }
+
     /// Stands for election in a later term than a candidate that lacks entries, if the leader is silent. Left to their timeouts the two outbid each other for seconds.
     async fn stand_above(&self, term: u64) {
         let metrics = self.metrics();
@@ -280,6 +304,16 @@ impl<C: Channels> Member<C> {
                 }
                 sleep(self.pace.look).await;
                 continue;
+            }
+            match self.admit(command) {
+                Ok(()) => {}
+                Err(Withheld::NotFinalized) => return Reply::NotFinalized { required: command.version() },
+                // Its last heartbeat may precede its upgrade.
+                Err(Withheld::Unsupported(member)) => {
+                    trouble = format!("member {member} has not confirmed protocol version {}", command.version());
+                    sleep(self.pace.look).await;
+                    continue;
+                }
             }
             let written = timeout(left, self.raft.client_write(command.clone())).await;
             let reply = match written {
@@ -362,6 +396,7 @@ impl<C: Channels> Member<C> {
             version: self.machine.read(|state| state.version),
             replication: self.replication(),
             release: self.release.into(),
+            protocol: Range::SUPPORTED,
         }
     }
 

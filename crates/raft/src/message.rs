@@ -6,6 +6,7 @@ use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
 use crate::map::NodeId;
 use crate::peers::Peers;
+use crate::version::{Range, Version};
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
@@ -26,6 +27,8 @@ pub struct Message {
     pub from: MemberId,
     /// Who is meant: another server may have got the address.
     pub to: MemberId,
+    #[serde(default)]
+    pub protocol: Range,
     pub request: Request,
 }
 
@@ -82,7 +85,7 @@ pub enum Reply {
     Status(Box<Status>),
     /// Who has asked belongs to the cluster no more.
     Removed,
-    /// The message is not for this member.
+    /// The message is for another member, or has an incompatible protocol version.
     Misdirected(String),
     Lease {
         duration: Duration,
@@ -91,6 +94,10 @@ pub enum Reply {
     /// The sender has been removed, and its node continues without it.
     Retired,
     Done,
+    /// The proposal needs a higher cluster version, and has not been logged.
+    NotFinalized {
+        required: Version,
+    },
 }
 
 /// Why a member has stopped.
@@ -134,6 +141,8 @@ pub struct Beat {
     /// The version of Orochi that it runs.
     #[serde(default)]
     pub release: String,
+    #[serde(default)]
+    pub protocol: Range,
     #[serde(default)]
     pub replication: Replication,
 }
@@ -195,7 +204,7 @@ pub struct Other {
 impl Message {
     /// A session's request to the member on its own server.
     pub fn local(request: Request) -> Self {
-        Self { cluster: String::new(), from: 0, to: 0, request }
+        Self { cluster: String::new(), from: 0, to: 0, protocol: Range::SUPPORTED, request }
     }
 
     pub fn to_frame(&self) -> serde_json::Result<Vec<u8>> {

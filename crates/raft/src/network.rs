@@ -4,6 +4,7 @@ use super::message::{Message, Reply, Request};
 use super::runtime::{JoinHandle, lock, spawn};
 use super::state::MemberId;
 use super::types::{Address, Types};
+use crate::version::Range;
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -100,7 +101,13 @@ impl<C: Channels> Network<C> {
 
 impl<C: Channel> Way<C> {
     fn message(&self, request: Request) -> io::Result<Vec<u8>> {
-        let message = Message { cluster: self.cluster.clone(), from: self.me, to: self.target, request };
+        let message = Message {
+            cluster: self.cluster.clone(),
+            from: self.me,
+            to: self.target,
+            protocol: Range::SUPPORTED,
+            request,
+        };
         Ok(serde_json::to_vec(&message)?)
     }
 

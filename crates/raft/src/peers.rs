@@ -1,6 +1,7 @@
 //! The list of all servers, which the Raft worker publishes for backends, for `orochi_ctl` and for backups.
 
 use crate::map::NodeId;
+use crate::version::Version;
 use serde::{Deserialize, Serialize};
 
 pub const FILE: &str = "orochi_cluster/peers.json";
@@ -48,6 +49,8 @@ pub struct Peers {
     pub last_node: NodeId,
     pub last_member: u64,
     pub members: Vec<Peer>,
+    #[serde(default, skip_serializing_if = "Version::is_first")]
+    pub cluster_version: Version,
 }
 
 impl Peers {

@@ -3,9 +3,11 @@
 
 pub mod moves;
 pub mod replicas;
+pub(crate) mod versioning;
 
 use crate::map::moves::Moves;
 use crate::map::{ClusterMap, Node, NodeId};
+use crate::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,7 +32,11 @@ pub struct NodeState {
 
 /// What the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct State {
+    /// Serialized by `versioning`, around the other fields.
+    #[serde(skip)]
+    pub cluster_version: Version,
     /// Grows with each change.
     pub version: u64,
     /// As [`ClusterMap::additions`].
@@ -89,6 +95,11 @@ pub enum Command {
     },
     /// Changes which servers hold a node's data.
     Replicas(replicas::Change),
+    /// Raises the cluster version, unless a member has joined after `last_member`, the last one that was checked.
+    RaiseVersion {
+        to: Version,
+        last_member: MemberId,
+    },
     /// A command that is carried out once, though it may be sent again and arrive late, when others have followed. `after` is how many tickets who asks
     /// knew to be used.
     Once {
@@ -164,6 +175,7 @@ impl State {
                 Outcome::Done
             }
             Command::Replicas(change) => self.change_replicas(change),
+            Command::RaiseVersion { to, last_member } => self.raise_version(*to, *last_member),
             Command::Once { ticket, after, command } => self.once(*ticket, *after, command),
         }
     }
@@ -302,6 +314,7 @@ impl State {
             nodes: self.active().map(|node| node.node.clone()).collect(),
             groups: self.groups.clone(),
             moves: self.moves.clone(),
+            cluster_version: self.cluster_version,
         })
     }
 

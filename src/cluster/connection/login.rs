@@ -8,6 +8,7 @@ use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
+use orochi_raft::version::Range;
 use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};
 use std::io::ErrorKind;
@@ -35,6 +36,7 @@ impl Link {
             map_version: map.version,
             coordinator: Incarnation::of(&map, map.me).ok_or_else(|| missing(map.me))?,
             participant: Incarnation { node: id, epoch: node.epoch },
+            protocol: Range::accepted_at(map.cluster_version),
         };
         let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
             (link, Ok(())) => link,

@@ -6,6 +6,7 @@
 
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::server::timestamps::Timestamps;
+use orochi_raft::version::Range;
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
 
@@ -55,6 +56,8 @@ pub struct Handshake {
     pub map_version: u64,
     pub coordinator: Incarnation,
     pub participant: Incarnation,
+    #[serde(default)]
+    pub protocol: Range,
 }
 
 /// Who wrote a statement, and for whom it runs.

@@ -115,6 +115,12 @@ pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiErro
     let milliseconds = within.as_millis() as u64;
     match ask(Request::Propose { command, within: milliseconds }, within + Duration::from_secs(1))? {
         Reply::Applied { outcome, .. } => Ok(outcome),
+        Reply::NotFinalized { required } => Err(OrochiError::NotDone {
+            what: "could not change the cluster before its upgrade is finalized".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: format!("The change requires cluster version {required}."),
+            hint: Some("Upgrade all servers, then call orochi.finalize_upgrade()."),
+        }),
         Reply::Unknown(why) => Err(not_done("timed out waiting for Raft consensus", format!("Last error: {why}."))),
         reply => Err(unexpected(&reply)),
     }

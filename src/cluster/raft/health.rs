@@ -100,6 +100,7 @@ mod unit {
             applied,
             version: 1,
             release: release.into(),
+            protocol: Default::default(),
             replication: Default::default(),
         };
         let found = |applied, release, stuck| {

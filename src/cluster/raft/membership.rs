@@ -11,9 +11,10 @@ use super::groups;
 use super::link;
 use super::state::{Command, Outcome, Refusal};
 use super::types::Address;
+use super::upgrade::{self, Support};
 use super::worker;
 use crate::cluster::connection::credentials;
-use crate::cluster::{definition, map, map::NodeId};
+use crate::cluster::{definition, map, map::NodeId, map::Version};
 use crate::pg::client::remote::{Failure, Remote};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
@@ -68,6 +69,8 @@ pub struct Candidate {
     /// Tells whether it is the same server.
     instance: String,
     version: String,
+    #[serde(default)]
+    support: Support,
     /// The cluster that it belongs to.
     pub cluster: Option<String>,
     pub distributed: i64,
@@ -166,7 +169,14 @@ pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
         || directory.lost().map_or_else(|| directory.identity(), Ok).map_or_else(|e| e.to_string(), |i| i.cluster);
     let cluster = directory.is_member().then(known);
     let version = env!("CARGO_PKG_VERSION").into();
-    Ok(Candidate { instance: instance()?, version, cluster, distributed: distributed_tables(), way })
+    Ok(Candidate {
+        instance: instance()?,
+        version,
+        support: Support::of_this_server()?,
+        cluster,
+        distributed: distributed_tables(),
+        way,
+    })
 }
 
 /// Makes this server a member of the cluster that asks for it.
@@ -227,8 +237,9 @@ pub fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiEr
     if candidate.instance == instance()? {
         return Err(refuse("The address refers to this server.".into(), None));
     }
-    if candidate.version != env!("CARGO_PKG_VERSION") {
-        let detail = format!("It has Orochi {}, but this server has {}.", candidate.version, env!("CARGO_PKG_VERSION"));
+    // These releases send no range either, but precede protocol version 1.
+    if candidate.version.starts_with("0.2.") {
+        let detail = format!("It has Orochi {}, but version 0.3.0 or later is required.", candidate.version);
         return Err(refuse(detail, Some("Install the same version on all servers.")));
     }
     if let Err(trouble) = &candidate.way {
@@ -273,12 +284,13 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     if candidate.distributed > 0 && !same {
         return Err(not_ready("It has distributed tables of its own.".into(), Some("Drop them there first.")));
     }
+    let version = candidate.support.negotiate(&address, &what())?;
     if map::current()?.is_none_or(|map| map.nodes.len() == 1) {
         (tables()?.check)();
     }
     let identity = match known {
         Some(identity) => identity,
-        None => found(candidate.way.map_err(OrochiError::Internal)?, &user)?,
+        None => found(candidate.way.map_err(OrochiError::Internal)?, &user, version)?,
     };
     wait_for(until, || Ok(map::current()?.map(|_| ())))?;
     credentials::ensure_role()?;
@@ -311,7 +323,7 @@ pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
 }
 
 /// Makes this server a cluster of one.
-pub fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
+pub fn found(address: Address, user: &str, version: Version) -> Result<Identity, OrochiError> {
     let mut name = [0; 16];
     let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut name));
     read.map_err(|error| OrochiError::Internal(format!("could not generate random values: {error}")))?;
@@ -324,6 +336,8 @@ pub fn found(address: Address, user: &str) -> Result<Identity, OrochiError> {
         secret: Some(credentials::random_token()),
     };
     create(identity.clone())?;
+    wait_for(Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT, map::current)?;
+    upgrade::raise_version(version, identity.member)?;
     Ok(identity)
 }
 

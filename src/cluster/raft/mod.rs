@@ -4,6 +4,7 @@
 //! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
 //!   status reporting.
 //! - [`failover`]: standbys. [`resume`]: how restored, copied and upgraded servers rejoin.
+//! - [`upgrade`]: compatibility between releases.
 
 mod audit;
 pub mod client;
@@ -15,6 +16,7 @@ mod link;
 pub mod membership;
 mod resume;
 mod sql;
+mod upgrade;
 mod view;
 mod worker;
 

@@ -240,7 +240,9 @@ impl<C: Channels> Member<C> {
         drop(spawn(async move {
             if leader == me.identity.member {
                 me.write(command).await;
-            } else if let Some(address) = me.network.address_of(leader) {
+            } else if let Some(address) = me.network.address_of(leader)
+                && me.admit(&command).is_ok()
+            {
                 let request = Request::Propose { command, within: PROPOSAL_TIMEOUT.as_millis() as u64 };
                 let _ = timeout(PROPOSAL_TIMEOUT, me.network.to(leader, &address).ask(request)).await;
             }

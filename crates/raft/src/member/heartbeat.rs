@@ -102,6 +102,7 @@ impl<C: Channels> Member<C> {
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_) => Err("heartbeat timed out".to_owned()),
             };
+            let answer = answer.and_then(|beat| self.check_protocol(way.target, beat.protocol).map(|()| beat));
             let (has_answered, next) = (answer.is_ok(), Instant::now() + interval);
             self.note_answer(way.target, answer);
             // Only members of a replica set are ever in a hurry.

@@ -135,7 +135,9 @@ impl<C: Channels> Member<C> {
     }
 
     pub(super) async fn write(&self, command: Command) {
-        let _ = timeout(STEP_TIMEOUT, self.raft.client_write(command)).await;
+        if self.admit(&command).is_ok() {
+            let _ = timeout(STEP_TIMEOUT, self.raft.client_write(command)).await;
+        }
     }
 
     /// Former voters stay as learners.

@@ -6,6 +6,7 @@ use super::{MOST_NODES, MemberId, NodeState, Outcome, Refusal, State};
 use crate::map::{Node, NodeId};
 use crate::peers::{Peer, Peers, Role};
 use crate::types::Address;
+use crate::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +76,8 @@ pub struct Restored {
     pub nodes: Vec<(MemberId, Node)>,
     pub groups: BTreeMap<String, Vec<NodeId>>,
     pub retired: BTreeSet<MemberId>,
+    #[serde(default, skip_serializing_if = "Version::is_first")]
+    pub cluster_version: Version,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,11 +160,11 @@ impl State {
         if self.last_node != 0 {
             return conflict("The cluster is already initialized.");
         }
-        let Restored { database, version, last_node, nodes, groups, retired } = restored.clone();
+        let Restored { database, version, last_node, nodes, groups, retired, cluster_version } = restored.clone();
         self.last_member = nodes.iter().map(|(member, _)| *member).max().unwrap_or(0);
         self.nodes = nodes.into_iter().map(|(member, node)| NodeState { node, member, active: true }).collect();
         (self.database, self.version, self.last_node, self.groups) = (database, version, last_node, groups);
-        self.replicas.retired = retired;
+        (self.replicas.retired, self.cluster_version) = (retired, cluster_version);
         self.note_change();
         Ok(Outcome::Done)
     }
@@ -341,6 +344,7 @@ impl State {
         Peers {
             version: self.version,
             node: self.node_served_by(viewer),
+            cluster_version: self.cluster_version,
             last_node: self.last_node,
             last_member: self.last_member,
             members: primaries.chain(replicas).collect(),

@@ -1,10 +1,11 @@
-//! Connection handshake: verifies the cluster, the node ID and the epochs of both ends.
+//! Connection handshake: verifies the protocol version, the cluster, the node ID and the epochs of both ends.
 
 use crate::cluster::connection::protocol::{Handshake, Incarnation};
 use crate::cluster::connection::{credentials, failover};
 use crate::cluster::map;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, process};
+use orochi_raft::version::Range;
 use pgrx::PgSqlErrorCode;
 use std::time::{Duration, Instant};
 
@@ -23,9 +24,16 @@ fn reject(detail: impl Into<String>) -> Result<(), OrochiError> {
 }
 
 pub fn check(handshake: &Handshake) -> Result<(), OrochiError> {
-    let Handshake { cluster, map_version, coordinator, participant } = handshake;
+    let Handshake { cluster, map_version, coordinator, participant, protocol } = handshake;
     if server::in_recovery() {
         return reject("The server at this address is in recovery.");
+    }
+    let accepted =
+        Range::accepted_at(map::of_server().ok().flatten().map(|map| map.cluster_version).unwrap_or_default());
+    if !accepted.overlaps(*protocol) {
+        return reject(format!(
+            "The Orochi versions are incompatible: the coordinator supports {protocol}, but the server at this address requires {accepted}."
+        ));
     }
     if credentials::cluster_fingerprint().ok().as_ref() != Some(cluster) {
         return reject("The server at this address is not a member of this cluster.");

@@ -7,7 +7,7 @@ use super::status::replay_problem;
 use crate::audit;
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::{self, valid_address, wait_for};
 use crate::cluster::raft::message::{Reply, Request, Status};
@@ -15,6 +15,7 @@ use crate::cluster::raft::resume::protocol::{self, Description, STEP_TIMEOUT};
 use crate::cluster::raft::state::replicas::{Change, Relocation};
 use crate::cluster::raft::state::{Command, MemberId, Outcome};
 use crate::cluster::raft::types::Address;
+use crate::cluster::raft::upgrade::Support;
 use crate::cluster::raft::{client, resume, view};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, replication};
@@ -56,15 +57,14 @@ fn find_replica(member: i64) -> Result<(Status, Peer), OrochiError> {
     })
 }
 
-/// A server of its own becomes a cluster of one node.
-fn own_node(what: &str) -> Result<NodeId, OrochiError> {
+/// A server of its own becomes a cluster of one node, at `version`.
+fn own_node(what: &str, version: Version) -> Result<NodeId, OrochiError> {
     if map::current()?.is_none() && !Directory::default().is_member() {
         let hint = "Connect through the network address that the other servers will use.";
         let address = resume::connected_address()
             .ok_or_else(|| not_ready(what.into(), "This server's own address is not known.", hint))?;
         database::lock_extension(EXTENSION, true);
-        membership::found(address, &server::user_name())?;
-        wait_for(Instant::now() + STEP_TIMEOUT, map::current)?;
+        membership::found(address, &server::user_name(), version)?;
     }
     let map = map::current()?
         .ok_or_else(|| not_ready(what.into(), "This server is not a node.", "Connect to a node's primary."))?;
@@ -109,7 +109,7 @@ fn register_standby(address: Address) -> Result<JsonB, OrochiError> {
             "Turn it on: Orochi configures replication with ALTER SYSTEM.",
         ));
     }
-    let member = propose(Change::Add { node: Some(own_node(&what)?), address })?;
+    let member = propose(Change::Add { node: Some(own_node(&what, Support::initial_version()?)?), address })?;
     let slot = slot_name(member);
     let has_slot = || Ok(replication::slots().iter().any(|known| known.name == slot).then_some(()));
     if wait_for(Instant::now() + CATCH_UP_TIMEOUT, has_slot).is_err() {
@@ -138,7 +138,7 @@ fn register_witness(address: Address) -> Result<MemberId, OrochiError> {
             "Use a new server.",
         ));
     }
-    own_node(&what)?;
+    own_node(&what, other.support.negotiate(&address, &what)?)?;
     if let Some((_, status)) = other.member.as_ref().filter(|_| other.cluster() == own.cluster())
         && find_replica(status.member.cast_signed()).is_ok()
     {

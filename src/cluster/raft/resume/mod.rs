@@ -26,6 +26,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
+const NOT_RESUMED: &str = "could not resume this node";
 /// Backups skip this file.
 const INTENT_FILE: &str = "pgsql_tmp.resume";
 /// How long one node's call counts while it waits for those on the other nodes.
@@ -62,7 +63,7 @@ pub fn is_outdated() -> bool {
 
 fn not_resumed(detail: impl Into<String>) -> OrochiError {
     OrochiError::NotDone {
-        what: "could not resume this node".into(),
+        what: NOT_RESUMED.into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: detail.into(),
         hint: Some(

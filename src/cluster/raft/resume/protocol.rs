@@ -1,7 +1,7 @@
 //! Requests between servers that need not be members of the same Raft group. Each runs in a transaction of its own, on a superuser's connection.
 
 use super::record::{self, Record};
-use super::{Intent, not_resumed, refound};
+use super::{Intent, NOT_RESUMED, not_resumed, refound};
 use crate::cluster::connection::credentials;
 use crate::cluster::definition;
 use crate::cluster::fence::{self, peers::Role};
@@ -12,6 +12,7 @@ use crate::cluster::raft::message::{self, Status};
 use crate::cluster::raft::state::replicas::Change;
 use crate::cluster::raft::state::{Command, MemberId, Outcome};
 use crate::cluster::raft::types::Address;
+use crate::cluster::raft::upgrade::Support;
 use crate::cluster::raft::{client, link, view, worker};
 use crate::pg::client::remote::Remote;
 use crate::pg::error::OrochiError;
@@ -67,6 +68,8 @@ pub struct Description {
     pub waits_at: Option<Address>,
     /// For each colocation group, the shard count and the shards held.
     pub placements: Vec<(String, u32, Vec<u32>)>,
+    #[serde(default)]
+    pub support: Support,
 }
 
 impl Description {
@@ -79,6 +82,7 @@ impl Description {
             member: Directory::default().identity().ok().and_then(member),
             waits_at: Intent::read().waits_at(),
             placements: definition::local_placements()?,
+            support: Support::of_this_server()?,
         })
     }
 
@@ -195,7 +199,9 @@ pub fn invitation(member: MemberId) -> Result<Identity, OrochiError> {
 fn admit(node: NodeId, address: Address, standby: Option<MemberId>) -> Result<Identity, OrochiError> {
     let _lock = lock()?;
     let user = invitation(0)?.user;
-    if call::<Description>(&address, &user, &Request::Describe)?.node() != Some(node) {
+    let copy: Description = call(&address, &user, &Request::Describe)?;
+    copy.support.require_library(map::cluster_version(), &address, NOT_RESUMED)?;
+    if copy.node() != Some(node) {
         return Err(not_resumed(format!(
             "The server that the other nodes reach at {address} is not a copy of node {node}."
         )));

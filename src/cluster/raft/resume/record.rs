@@ -102,7 +102,14 @@ fn peers_of(map: &ClusterMap) -> Peers {
     };
     let last_node = map.nodes.iter().map(|node| node.id).max().unwrap_or(0);
     let members = map.nodes.iter().cloned().map(peer).collect();
-    Peers { version: map.version, node: Some(map.me), last_node, last_member: last_node.into(), members }
+    Peers {
+        version: map.version,
+        node: Some(map.me),
+        last_node,
+        last_member: last_node.into(),
+        members,
+        ..Peers::default()
+    }
 }
 
 /// Brings the table up to date on an active node.

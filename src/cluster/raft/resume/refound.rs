@@ -1,7 +1,7 @@
 //! Founds a new Raft group from existing nodes. It gets a new name and secret, so it cannot talk to servers of the old one.
 
-use super::not_resumed;
 use super::protocol::{self, Description, Request, STEP_TIMEOUT, call};
+use super::{NOT_RESUMED, not_resumed};
 use crate::cluster::connection::credentials::random_token;
 use crate::cluster::fence::peers::Role;
 use crate::cluster::map::{Node, NodeId};
@@ -59,8 +59,10 @@ fn plan(database: &str, addresses: &[Address], servers: &[Description]) -> Resul
     let known = || servers.iter().filter_map(|server| Some(&server.record.as_ref()?.peers));
     let members = || known().flat_map(|peers| &peers.members);
     let first_member = known().map(|peers| peers.last_member).max().unwrap_or(0) + 1;
+    let cluster_version = known().map(|peers| peers.cluster_version).max().unwrap_or_default();
     let mut nodes: Vec<(u64, Node)> = Vec::new();
     for ((address, server), member) in addresses.iter().zip(servers).zip(first_member..) {
+        server.support.require_library(cluster_version, address, NOT_RESUMED)?;
         let id = server
             .node()
             .filter(|id| nodes.iter().all(|(_, node)| node.id != *id) && server.lineage() == servers[0].lineage());
@@ -77,6 +79,7 @@ fn plan(database: &str, addresses: &[Address], servers: &[Description]) -> Resul
         groups: place_shards(servers)?,
         retired: members().map(|peer| peer.member).collect(),
         nodes,
+        cluster_version,
     })
 }
 
