@@ -215,7 +215,9 @@ impl Executor {
 
     pub fn observe(&mut self) -> Observation {
         let in_recovery = server::in_recovery();
-        let (is_complete, obstacle) = self.replay.observe(in_recovery);
+        // WAL that arrives during the promotion may end in a partial record, which would later count as missing.
+        let (is_complete, obstacle) =
+            if in_recovery && self.is_promoting { (None, None) } else { self.replay.observe(in_recovery) };
         let slots = replication::slots();
         let member = |pid| slots.iter().find(|slot| slot.pid == pid).and_then(member_of);
         let senders = replication::wal_senders();
