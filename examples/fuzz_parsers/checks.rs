@@ -1,11 +1,11 @@
 //! What must hold for any input, besides the absence of panics.
 
 use crate::mutation::Random;
-use crate::pipelines::format::avro::AvroSchema;
-use crate::pipelines::format::blob::Content;
-use crate::pipelines::format::reader::{self, Progress, Sink};
-use crate::pipelines::format::{Field, Fields, Kind, Layout, Malformed, Parser, Selector, Value};
-use crate::pipelines::options::{Format, Options};
+use orochi_formats::avro::AvroSchema;
+use orochi_formats::blob::Content;
+use orochi_formats::options::{Format, Options};
+use orochi_formats::reader::{self, Progress, Sink};
+use orochi_formats::{Field, Fields, Kind, Layout, Malformed, Parser, Selector, Value};
 use serde::de::IgnoredAny;
 use serde_json::json;
 use std::ops::Range;

@@ -6,34 +6,9 @@ mod checks;
 mod memory;
 mod mutation;
 
-#[path = "../../src/pipelines"]
-#[allow(dead_code, unused_imports, reason = "the extension uses more of these modules")]
-mod pipelines {
-    pub mod format;
-    pub mod options;
-}
-
-/// Latin-1 stands in for PostgreSQL's encodings.
-mod pg {
-    pub mod types {
-        pub mod encoding {
-            pub fn is_known(_name: &str) -> bool {
-                true
-            }
-
-            pub fn character_lengths(_name: &str) -> [u8; 256] {
-                [1; 256]
-            }
-
-            pub fn to_utf8(_name: &str, text: &[u8]) -> Result<String, usize> {
-                Ok(text.iter().copied().map(char::from).collect())
-            }
-        }
-    }
-}
-
 use mutation::Random;
-use pipelines::options::Format;
+use orochi_formats::Conversions;
+use orochi_formats::options::Format;
 use std::cell::RefCell;
 use std::error::Error;
 use std::io::{self, Read};
@@ -43,6 +18,13 @@ use std::{env, fs, panic};
 const TARGETS: [&str; 6] = ["csv", "json", "gzip", "zstd", "parquet", "avro"];
 const MAX_CASE_TIME: Duration = Duration::from_secs(60);
 const MAX_SAMPLE_BYTES: usize = 16 << 10;
+
+/// Stands in for PostgreSQL's encodings.
+const LATIN_1: Conversions = Conversions {
+    is_known: |_| true,
+    character_lengths: |_| [1; 256],
+    to_utf8: |_, text| Ok(text.iter().copied().map(char::from).collect()),
+};
 
 const CSV: [&str; 4] = [
     "id,name,price,at,tags,doc\n1,\"a, \"\"b\"\"\nc\",1.5,2024-01-02,{1},{}\n2,,,,,\n",
@@ -118,6 +100,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let seconds = arguments.next().ok_or("usage: fuzz_parsers SECONDS [SEED] [TARGET...]")?.parse()?;
     let seed = arguments.next().map_or(Ok(1), |seed| seed.parse())?;
     let targets: Vec<_> = if arguments.len() == 0 { TARGETS.map(String::from).into() } else { arguments.collect() };
+    LATIN_1.install();
     // The readers turn panics of the decoding libraries into errors, so only those that reach `fuzz` are shown.
     panic::set_hook(Box::new(|panic| LAST_PANIC.set(panic.to_string())));
     targets.iter().try_for_each(|target| fuzz(target, seed, Duration::from_secs(seconds)))

@@ -1,14 +1,14 @@
 //! Reads and writes the tables that describe pipelines. Everything here needs a transaction.
 
-use super::options::{Format, OptionError, Options, SourceType};
+use super::as_superuser;
 use super::source::{self, Checkpoint, Checkpoints, Source, Trouble};
 use super::transform::{Config, Mapping};
 use super::write::Target;
-use super::{as_superuser, format};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::{catalog, server};
+use orochi_formats::options::{Format, OptionError, Options, SourceType};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 use pgrx::spi::SpiHeapTupleData;
@@ -60,7 +60,7 @@ impl Definition {
         Ok(())
     }
 
-    pub fn open_source(&self, fields: Rc<format::Fields>) -> Result<Box<dyn Source>, Trouble> {
+    pub fn open_source(&self, fields: Rc<orochi_formats::Fields>) -> Result<Box<dyn Source>, Trouble> {
         let (name, options) = (self.name.clone(), self.options.clone());
         source::open(self.source, source::Context { name, format: self.format, options, fields })
     }

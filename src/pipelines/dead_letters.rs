@@ -1,10 +1,10 @@
 //! Stores rejected messages with what is needed to replay them.
 
 use super::catalog;
-use super::format::Malformed;
 use super::message::{Input, LoadError, Outcome};
 use super::source::Payload;
 use crate::pg::server::session_settings;
+use orochi_formats::Malformed;
 use pgrx::IntoDatum;
 use pgrx::datum::DatumWithOid;
 

@@ -1,13 +1,13 @@
 //! The transaction that makes delivery exactly-once: it holds the rows, the dead letters and the checkpoints of a batch.
 
 use super::catalog::Definition;
-use super::format::Fields;
 use super::message::{Input, LoadError, Outcome, Scope};
 use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
 use super::{dead_letters, write};
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, worker};
+use orochi_formats::Fields;
 use pgrx::pg_sys;
 use std::rc::Rc;
 

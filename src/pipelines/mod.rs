@@ -3,17 +3,15 @@
 //! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
-//! - [`load`] commits a batch: [`format`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
+//! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 
 mod catalog;
 mod dead_letters;
 mod dump;
-mod format;
 mod health;
 mod load;
 mod message;
 mod operations;
-mod options;
 pub mod owners;
 mod preview;
 mod process;
@@ -26,10 +24,12 @@ mod transform;
 mod write;
 
 use crate::pg::server;
+use crate::pg::types::encoding::{character_lengths, is_known, to_utf8};
 use pgrx::pg_sys;
 
-/// Registers the supervisor and the health check. Called from `_PG_init`.
+/// Registers the encoding conversions, the supervisor and the health check. Called from `_PG_init`.
 pub fn init() {
+    orochi_formats::Conversions { is_known, character_lengths, to_utf8 }.install();
     supervisor::register();
     crate::monitor::health::register(health::check);
 }

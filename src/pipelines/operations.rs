@@ -1,11 +1,11 @@
 //! SQL functions that move a pipeline's position and queue its dead letters for replay.
 
-use super::options::SourceType;
 use super::source::{Checkpoint, Seek};
 use super::{catalog, sql};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
+use orochi_formats::options::SourceType;
 use pgrx::prelude::*;
 use serde_json::json;
 

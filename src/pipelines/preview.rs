@@ -2,13 +2,13 @@
 
 use super::catalog::{self, Definition};
 use super::message::Input;
-use super::options::SourceType;
 use super::source::{Batch, Checkpoints, Found, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
 use super::{sql, write};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use orochi_formats::options::SourceType;
 use pgrx::prelude::*;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,11 +1,11 @@
 //! Loads the dead letters that are queued for replay. It runs in the worker, with the owner's privileges and settings.
 
 use super::catalog;
-use super::format::Layout;
 use super::load::{Loaded, Loader, Request};
 use super::message::{Input, Outcome};
 use super::source::{Checkpoints, Payload, Trouble};
 use crate::pg::server;
+use orochi_formats::Layout;
 
 const MAX_REPLAY_LETTERS: i32 = 5000;
 const MAX_REPLAY_BYTES: i32 = 4 << 20;

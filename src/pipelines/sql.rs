@@ -1,8 +1,6 @@
 //! SQL functions that create, alter, start, stop and drop pipelines.
 
 use super::catalog::{self, Definition, invalid};
-use super::format::Encoding;
-use super::options::{OptionError, Options};
 use super::process;
 use crate::audit::{self, Effect, Operation};
 use crate::pg::OpenRel;
@@ -14,6 +12,8 @@ use crate::pg::server;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
 use crate::workers;
+use orochi_formats::Encoding;
+use orochi_formats::options::{OptionError, Options};
 use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
 use pgrx::datum::JsonB;
 use pgrx::pg_sys::panic::ErrorReport;

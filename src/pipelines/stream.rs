@@ -1,12 +1,12 @@
 //! Moves batches from a source to the loader, and tracks the checkpoints.
 
 use super::catalog::{self, Counts, Progress};
-use super::format::Fields;
 use super::load::{Loaded, Loader, Request};
 use super::message::{Input, Outcome};
 use super::source::{Batch, Checkpoints, Found, Source, Trouble};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::server::{self, worker};
+use orochi_formats::Fields;
 use std::collections::HashMap;
 use std::ffi::CStr;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! The messages of one transaction, stored in a single buffer.
 
 use super::Checkpoint;
-use crate::pipelines::format::{Layout, Malformed};
+use orochi_formats::{Layout, Malformed};
 use std::ops::Range;
 use std::rc::Rc;
 

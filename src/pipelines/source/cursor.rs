@@ -2,9 +2,9 @@
 
 use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Origin, Seek};
-use crate::pipelines::format::Malformed;
-use crate::pipelines::format::blob::Content;
-use crate::pipelines::format::reader::{self, Progress, Reader, Sink};
+use orochi_formats::Malformed;
+use orochi_formats::blob::Content;
+use orochi_formats::reader::{self, Progress, Reader, Sink};
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;

@@ -9,10 +9,10 @@ mod files;
 mod kafka;
 mod s3;
 
-use super::format::Fields;
-use super::options::{Format, Options, SourceType};
 pub use batch::{Batch, Origin, Payload};
 pub use checkpoint::{Checkpoint, Checkpoints, Seek};
+use orochi_formats::Fields;
+use orochi_formats::options::{Format, Options, SourceType};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The mapping options, checked as far as that is possible without the target.
 
 use super::epoch::Unit;
-use crate::pipelines::options::{Format, OptionError, Options};
+use orochi_formats::options::{Format, OptionError, Options};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! Unwraps Debezium change events, with or without the `schema` and `payload` wrapper of Kafka Connect.
 
 use super::logical_types::{self, Schema};
-use crate::pipelines::format;
 use crate::pipelines::message::LoadError;
 use serde_json::Value;
 use std::rc::Rc;
@@ -84,7 +83,7 @@ impl Decoder {
 
 fn members<'a, const N: usize>(object: &'a str, names: [&str; N]) -> Result<[Option<&'a str>; N], Box<LoadError>> {
     let mut found = [None; N];
-    format::members(object, |name, value| {
+    orochi_formats::members(object, |name, value| {
         if let Some(index) = names.iter().position(|wanted| *wanted == name) {
             found[index] = Some(value);
         }
@@ -95,7 +94,7 @@ fn members<'a, const N: usize>(object: &'a str, names: [&str; N]) -> Result<[Opt
 /// Returns the decoded object, and whether it lacks unavailable values.
 fn decode_row(image: &str, schema: Option<&Schema>) -> Result<(String, bool), Box<LoadError>> {
     let (mut row, mut is_partial, mut error) = (String::from("{"), false, None);
-    format::members(image, |name, value| {
+    orochi_formats::members(image, |name, value| {
         if PLACEHOLDER_BYTES.contains(&value.len())
             && serde_json::from_str(value).is_ok_and(|value| is_placeholder(&value))
         {

@@ -7,8 +7,8 @@ use crate::pg::catalog::columns::Type;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
-use crate::pipelines::format::{Field, Fields, Kind, Selector};
 use crate::pipelines::write::Target;
+use orochi_formats::{Field, Fields, Kind, Selector};
 use pgrx::pg_sys;
 use std::rc::Rc;
 

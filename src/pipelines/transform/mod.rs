@@ -14,12 +14,12 @@ mod row;
 pub use config::Config;
 pub use mapping::Mapping;
 
-use super::format::{Field, Fields, Kind, Layout, Parser, Selector};
 use super::message::{INSUFFICIENT_PRIVILEGE, Input, LoadError, Outcome, Scope};
 use super::source::Payload;
 use super::write::Changes;
 use crate::pg::executor::row_feed::{self, Evaluator};
 use debezium::Event;
+use orochi_formats::{Field, Fields, Kind, Layout, Parser, Selector};
 use row::{Record, RowBuilder, Step, Values};
 use std::rc::Rc;
 

@@ -4,9 +4,9 @@ use super::debezium::Change;
 use super::mapping::{Assignment, Formula, Mapping, Metadata, Variable};
 use super::{epoch, logical_types};
 use crate::pg::executor::row_feed::{Cell, Evaluator};
-use crate::pipelines::format::{Row, Value};
 use crate::pipelines::message::{Input, LoadError, NOT_NULL_VIOLATION};
 use crate::pipelines::write::Changes;
+use orochi_formats::{Row, Value};
 use std::borrow::Cow;
 
 /// The memory for the rows of one message.

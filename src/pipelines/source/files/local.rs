@@ -1,7 +1,7 @@
 //! A file on the server: its metadata, and its content as a [`Blob`].
 
 use super::mark::{FileId, SAMPLE_BYTES};
-use crate::pipelines::format::blob::{Blob, Content};
+use orochi_formats::blob::{Blob, Content};
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};

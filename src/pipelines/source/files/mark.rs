@@ -3,8 +3,8 @@
 //! The format is `head length:hash:tail length:hash`, followed by optional parts in any order.
 
 use super::local;
-use crate::pipelines::format::blob::Content;
 use crate::pipelines::source::Checkpoint;
+use orochi_formats::blob::Content;
 use std::fmt;
 use std::fs::Metadata;
 use std::io;

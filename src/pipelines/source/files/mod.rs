@@ -12,9 +12,9 @@ mod writers;
 
 use super::cursor::{MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
 use super::{Batch, Checkpoints, Context, Found, Source, Trouble};
-use crate::pipelines::format::reader::Progress;
 use local::{Entry, SETTLE_TIME, Stat};
 use mark::Mark;
+use orochi_formats::reader::Progress;
 use reading::{Opened, Reading};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;

@@ -3,10 +3,10 @@
 use super::local::{self, Entry, OpenFile};
 use super::mark::{Comparison, Mark, SAMPLE_BYTES, Sample};
 use super::writers::LastLine;
-use crate::pipelines::format::reader::counts_rows;
 use crate::pipelines::source::batch::Marker;
 use crate::pipelines::source::cursor::{self, Cursor};
 use crate::pipelines::source::{Checkpoint, Context, Seek};
+use orochi_formats::reader::counts_rows;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 
 use super::local::Entry;
 use super::mark::{Comparison, FileId, Mark, SAMPLE_BYTES, Sample};
-use crate::pipelines::format::blob::Content;
 use crate::pipelines::source::{Checkpoint, Checkpoints};
+use orochi_formats::blob::Content;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;

@@ -9,11 +9,11 @@ mod registry;
 
 use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Found, Origin, Seek, Source, Trouble};
-use crate::pipelines::format::{EXCERPT_BYTES, Layout, MAX_MESSAGE_BYTES, Malformed};
-use crate::pipelines::options::Format;
 use client::Client;
 use fetch_size::FetchSize;
 use native::{EventData, Record};
+use orochi_formats::options::Format;
+use orochi_formats::{EXCERPT_BYTES, Layout, MAX_MESSAGE_BYTES, Malformed};
 use partition::{Mark, Partition};
 use rdkafka::Offset;
 use registry::Registry;

@@ -3,11 +3,11 @@
 //! A message is a zero byte, a big-endian schema ID of four bytes, and the value.
 
 use super::client::read_secret;
-use crate::pipelines::format::Malformed;
-use crate::pipelines::format::avro::AvroSchema;
-use crate::pipelines::options::Options;
 use crate::pipelines::source::Trouble;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use orochi_formats::Malformed;
+use orochi_formats::avro::AvroSchema;
+use orochi_formats::options::Options;
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -16,7 +16,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub(super) fn is_never_empty(self) -> bool {
+    #[inline]
+    pub(crate) fn is_never_empty(self) -> bool {
         matches!(self, Self::NeverEmpty | Self::Integer | Self::Number | Self::Date)
     }
 }
@@ -39,7 +40,7 @@ pub struct Field {
 
 /// How well a name matches a slot. If several names of a row match, the best wins and the others are extra fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Match {
+pub(crate) enum Match {
     #[default]
     None,
     /// `_id` for `id`.
@@ -51,13 +52,13 @@ pub(super) enum Match {
 /// The wanted fields. A field's index is its slot.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Fields {
-    pub(super) slots: Vec<Field>,
+    pub(crate) slots: Vec<Field>,
     /// Whether an option or the owner's DateStyle gives the order of day and month.
-    pub(super) knows_dates: bool,
+    pub(crate) knows_dates: bool,
     /// Slots that select the whole row.
-    pub(super) whole: Vec<usize>,
+    pub(crate) whole: Vec<usize>,
     /// Slots whose path leads below a top-level field.
-    pub(super) nested: Vec<usize>,
+    pub(crate) nested: Vec<usize>,
     by_folded_name: HashMap<String, Vec<usize>>,
     by_path_head: HashMap<String, Vec<usize>>,
 }
@@ -84,7 +85,7 @@ impl Fields {
     }
 
     /// The slots that want a top-level field.
-    pub(super) fn matches(&self, name: &str) -> Vec<(usize, Match)> {
+    pub(crate) fn matches(&self, name: &str) -> Vec<(usize, Match)> {
         let similar = self.by_folded_name.get(&fold(name)).map_or(&[][..], Vec::as_slice);
         let name_of = |slot: &usize| self.slots[*slot].name.as_str();
         let mut found: Vec<_> =
@@ -98,12 +99,12 @@ impl Fields {
     }
 
     /// Whether a row that has none of the fields is an error.
-    pub(super) fn requires_match(&self) -> bool {
+    pub(crate) fn requires_match(&self) -> bool {
         !self.slots.is_empty() && self.whole.is_empty() && self.by_path_head.is_empty()
     }
 
     /// The field names of CSV without a header.
-    pub(super) fn positional_names(&self) -> Vec<String> {
+    pub(crate) fn positional_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for field in &self.slots {
             let name = match &field.selector {
@@ -116,7 +117,7 @@ impl Fields {
     }
 
     /// The index in a CSV header of each slot's field. With `strict`, every name must be used.
-    pub(super) fn bind(&self, names: &[String], strict: bool) -> Result<Vec<Option<usize>>, String> {
+    pub(crate) fn bind(&self, names: &[String], strict: bool) -> Result<Vec<Option<usize>>, String> {
         if let Some(slot) = self.nested.first() {
             return Err(format!("column \"{}\" has a nested path, but CSV is flat", self.slots[*slot].name));
         }
@@ -139,12 +140,12 @@ impl Fields {
         }
     }
 
-    pub(super) fn duplicate_field(&self, slot: usize) -> String {
+    pub(crate) fn duplicate_field(&self, slot: usize) -> String {
         format!("more than one field matches column \"{}\"", self.slots[slot].name)
     }
 }
 
-pub(super) fn extra_field(name: &str) -> String {
+pub(crate) fn extra_field(name: &str) -> String {
     let name = name.replace('\0', " ");
     format!("the target has no column for field \"{name:.200}\". Set option \"extra_fields\" to \"ignore\" to skip it")
 }

@@ -1,12 +1,36 @@
 //! Text encodings. A byte-order mark takes precedence over the option; the default is UTF-8.
 
 use super::Malformed;
-use crate::pg::types::encoding;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 /// Stands for a non-ASCII code unit in [`Encoding::ascii_view`].
 const PLACEHOLDER: u8 = b'\x80';
+
+static CONVERSIONS: OnceLock<Conversions> = OnceLock::new();
+
+/// Support for encodings other than UTF-8 and UTF-16. Each function takes the encoding's name.
+pub struct Conversions {
+    pub is_known: fn(&str) -> bool,
+    /// The length of a character by its first byte.
+    pub character_lengths: fn(&str) -> [u8; 256],
+    /// Fails with the offset of the first invalid byte.
+    pub to_utf8: fn(&str, &[u8]) -> Result<String, usize>,
+}
+
+impl Conversions {
+    const NONE: Self = Self { is_known: |_| false, character_lengths: |_| [1; 256], to_utf8: |_, _| Err(0) };
+
+    /// Only the first call in a process has an effect.
+    pub fn install(self) {
+        CONVERSIONS.get_or_init(|| self);
+    }
+
+    fn get() -> &'static Self {
+        CONVERSIONS.get().unwrap_or(&Self::NONE)
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Encoding {
@@ -21,7 +45,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    pub(super) fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         let name = name.to_lowercase().replace(['-', '_', ' '], "");
         match name.as_str() {
             "utf8" | "unicode" => Self::Utf8,
@@ -33,13 +57,13 @@ impl Encoding {
 
     pub fn is_known(name: &str) -> bool {
         match Self::named(name) {
-            Self::Named(name) => encoding::is_known(&name),
+            Self::Named(name) => (Conversions::get().is_known)(&name),
             _ => true,
         }
     }
 
     /// The encoding of a file and the length of its byte-order mark.
-    pub(super) fn detect(option: Option<&str>, head: &[u8]) -> (Self, usize) {
+    pub(crate) fn detect(option: Option<&str>, head: &[u8]) -> (Self, usize) {
         match (head, option) {
             ([0xef, 0xbb, 0xbf, ..], _) => (Self::Utf8, 3),
             ([0xff, 0xfe, ..], _) => (Self::Utf16 { big_endian: false }, 2),
@@ -52,7 +76,7 @@ impl Encoding {
     }
 
     /// Confirms UTF-8 if most non-ASCII sequences in a sample are valid, which is unlikely in any other encoding.
-    pub(super) fn confirm(&mut self, sample: &[u8]) {
+    pub(crate) fn confirm(&mut self, sample: &[u8]) {
         if *self != Self::AssumedUtf8 || sample.is_ascii() {
             return;
         }
@@ -67,19 +91,19 @@ impl Encoding {
     }
 
     /// Bytes per code unit.
-    pub(super) fn unit(&self) -> usize {
+    pub(crate) fn unit(&self) -> usize {
         if matches!(self, Self::Utf16 { .. }) { 2 } else { 1 }
     }
 
     /// One byte per code unit, in which only ASCII characters look like ASCII, so that delimiters can be searched.
-    pub(super) fn ascii_view<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+    pub(crate) fn ascii_view<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         match self {
             Self::Utf16 { big_endian } => {
                 utf16_units(bytes, *big_endian).map(|unit| u8::try_from(unit).unwrap_or(PLACEHOLDER)).collect()
             }
             Self::Named(name) if !bytes.is_ascii() => {
                 // In SJIS, GBK and BIG5 a trailing byte can be a backslash, a bracket or a vertical bar.
-                let (lengths, mut trailing) = (encoding::character_lengths(name), 0);
+                let (lengths, mut trailing) = ((Conversions::get().character_lengths)(name), 0);
                 let mask = |byte: &u8| {
                     let is_trailing = trailing > 0 && *byte >= b'0';
                     trailing = if is_trailing { trailing } else { lengths[usize::from(*byte)] } - 1;
@@ -91,14 +115,14 @@ impl Encoding {
         }
     }
 
-    pub(super) fn decode<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, str>, Malformed> {
+    pub(crate) fn decode<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, str>, Malformed> {
         match self {
             Self::Utf16 { big_endian } => char::decode_utf16(utf16_units(bytes, *big_endian))
                 .collect::<Result<Cow<str>, _>>()
                 .ok()
                 .filter(|_| bytes.len().is_multiple_of(2))
                 .ok_or_else(|| Malformed::Invalid("invalid byte sequence for encoding \"UTF-16\"".into())),
-            Self::Named(name) if !bytes.is_ascii() => encoding::to_utf8(name, bytes)
+            Self::Named(name) if !bytes.is_ascii() => (Conversions::get().to_utf8)(name, bytes)
                 .map(Cow::Owned)
                 .map_err(|at| invalid_byte(&name.to_uppercase(), bytes.get(at).copied().unwrap_or_default())),
             _ => std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| match bytes[error.valid_up_to()] {
@@ -109,7 +133,7 @@ impl Encoding {
     }
 }
 
-pub(super) fn invalid_byte(encoding: &str, byte: u8) -> Malformed {
+pub(crate) fn invalid_byte(encoding: &str, byte: u8) -> Malformed {
     Malformed::Invalid(format!("invalid byte sequence for encoding \"{encoding}\": 0x{byte:02x}"))
 }
 

@@ -122,7 +122,7 @@ impl AvroSchema {
 }
 
 /// An object container file, which includes its schema.
-pub(super) struct AvroFile {
+pub(crate) struct AvroFile {
     reader: Reader<'static, BufReader<Box<dyn Read>>>,
     schema: AvroSchema,
 }

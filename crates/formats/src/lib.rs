@@ -1,7 +1,9 @@
 //! Formats: splitting a file into messages, and parsing a message into rows.
 //!
 //! CSV and JSON are parsed in place. Parquet and Avro records are converted to JSON first, so paths, `jsonb` columns and
-//! dead letters work alike for all formats. Only encoding conversion needs PostgreSQL; `make fuzz-parsers` runs the rest without it.
+//! dead letters work alike for all formats. The caller supplies the [`Conversions`] from legacy encodings.
+
+#![forbid(unsafe_code)]
 
 pub mod avro;
 pub mod blob;
@@ -14,6 +16,7 @@ mod json_framing;
 mod json_writer;
 mod layout;
 mod locale;
+pub mod options;
 mod parquet;
 mod parquet_limits;
 mod parquet_pages;
@@ -24,7 +27,7 @@ mod text_reader;
 #[cfg(test)]
 mod unit;
 
-pub use encoding::Encoding;
+pub use encoding::{Conversions, Encoding};
 pub use fields::{Field, Fields, Kind, Selector};
 pub use json::members;
 pub use layout::Layout;

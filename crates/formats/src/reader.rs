@@ -5,10 +5,10 @@
 use super::avro::AvroFile;
 use super::blob::Content;
 use super::json_writer::JsonWriter;
+use super::options::{Format, Options};
 use super::parquet::ParquetFile;
 use super::text_reader::TextReader;
 use super::{EXCERPT_BYTES, Fields, Layout, MAX_MESSAGE_BYTES, Malformed};
-use crate::pipelines::options::{Format, Options};
 use std::io;
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
@@ -69,7 +69,7 @@ pub fn open(
 }
 
 /// A file of typed records.
-pub(super) trait Records {
+pub(crate) trait Records {
     /// Writes the next record as JSON. False at the end.
     fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool>;
 
@@ -108,7 +108,7 @@ impl Reader for RecordReader {
 
 /// The decoding libraries panic on some corrupt input, which must fail only that input. PostgreSQL's errors also
 /// unwind, but with other payloads, and pass through.
-pub(super) fn catch_panic<T>(decode: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn catch_panic<T>(decode: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     panic::catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|payload| {
         match payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied()) {
             Some(message) => Err(io::Error::other(format!("corrupt data: {message:.200}"))),

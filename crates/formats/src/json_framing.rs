@@ -16,7 +16,7 @@ pub fn is_json_lines(head: &[u8]) -> bool {
 }
 
 /// Finds the next message. `at_end`: nothing will follow `text`.
-pub(super) fn frame(text: &[u8], mut from: usize, lines: bool, at_end: bool) -> Frame {
+pub(crate) fn frame(text: &[u8], mut from: usize, lines: bool, at_end: bool) -> Frame {
     // NUL bytes fill the start of a log that was truncated under its writer; 0x1e separates records in RFC 7464.
     let is_separator =
         |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b',' | b']' | 0 | 0x1e) || *byte == b'[' && !lines;

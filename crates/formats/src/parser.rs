@@ -205,6 +205,7 @@ impl Parser {
     }
 }
 
+#[inline]
 fn is_blank(text: &str) -> bool {
     text.chars().all(char::is_whitespace)
 }
@@ -220,6 +221,7 @@ pub struct Row<'a> {
 
 impl<'a> Row<'a> {
     /// The raw JSON of a field. `None` if it is missing, and for CSV.
+    #[inline]
     pub fn json(&self, slot: usize) -> Option<&'a str> {
         let range = self.parser.members[slot].range.clone();
         (self.csv.is_none() && !range.is_empty()).then(|| &self.text[range])
@@ -311,6 +313,7 @@ impl<'a> Row<'a> {
 }
 
 /// Spreadsheets separate fields with semicolons in locales where 1.000 is a thousand.
+#[inline]
 fn may_group_with_points(csv: &Csv) -> bool {
     csv.decimal.map_or(csv.dialect.delimiter == b';', |mark| mark == ',')
 }

@@ -1,8 +1,8 @@
 //! CSV options, and detection of a file's header and delimiter.
 
 use super::csv::{Dialect, Tokenizer};
+use super::options::Options;
 use super::{Encoding, Fields, Frame, Malformed, line_end};
-use crate::pipelines::options::Options;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

@@ -101,7 +101,7 @@ impl Content {
     }
 
     /// The decompressed size. Checksums come last, so only this extra pass keeps corrupt data out of the table.
-    pub(super) fn verified_size(&self) -> io::Result<u64> {
+    pub(crate) fn verified_size(&self) -> io::Result<u64> {
         if !self.is_compressed() {
             return Ok(self.blob.size());
         }

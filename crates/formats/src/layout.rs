@@ -1,23 +1,23 @@
 //! How the messages of one file or partition are written.
 
 use super::csv_header::Csv;
+use super::options::{Format, Options};
 use super::{Encoding, Fields, json_framing, line_end};
-use crate::pipelines::options::{Format, Options};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 
 #[derive(Debug, Clone)]
 pub struct Layout {
-    pub(super) encoding: Encoding,
+    pub(crate) encoding: Encoding,
     /// Option `encoding`, which a byte-order mark may have overruled.
     declared: Option<Encoding>,
-    pub(super) syntax: Syntax,
+    pub(crate) syntax: Syntax,
     /// Whether a field without a column is an error.
-    pub(super) strict: bool,
+    pub(crate) strict: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Syntax {
+pub(crate) enum Syntax {
     /// `lines`: the file starts like JSON Lines.
     Json {
         lines: bool,
@@ -57,7 +57,7 @@ impl Layout {
     }
 
     /// For a text file that starts with `head`, with the offset of its first message. `None` if no CSV header is found.
-    pub(super) fn detect(
+    pub(crate) fn detect(
         format: Format,
         options: &Options,
         fields: &Fields,
@@ -116,7 +116,7 @@ impl Layout {
     }
 }
 
-pub(super) fn missing_header(head: &[u8]) -> String {
+pub(crate) fn missing_header(head: &[u8]) -> String {
     let head = head.trim_ascii_start();
     let line = String::from_utf8_lossy(&head[..line_end(head, 0).unwrap_or(head.len())]).replace('\0', "");
     format!(

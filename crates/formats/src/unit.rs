@@ -1,9 +1,9 @@
 //! Tests from the bytes of a file to the values of its rows.
 
 use super::blob::Content;
+use super::options::{Format, Options};
 use super::reader::{self, Sink};
 use super::*;
-use crate::pipelines::options::{Format, Options};
 use serde_json::{Value as Json, json};
 use std::rc::Rc;
 use std::sync::Arc;

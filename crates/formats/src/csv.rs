@@ -58,7 +58,7 @@ pub struct Tokenizer {
 
 impl Tokenizer {
     /// Finds the next record that is not blank. `at_end`: nothing will follow `text`.
-    pub(super) fn frame(&mut self, dialect: Dialect, text: &[u8], from: usize, at_end: bool) -> Frame {
+    pub(crate) fn frame(&mut self, dialect: Dialect, text: &[u8], from: usize, at_end: bool) -> Frame {
         let mut start = from;
         for (at, byte) in text.iter().enumerate().skip(from) {
             if is_newline(*byte) {

@@ -4,9 +4,9 @@ use super::blob::Content;
 use super::csv::Tokenizer;
 use super::json_framing::{self, ValueSkipper};
 use super::layout::{Syntax, missing_header};
+use super::options::{Format, Options};
 use super::reader::{Progress, Reader, Sink};
 use super::{EXCERPT_BYTES, Encoding, Fields, Frame, Layout, MAX_MESSAGE_BYTES, Malformed, is_newline, line_end};
-use crate::pipelines::options::{Format, Options};
 use std::io::{self, Read};
 
 /// A CSV header is searched in the first so many bytes; the second size is tried if the first has none.
