@@ -1,13 +1,13 @@
 //! The object store interface for backends, which wait interruptibly for the worker's reply.
 
 use super::blob::{BlobId, Block, Downloads};
-use super::client::Object;
 use super::fault::Fault;
-use super::message::{self, Answer, PREFIX, Request, SOCKET};
-use super::self_test::Outcome;
 use super::{SERVICE, settings};
 use crate::pg::server::process::{self, ExternalFile};
 use crate::workers::services;
+use orochi_objects::Object;
+use orochi_objects::message::{self, Answer, PREFIX, Request, SOCKET};
+use orochi_objects::self_test::Outcome;
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;

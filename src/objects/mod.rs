@@ -2,26 +2,17 @@
 //!
 //! Backends run no async runtime. They ask a worker of Orochi, through a socket in the data directory, and wait interruptibly.
 //!
-//! - [`settings`], [`config`]: the configuration. [`fault`]: errors.
-//! - [`client`], [`credentials`], [`retry`]: the S3 client, which runs under tokio and never calls PostgreSQL.
-//! - [`blob`]: how cold stripes map to objects. [`cache`]: the shared read cache, with prefetching.
-//! - [`ask`]: the interface for backends. [`message`], [`serve`], [`worker`]: the protocol and the process that serves it.
-//! - [`state`], [`self_test`]: the rows of `orochi.health()`.
+//! - [`settings`]: the configuration. [`fault`]: errors. [`state`]: the rows of `orochi.health()`.
+//! - [`ask`]: the interface for backends. [`worker`]: the process that runs the client, [`orochi_objects`].
 
 pub mod ask;
-pub mod blob;
-pub mod cache;
-pub mod client;
-pub mod config;
-mod credentials;
 pub mod fault;
-mod message;
-mod retry;
-mod self_test;
-mod serve;
+mod setting_enums;
 pub mod settings;
 pub mod state;
 mod worker;
+
+pub use orochi_objects::{blob, cache};
 
 use crate::monitor::health;
 use crate::workers::services::{self, Service};

@@ -3,9 +3,10 @@
 //! Secrets are never shown. PostgreSQL logs the values that a reload changes, so the check hook removes a secret from the value and
 //! passes it to the assign hook separately.
 
-use super::config::{Addressing, Authentication, BucketConfig, CacheConfig, Checksum, Encryption, Provider};
+use super::setting_enums::{Addressing, Checksum, Encryption, Provider};
 use crate::pg::compat::workers::setting_memory;
 use crate::pg::server::process;
+use orochi_objects::config::{Authentication, BucketConfig, CacheConfig};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char, c_void};
@@ -321,7 +322,7 @@ fn number(setting: &GucSetting<i32>) -> u64 {
 
 fn authentication() -> Authentication {
     Authentication {
-        credentials: CREDENTIALS.get(),
+        credentials: CREDENTIALS.get().into(),
         secret_key: secret(SECRET_KEY),
         session_token: secret(SESSION_TOKEN),
         access_key: text(&ACCESS_KEY),
@@ -343,12 +344,12 @@ pub fn place() -> Option<BucketConfig> {
         endpoint: text(&ENDPOINT),
         region: text(&REGION).unwrap_or_default(),
         prefix: prefix(),
-        addressing: ADDRESSING.get(),
+        addressing: ADDRESSING.get().into(),
         ca_file: text(&CA_FILE),
-        encryption: ENCRYPTION.get(),
+        encryption: ENCRYPTION.get().into(),
         kms_key_id: text(&KMS_KEY_ID),
         storage_class: text(&STORAGE_CLASS),
-        checksum: CHECKSUM.get(),
+        checksum: CHECKSUM.get().into(),
         timeout: Duration::from_millis(number(&TIMEOUT_MS)),
         retry_timeout: Duration::from_millis(number(&RETRY_TIMEOUT_MS)),
     })
@@ -370,7 +371,7 @@ pub fn what_is_missing() -> Option<&'static str> {
     if text(&BUCKET).is_some() {
         return settings.missing();
     }
-    (settings.credentials != Provider::Keys || settings.access_key.or(settings.secret_key).is_some())
+    (settings.credentials != Provider::Keys.into() || settings.access_key.or(settings.secret_key).is_some())
         .then_some("orochi.s3_bucket")
 }
 

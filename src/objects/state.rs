@@ -1,11 +1,11 @@
 //! The object store in `orochi.health()`.
 
 use super::fault::Fault;
-use super::self_test::WRITE_STEP;
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::executor::select;
 use crate::pg::server;
+use orochi_objects::self_test::WRITE_STEP;
 use pgrx::pg_sys;
 
 const CHECK: &str = "object store";

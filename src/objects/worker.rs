@@ -1,11 +1,11 @@
 //! The object store background worker.
 
-use super::config::{BucketConfig, CacheConfig};
-use super::serve::Server;
 use super::settings;
 use crate::pg::server::process;
 use crate::pg::server::worker::{self, Failure};
 use crate::workers::services;
+use orochi_objects::config::{BucketConfig, CacheConfig};
+use orochi_objects::serve::Server;
 use pgrx::PgSqlErrorCode;
 use pgrx::prelude::*;
 use std::sync::{Mutex, PoisonError};
@@ -54,7 +54,8 @@ fn look_after_thread() -> Result<u64, String> {
     // The socket is free before the next thread takes it.
     running.take();
     if let Some(place) = place {
-        let server = Server::start(place.clone(), cache.clone()).map_err(|error| error.to_string())?;
+        let server =
+            Server::start(place.clone(), cache.clone(), process::spawn_thread).map_err(|error| error.to_string())?;
         *running = Some((place, cache, server));
     }
     Ok(0)

@@ -11,7 +11,7 @@ use crate::columnar::am;
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::objects::ask::Objects;
-use crate::objects::{blob, fault::Fault, settings as objects};
+use crate::objects::{blob, fault::Fault, fault::FaultExt, settings as objects};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::horizon;

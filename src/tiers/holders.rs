@@ -8,7 +8,7 @@
 use super::retention::{self, EXPIRED};
 use crate::objects::ask::Objects;
 use crate::objects::blob;
-use crate::objects::fault::Fault;
+use crate::objects::fault::{Fault, FaultExt};
 use crate::objects::settings;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;

@@ -8,7 +8,7 @@ use crate::cluster::moves::capture;
 use crate::columnar::am;
 use crate::columnar::mover::haul::{self, Hauled};
 use crate::objects;
-use crate::objects::fault::Fault;
+use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::OpenRel;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};

@@ -6,7 +6,7 @@ use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, far};
 use crate::objects::ask::Objects;
 use crate::objects::blob::{self, Block, PART};
-use crate::objects::{fault::Fault, settings};
+use crate::objects::{fault::Fault, fault::FaultExt, settings};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;

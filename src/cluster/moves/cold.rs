@@ -7,7 +7,7 @@ use crate::columnar::am;
 use crate::columnar::mover::handover;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, far};
-use crate::objects::{ask::Objects, fault::Fault, settings};
+use crate::objects::{ask::Objects, fault::Fault, fault::FaultExt, settings};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;

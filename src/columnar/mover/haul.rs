@@ -11,7 +11,7 @@ use crate::columnar::stripe::{self, Described, OpenStripe, far};
 use crate::columnar::write::write_buffer;
 use crate::objects::ask::Objects;
 use crate::objects::blob::{PART, parts};
-use crate::objects::fault::Fault;
+use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};

@@ -3,7 +3,7 @@
 use super::pieces::Pieces;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, metapage};
-use crate::objects::fault::Fault;
+use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::access::heap;
 use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;

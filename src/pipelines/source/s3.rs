@@ -6,12 +6,12 @@
 use super::cursor::{self, Cursor, MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
 use super::{Batch, Checkpoint, Checkpoints, Context, Found, Seek, Source, Trouble};
 use crate::objects::ask::Objects;
-use crate::objects::client::Object;
 use crate::objects::fault::Fault;
 use crate::objects::settings;
 use orochi_formats::blob::{Blob, Content};
 use orochi_formats::options::Format;
 use orochi_formats::reader::Progress;
+use orochi_objects::Object;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
 //! An LRU map from disjoint ranges of blobs to values.
 
-use crate::objects::blob::BlobId;
+use crate::blob::BlobId;
 use lru::LruCache;
 use std::collections::BTreeMap;
 use std::ops::Range;

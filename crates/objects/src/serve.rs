@@ -7,7 +7,6 @@ use super::config::{BucketConfig, CacheConfig};
 use super::fault::Fault;
 use super::message::{self, Answer, PREFIX, Request, SOCKET};
 use super::self_test::SelfTest;
-use crate::pg::server::process;
 use bytes::Bytes;
 use std::fs::{self, Permissions};
 use std::io;
@@ -29,6 +28,9 @@ const CONCURRENT_READS: usize = 128;
 const BLOCKING_THREADS: usize = 16;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Starts a named thread, with the signal mask that the process requires.
+pub type Spawn = fn(&str, Box<dyn FnOnce() -> io::Result<()> + Send>) -> io::Result<JoinHandle<io::Result<()>>>;
+
 /// The running thread. It ends when this is dropped.
 pub struct Server {
     thread: Option<JoinHandle<io::Result<()>>>,
@@ -37,11 +39,11 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start(config: BucketConfig, cache: CacheConfig) -> io::Result<Self> {
+    pub fn start(config: BucketConfig, cache: CacheConfig, spawn: Spawn) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let served = Arc::new(AtomicU64::new(0));
         let counter = served.clone();
-        let thread = process::spawn_thread("orochi objects", move || serve(config, &cache, counter, stopped))?;
+        let thread = spawn("orochi objects", Box::new(move || serve(config, &cache, counter, stopped)))?;
         Ok(Self { thread: Some(thread), stop: Some(stop), served })
     }
 

@@ -2,7 +2,7 @@
 
 use super::lock;
 use super::ranges::RangeCache;
-use crate::objects::blob::BlobId;
+use crate::blob::BlobId;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;

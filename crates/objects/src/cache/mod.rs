@@ -45,7 +45,7 @@ impl Segment {
     }
 }
 
-pub struct Cache {
+pub(crate) struct Cache {
     memory: Mutex<RangeCache<Arc<Segment>>>,
     disk: Arc<DiskCache>,
     running: Semaphore,

@@ -1,8 +1,8 @@
 //! Credentials of an EC2 instance role (IMDSv2) or a container role (ECS, EKS Pod Identity), from `orochi.s3_metadata_endpoint`.
 
 use super::{MAX_DOCUMENT_BYTES, keys, read_file};
-use crate::objects::config::Authentication;
-use crate::objects::fault::Fault;
+use crate::config::Authentication;
+use crate::fault::Fault;
 use aws_credential_types::Credentials;
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use serde::Deserialize;

@@ -1,58 +1,42 @@
 //! The object store's configuration as plain values, which the worker's thread can use without PostgreSQL.
 
-use pgrx::guc::PostgresGucEnum;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Server-side encryption of new objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encryption {
     /// The bucket's default.
-    #[name = c"none"]
     None,
-    #[name = c"AES256"]
     Aes256,
-    #[name = c"aws:kms"]
     Kms,
 }
 
 /// The checksum that is sent with each upload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checksum {
-    #[name = c"none"]
     None,
-    #[name = c"crc32"]
     Crc32,
-    #[name = c"crc32c"]
     Crc32c,
-    #[name = c"sha256"]
     Sha256,
 }
 
 /// Whether the bucket is named in the path or in the host of a URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addressing {
     /// Virtual-host style for Amazon S3, path style for other endpoints.
-    #[name = c"auto"]
     Auto,
-    #[name = c"path"]
     Path,
-    #[name = c"virtual"]
     Virtual,
 }
 
 /// The one source of credentials. There is no chain of fallbacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Provider {
-    #[name = c"keys"]
     Keys,
-    #[name = c"profile"]
     Profile,
-    #[name = c"web_identity"]
     WebIdentity,
-    #[name = c"instance"]
     Instance,
-    #[name = c"container"]
     Container,
 }
 

@@ -15,7 +15,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The step that failed, and why.
 pub type Outcome = Result<(), (String, Fault)>;
 
-pub struct SelfTest {
+pub(crate) struct SelfTest {
     /// Differs between servers that share the bucket, but not between runs: objects must not pile up where deletion fails.
     key: String,
     last: Option<(Instant, Outcome)>,

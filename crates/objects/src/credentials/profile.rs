@@ -1,7 +1,7 @@
 //! Profiles in AWS credentials and config files.
 
 use super::{Role, Source, keys, read_file};
-use crate::objects::fault::Fault;
+use crate::fault::Fault;
 use std::collections::HashMap;
 
 /// Length limit of a chain of `source_profile`, which also ends cycles.

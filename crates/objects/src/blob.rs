@@ -6,6 +6,7 @@
 use orochi_encoding::checksum;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The keys of all blobs begin with this.
 pub const PREFIX: &str = "orochi/chunks/";
@@ -46,7 +47,7 @@ pub fn parts(Range { start, end }: Range<u64>) -> impl Iterator<Item = Range<u64
     (start / PART..end.div_ceil(PART)).map(move |part| (part * PART).max(start)..((part + 1) * PART).min(end))
 }
 
-/// A range of a blob, with its checksum.
+/// A range of a blob, with the XXH3 checksum that its stripe stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
     pub offset: u64,
@@ -55,17 +56,19 @@ pub struct Block {
 }
 
 impl Block {
+    #[inline]
     pub fn range(&self) -> Range<u64> {
         self.offset..self.offset + u64::from(self.len)
     }
 
     /// The block within `bytes`, which begin at offset `start` of the blob.
+    #[inline]
     pub fn slice<'a>(&self, start: u64, bytes: &'a [u8]) -> Option<&'a [u8]> {
         bytes.get(self.offset.checked_sub(start)? as usize..)?.get(..self.len as usize)
     }
 
     pub fn is_intact(&self, start: u64, bytes: &[u8]) -> bool {
-        self.slice(start, bytes).is_some_and(|found| checksum(found) == self.checksum)
+        self.slice(start, bytes).is_some_and(|found| xxh3_64(found) == self.checksum)
     }
 }
 

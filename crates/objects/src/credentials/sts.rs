@@ -1,8 +1,8 @@
 //! Assuming IAM roles through the Security Token Service at `orochi.s3_sts_endpoint`.
 
 use super::{Role, keys};
-use crate::objects::config::BucketConfig;
-use crate::objects::fault::{Fault, root_cause};
+use crate::config::BucketConfig;
+use crate::fault::{Fault, root_cause};
 use aws_credential_types::Credentials;
 use aws_sdk_sts::config::{
     self, BehaviorVersion, Region, SharedHttpClient, retry::RetryConfig, timeout::TimeoutConfig,
