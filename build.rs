@@ -5,4 +5,8 @@
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rustc-cdylib-link-arg=-Wl,--no-gc-sections");
+    // See src/pg/memory/libc_wrappers.rs.
+    for function in ["malloc", "calloc", "realloc", "strdup", "strndup", "pthread_create", "thrd_create"] {
+        println!("cargo:rustc-cdylib-link-arg=-Wl,--wrap={function}");
+    }
 }

@@ -5,6 +5,7 @@ use super::store::activity;
 use super::write::{pressure, route, write_buffer};
 use super::{bulk, reindex, rewrites};
 use crate::pg::compat;
+use crate::pg::memory::exhaustion;
 use crate::workers;
 use pgrx::pg_sys;
 
@@ -19,6 +20,9 @@ pub fn register() {
 
 /// Not guarded: it owns nothing, and what it calls is.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, argument: *mut std::ffi::c_void) {
+    if exhaustion::is_exiting() {
+        return;
+    }
     if event == pg_sys::XactEvent::XACT_EVENT_ABORT {
         compat::restore_prefetch();
         last_found::forget();
@@ -62,6 +66,9 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     parent: pg_sys::SubTransactionId,
     argument: *mut std::ffi::c_void,
 ) {
+    if exhaustion::is_exiting() {
+        return;
+    }
     if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
         last_found::forget();
     }

@@ -12,8 +12,10 @@ use std::ffi::{CStr, c_char, c_int};
 
 /// Declared without pgrx's guard: one guard stands around all values of a row.
 mod raw {
+    pub use crate::pg::ffi::unguarded::{errcode, errfinish, errmsg, errstart};
     use pgrx::pg_sys;
-    use std::ffi::{c_char, c_int};
+    use std::ffi::c_char;
+
     unsafe extern "C-unwind" {
         /// Calls a type's input function (fmgr.h).
         pub fn InputFunctionCall(
@@ -22,14 +24,6 @@ mod raw {
             parameter: pg_sys::Oid,
             modifier: i32,
         ) -> pg_sys::Datum;
-        /// Begins a report (utils/elog.h).
-        pub fn errstart(level: c_int, domain: *const c_char) -> bool;
-        /// Sets its SQLSTATE (utils/elog.h).
-        pub fn errcode(code: c_int) -> c_int;
-        /// Sets its message (utils/elog.h).
-        pub fn errmsg(format: *const c_char, ...) -> c_int;
-        /// Ends it (utils/elog.h).
-        pub fn errfinish(file: *const c_char, line: c_int, function: *const c_char);
     }
 }
 

@@ -27,6 +27,12 @@ unsafe extern "C-unwind" {
     pub fn RelationClose(relation: pg_sys::Relation);
     /// SQLSTATE of the report that is being made (utils/elog.h).
     pub fn geterrcode() -> c_int;
+    // The parts of `ereport`, which allocate only in ErrorContext (utils/elog.h).
+    pub fn errstart(level: c_int, domain: *const c_char) -> bool;
+    pub fn errcode(sqlstate: c_int) -> c_int;
+    pub fn errmsg(format: *const c_char, ...) -> c_int;
+    pub fn errdetail(format: *const c_char, ...) -> c_int;
+    pub fn errfinish(file: *const c_char, line: c_int, function: *const c_char);
     /// Raises the ERROR that was just caught again (utils/elog.h).
     pub fn pg_re_throw() -> !;
     /// Copies the report that was just raised (utils/elog.h).

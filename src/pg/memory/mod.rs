@@ -1,5 +1,8 @@
 //! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
 
+pub mod exhaustion;
+#[cfg(not(test))]
+mod libc_wrappers;
 pub mod reserve;
 pub mod stack;
 mod tracked_local;
@@ -19,6 +22,9 @@ struct Bound<T> {
 /// Drops the value when its context is reset: at the end of the query, or after an ERROR, when nothing else would.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn drop_bound<T>(argument: *mut std::ffi::c_void) {
+    if exhaustion::is_exiting() {
+        return;
+    }
     // SAFETY: `argument` is the Bound that `bind` registered; the callback runs once.
     unsafe { drop(Box::from_raw(argument.cast::<Bound<T>>())) }
 }

@@ -4,8 +4,9 @@
 //! pgrx's guard copies an ERROR before unwinding. If that copy fails too, the guard recurses until PostgreSQL's error
 //! stack overflows, which ends every session. Rust's standard library also aborts on a failed allocation. So each
 //! process has a reserve. A callback at the bottom of the error context stack releases it before the guard sees the
-//! ERROR, and the allocator releases it when a small allocation fails.
+//! ERROR, and the allocator releases it when a small allocation fails. [`exhaustion`] handles the rest.
 
+use super::exhaustion;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded::{geterrcode, palloc, pfree};
 use orochi_kernels::page_faults::advise_huge_pages;
@@ -39,19 +40,22 @@ static CALLBACK: Callback = Callback(UnsafeCell::new(pg_sys::ErrorContextCallbac
 }));
 
 unsafe extern "C-unwind" fn on_report(_: *mut c_void) {
+    exhaustion::forget_refusal();
+    exhaustion::explain_termination();
     make_room();
 }
 
 /// Within a report: gives up the reserve if it is about memory that was refused.
 pub fn make_room() {
     // SAFETY: within a report there is error data.
-    if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 {
-        give_up();
+    if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 && !give_up() {
+        exhaustion::exit_unless_reportable();
     }
 }
 
 /// Sees to it that there is a reserve. Called whenever a statement starts, by hooks also: it raises nothing.
 pub fn hold() {
+    exhaustion::forget_refusal();
     if RESERVE.load(Relaxed).is_null() {
         // SAFETY: the size is not zero.
         let reserve = unsafe { System.alloc(LAYOUT) };
@@ -144,6 +148,7 @@ fn asked(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
 
 #[cold]
 fn asked_again(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
+    exhaustion::note_refusal();
     if size > SMALL || !give_up() {
         return null_mut();
     }
