@@ -59,6 +59,7 @@ fn define_settings() {
     jobs::settings::init();
     monitor::health::settings::init();
     objects::settings::init();
+    pipelines::settings::init();
     planner::settings::init();
     tiers::settings::init();
     workers::settings::init();

@@ -1,5 +1,6 @@
 //! What must hold for any input, besides the absence of panics.
 
+use crate::memory::READER_BYTES;
 use crate::mutation::Random;
 use orochi_formats::avro::AvroSchema;
 use orochi_formats::blob::Content;
@@ -125,7 +126,7 @@ fn read(
     is_complete: bool,
 ) -> Option<(Layout, Messages, Option<Progress>)> {
     let (content, mut messages) = (Content::new(Arc::new(input.to_vec())).ok()?, Messages::default());
-    let mut reader = reader::open(format, options, fields, &content, position, is_complete).ok()?;
+    let mut reader = reader::open(format, options, fields, &content, position, is_complete, READER_BYTES).ok()?;
     let progress = reader.read(&mut messages).ok();
     Some((reader.layout().clone(), messages, progress))
 }

@@ -4,8 +4,9 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A Parquet page of the maximum size, twice.
-const MAX_BYTES: usize = 512 << 20;
+pub const READER_BYTES: usize = 32 << 20;
+/// The reader's limit, and the copies of a message of the maximum size.
+const MAX_BYTES: usize = READER_BYTES + 6 * orochi_formats::MAX_MESSAGE_BYTES;
 
 static CURRENT: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);

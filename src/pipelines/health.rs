@@ -19,6 +19,7 @@ const STOPPED: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
     LEFT JOIN (VALUES ('^(directory|file) /[^:]* does not exist', 'its path does not exist', 'Create or mount the missing path'),
         ('^could not read .*os error 13', 'its path is not readable', 'Give the server''s operating system user read access to the path'),
         ('^no broker is reachable', 'no broker is reachable', 'Start the Kafka broker and check the network and the credentials'),
+        ('out of memory|pipeline_reader_memory_mb', 'it needs more memory', 'Raise the memory limit that orochi.pipeline_status() names'),
         ('^topic .* does not exist', 'its topic does not exist', 'Create the topic')) known (pattern, cause, repair) ON p.trouble ~ known.pattern
     WHERE v.status IN ('incomplete', 'waiting', 'failing') OR v.status = 'starting' AND p.wanted_at < clock_timestamp() - interval '5 seconds'
     ORDER BY v.pipeline_id";

@@ -6,6 +6,7 @@ use super::source::{Batch, Checkpoints, Found, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
 use super::{sql, write};
 use crate::pg::error::OrochiError;
+use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use orochi_formats::options::SourceType;
@@ -60,6 +61,7 @@ fn preview_pipeline(
     if !missing.is_empty() {
         unready(format!("Required options are missing: {}.", missing.join(", "))).raise();
     }
+    let _protection = ExitOnExhaustion::enter(None);
     let checkpoints = catalog::checkpoints(pipeline_id);
     TableIterator::new(definition.inspect(|mapping| {
         if let Err(trouble) = definition.check_privileges() {

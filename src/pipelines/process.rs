@@ -3,9 +3,11 @@
 use super::catalog::{self, Definition};
 use super::load::Loader;
 use super::message::LoadError;
+use super::out_of_memory::{self, Backoff};
 use super::replay::replay;
 use super::source::Trouble;
 use super::stream::{READING, Stream, WRITING};
+use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::server::{self, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;
@@ -38,6 +40,8 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
     server::process::leave_threads_at_exit();
     retain_batch_memory();
     worker::begin_as(database, owner);
+    let backoff = Backoff::inherit(database, pipeline);
+    let _protection = ExitOnExhaustion::enter(Some(out_of_memory::leave_marker));
     let memory = worker::WorkMemory::new();
     let Ok(Some(loader)) = memory.guarded(|| server::transaction(|| claim(pipeline, owner))) else { return };
     let Ok(loader) = loader.inspect_err(|trouble| report(pipeline, Some(trouble))) else {
@@ -46,7 +50,7 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
     if let Some(order) = loader.definition.options.text("dates") {
         worker::set(&[(c"datestyle", &CString::new(order).unwrap_or_default())]);
     }
-    Worker { loader, stream: None, has_replays: true }.run(&memory);
+    Worker { loader, stream: None, has_replays: true, backoff }.run(&memory);
 }
 
 /// Keeps glibc from returning each batch's memory to the kernel, which would have to fault it in again for the next one.
@@ -73,6 +77,7 @@ struct Worker {
     loader: Loader,
     stream: Option<Stream>,
     has_replays: bool,
+    backoff: Option<Backoff>,
 }
 
 impl Worker {
@@ -135,6 +140,10 @@ impl Worker {
 
     /// Loads one batch, and returns how long to sleep. Replays come first, because they are older than anything in the source.
     fn turn(&mut self) -> Result<Duration, Trouble> {
+        self.backoff.take_if(|backoff| backoff.is_over());
+        if self.backoff.is_some() {
+            return Err(out_of_memory::trouble());
+        }
         if self.has_replays {
             worker::report_activity(Some(WRITING));
             self.has_replays = replay(&mut self.loader)?;

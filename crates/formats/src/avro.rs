@@ -1,22 +1,21 @@
-//! Avro container files and single values, converted to JSON. Unions are unwrapped and logical types resolved.
+//! Avro values, converted to JSON. Unions are unwrapped and logical types resolved.
 
-use super::blob::Content;
 use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
-use super::reader::{Records, catch_panic};
+use super::reader::catch_panic;
 use super::{MAX_MESSAGE_BYTES, MAX_NESTING, Malformed};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{Name, ResolvedSchema};
 use apache_avro::types::Value;
-use apache_avro::{Reader, Schema, util};
+use apache_avro::{Schema, util};
 use std::collections::HashMap;
-use std::io::{self, BufReader, Read};
+use std::io;
 
 fn set_limits() {
     util::max_allocation_bytes(MAX_MESSAGE_BYTES);
     util::max_decode_recursion_depth(MAX_NESTING);
 }
 
-fn invalid(error: apache_avro::Error) -> io::Error {
+pub(crate) fn invalid(error: apache_avro::Error) -> io::Error {
     io::Error::other(format!("invalid Avro data: {:.300}", error.to_string().replace('\0', " ")))
 }
 
@@ -37,6 +36,18 @@ impl AvroSchema {
         })
     }
 
+    /// The schema of a container file.
+    pub(crate) fn embedded(json: &[u8]) -> io::Result<Self> {
+        set_limits();
+        let mut schema: serde_json::Value =
+            serde_json::from_slice(json).map_err(|error| io::Error::other(format!("invalid Avro schema: {error}")))?;
+        // Polars leaves the top-level record unnamed, which the specification forbids.
+        if schema["name"] == "" {
+            schema["name"] = "_unnamed".into();
+        }
+        Self::new(Schema::parse(schema).map_err(invalid)?, Vec::new())
+    }
+
     fn new(root: Schema, references: Vec<Schema>) -> io::Result<Self> {
         let resolved =
             ResolvedSchema::new_with_schemata(references.iter().chain([&root]).collect()).map_err(invalid)?;
@@ -44,18 +55,24 @@ impl AvroSchema {
         Ok(Self { root, references, named })
     }
 
+    pub(crate) fn decoder(&self) -> apache_avro::AvroResult<GenericDatumReader<'_>> {
+        let schemas = self.references.iter().chain([&self.root]).collect();
+        GenericDatumReader::builder(&self.root).writer_schemata(schemas)?.build()
+    }
+
+    pub(crate) fn write_root(&self, value: &Value, out: &mut JsonWriter) {
+        self.write(value, &self.root, out);
+    }
+
     /// Converts one binary-encoded value to JSON.
     pub fn to_json(&self, mut datum: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let mut decode = || {
-            let schemas = self.references.iter().chain([&self.root]).collect();
-            GenericDatumReader::builder(&self.root).writer_schemata(schemas)?.build()?.read_value(&mut datum)
-        };
+        let mut decode = || self.decoder()?.read_value(&mut datum);
         let value = catch_panic(|| decode().map_err(invalid)).map_err(|error| Malformed::Invalid(error.to_string()))?;
         if !datum.is_empty() {
             return Err(Malformed::Invalid("invalid Avro data: the message is longer than its schema".into()));
         }
         let mut out = JsonWriter::default();
-        self.write(&value, &self.root, &mut out);
+        self.write_root(&value, &mut out);
         out.error().map_or(Ok(out.bytes), Err)
     }
 
@@ -118,34 +135,5 @@ impl AvroSchema {
             }
             _ => out.fail("Avro value does not match its schema"),
         }
-    }
-}
-
-/// An object container file, which includes its schema.
-pub(crate) struct AvroFile {
-    reader: Reader<'static, BufReader<Box<dyn Read>>>,
-    schema: AvroSchema,
-}
-
-impl AvroFile {
-    pub fn open(content: &Content, first_row: i64) -> io::Result<Self> {
-        set_limits();
-        content.verified_size()?;
-        let mut reader = Reader::new(BufReader::new(content.stream(0)?)).map_err(invalid)?;
-        let schema = AvroSchema::new(reader.writer_schema().clone(), Vec::new())?;
-        reader.by_ref().take(first_row.max(0) as usize).try_for_each(|row| row.map(drop)).map_err(invalid)?;
-        Ok(Self { reader, schema })
-    }
-}
-
-impl Records for AvroFile {
-    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool> {
-        let Some(value) = self.reader.next() else { return Ok(false) };
-        self.schema.write(&value.map_err(invalid)?, &self.schema.root, out);
-        Ok(true)
-    }
-
-    fn count(&self) -> Option<i64> {
-        None
     }
 }

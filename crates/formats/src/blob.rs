@@ -1,5 +1,6 @@
 //! Random access to a file or object, and transparent gzip and zstd decompression.
 
+use super::memory;
 use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
@@ -86,7 +87,7 @@ impl Content {
             Some(Compression::Gzip) => Box::new(flate2::bufread::MultiGzDecoder::new(buffered())),
             Some(Compression::Zstd) => Box::new(zstd::Decoder::with_buffer(buffered())?),
         };
-        io::copy(&mut stream.by_ref().take(offset), &mut io::sink())?;
+        io::copy(&mut stream.by_ref().take(offset), &mut io::sink()).map_err(decompression_error)?;
         Ok(stream)
     }
 
@@ -109,6 +110,13 @@ impl Content {
     }
 }
 
-fn decompression_error(error: io::Error) -> io::Error {
+pub(crate) fn decompression_error(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::OutOfMemory || error.raw_os_error().is_some() {
+        return error;
+    }
+    // zstd's error codes arrive only as text.
+    if error.to_string().contains("not enough memory") {
+        return memory::refused();
+    }
     io::Error::other(format!("could not decompress: {error}"))
 }

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 
 /// Stands for a non-ASCII code unit in [`Encoding::ascii_view`].
-const PLACEHOLDER: u8 = b'\x80';
+pub const PLACEHOLDER: u8 = b'\x80';
 
 static CONVERSIONS: OnceLock<Conversions> = OnceLock::new();
 

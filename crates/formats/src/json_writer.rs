@@ -4,7 +4,7 @@ use super::{MAX_MESSAGE_BYTES, Malformed};
 use apache_avro::{BigDecimal, Decimal};
 use serde::Serialize;
 use std::fmt;
-use std::io::Write;
+use std::io::{self, Write};
 
 pub const MILLIS: i64 = 1_000;
 pub const MICROS: i64 = 1_000_000;
@@ -67,8 +67,8 @@ impl JsonWriter {
 
     pub fn value(&mut self, value: impl Serialize) {
         if self.begin() {
-            // Writing a scalar to memory cannot fail.
-            let _ = serde_json::to_writer(&mut self.bytes, &value);
+            // Fails only at the size limit, which `error` reports.
+            let _ = serde_json::to_writer(Capped(&mut self.bytes), &value);
         }
     }
 
@@ -92,7 +92,8 @@ impl JsonWriter {
         if self.begin() {
             let digits = |byte: &u8| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
             self.bytes.extend_from_slice(br#""\\x"#);
-            self.bytes.extend(bytes.iter().take(MAX_MESSAGE_BYTES / 2).flat_map(digits));
+            let room = MAX_MESSAGE_BYTES.saturating_sub(self.bytes.len());
+            self.bytes.extend(bytes.iter().take(room.div_ceil(2)).flat_map(digits));
             self.bytes.push(b'"');
         }
     }
@@ -151,6 +152,20 @@ impl JsonWriter {
         let ([months, days, millis], []) = bytes.as_chunks::<4>() else { return self.fail("invalid interval") };
         let [months, days, millis] = [*months, *days, *millis].map(u32::from_le_bytes);
         self.raw(format_args!("\"P{months}M{days}DT{}.{:03}S\"", millis / 1000, millis % 1000));
+    }
+}
+
+/// Stops one byte after the message size limit. Escaping can make a string six times as long.
+struct Capped<'a>(&'a mut Vec<u8>);
+
+impl Write for Capped<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(&bytes[..bytes.len().min((MAX_MESSAGE_BYTES + 1).saturating_sub(self.0.len()))])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

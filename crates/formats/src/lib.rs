@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod avro;
+mod avro_file;
 pub mod blob;
 mod csv;
 mod csv_header;
@@ -16,16 +17,21 @@ mod json_framing;
 mod json_writer;
 mod layout;
 mod locale;
+mod memory;
 pub mod options;
 mod parquet;
-mod parquet_limits;
+mod parquet_chunk;
+mod parquet_encodings;
+mod parquet_footer;
 mod parquet_pages;
 mod parquet_values;
 mod parser;
 pub mod reader;
 mod text_reader;
+mod thrift;
 #[cfg(test)]
 mod unit;
+mod varint;
 
 pub use encoding::{Conversions, Encoding};
 pub use fields::{Field, Fields, Kind, Selector};
@@ -76,6 +82,10 @@ impl Malformed {
     pub fn blocks(&self) -> bool {
         matches!(self, Self::Ambiguous { .. } | Self::UnknownEncoding { .. })
     }
+}
+
+fn require(condition: bool, problem: &str) -> std::io::Result<()> {
+    if condition { Ok(()) } else { Err(std::io::Error::other(problem)) }
 }
 
 fn is_newline(byte: u8) -> bool {

@@ -2,19 +2,21 @@
 //!
 //! The crate's own row API is not used, since it truncates INT96 timestamps and rejects intervals.
 
-use super::blob::Content;
+use super::blob::{Blob, Content};
 use super::json_writer::JsonWriter;
-use super::parquet_limits::CheckedFile;
+use super::memory::Budget;
+use super::parquet_chunk::Chunk;
+use super::parquet_footer::Footer;
 use super::parquet_pages::CheckedPages;
 use super::parquet_values::{self, Column, Logical};
-use super::reader::Records;
+use super::reader::{Output, Progress, Records};
+use super::require;
 use parquet::basic::{ConvertedType, Repetition};
-use parquet::column::reader::get_column_reader;
 use parquet::errors::{ParquetError, Result};
-use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::schema::types::Type;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 type Columns = [Box<dyn Column>];
 
@@ -116,7 +118,9 @@ fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut JsonWriter) ->
 }
 
 pub struct ParquetFile {
-    file: SerializedFileReader<CheckedFile>,
+    blob: Arc<dyn Blob>,
+    budget: Budget,
+    footer: Footer,
     fields: Vec<Node>,
     /// The file's index and the type of each column that is read.
     projection: Vec<(usize, Logical)>,
@@ -128,10 +132,15 @@ pub struct ParquetFile {
 
 impl ParquetFile {
     /// Reads only the top-level fields for which `is_wanted` holds.
-    pub fn open(content: &Content, is_wanted: impl Fn(&str) -> bool, first_row: i64) -> io::Result<Self> {
-        let file = SerializedFileReader::new(CheckedFile::new(content.blob.clone())?)?;
-        let schema = file.metadata().file_metadata().schema_descr();
-        let types = Logical::of_columns(file.metadata().file_metadata());
+    pub fn open(
+        content: &Content,
+        is_wanted: impl Fn(&str) -> bool,
+        first_row: i64,
+        budget: Budget,
+    ) -> io::Result<Self> {
+        let footer = Footer::read(&*content.blob, &budget)?;
+        let schema = footer.metadata.file_metadata().schema_descr();
+        let types = Logical::of_columns(footer.metadata.file_metadata(), &budget)?;
         let projection =
             types.into_iter().enumerate().filter(|(leaf, _)| is_wanted(schema.get_column_root(*leaf).name())).collect();
         let mut fields: Vec<Node> = Vec::new();
@@ -143,48 +152,69 @@ impl ParquetFile {
                 fields.last().map_or(0, |last| last.leaves.end),
             )?);
         }
-        if fields.is_empty() && file.metadata().file_metadata().num_rows() != 0 {
+        if fields.is_empty() && footer.rows != 0 {
             return Err(io::Error::other("the target has no column for any field of the Parquet schema"));
         }
         let rows_to_skip = first_row.max(0);
-        Ok(Self { file, fields, projection, columns: Vec::new(), next_group: 0, rows_left_in_group: 0, rows_to_skip })
+        Ok(Self {
+            blob: Arc::clone(&content.blob),
+            budget,
+            footer,
+            fields,
+            projection,
+            columns: Vec::new(),
+            next_group: 0,
+            rows_left_in_group: 0,
+            rows_to_skip,
+        })
     }
 
-    fn open_next_group(&mut self) -> Result<()> {
-        let group = self.file.get_row_group(self.next_group)?;
-        let rows = group.metadata().num_rows();
-        if rows < 0 {
-            return Err(ParquetError::General("negative row count".into()));
+    /// Moves to the next row group, which may be empty. False at the end of the file.
+    fn advance(&mut self) -> Result<bool> {
+        for mut column in self.columns.drain(..) {
+            require(column.is_exhausted()?, "Parquet row group has more rows than it declares")?;
         }
+        let Some(group) = self.footer.metadata.row_groups().get(self.next_group) else { return Ok(false) };
+        let rows = group.num_rows();
         let skipped = self.rows_to_skip.min(rows);
         self.next_group += 1;
         self.rows_to_skip -= skipped;
         self.rows_left_in_group = rows - skipped;
-        self.columns.clear();
-        for (leaf, logical) in self.projection.iter().filter(|_| skipped < rows) {
-            let column = group.metadata().column(*leaf).column_descr_ptr();
-            let pages = CheckedPages { pages: group.get_column_page_reader(*leaf)?, column: column.clone() };
-            let reader = get_column_reader(column.clone(), Box::new(pages));
-            self.columns.push(parquet_values::open(reader, &column, *logical, skipped as usize)?);
+        // A group that ends at the checkpoint is opened, since the check above may be what stopped there.
+        for (leaf, logical) in self.projection.iter().filter(|_| rows > 0 && self.rows_to_skip == 0) {
+            let metadata = group.column(*leaf);
+            let chunk = Chunk::open(Arc::clone(&self.blob), metadata, rows as usize, &self.budget)?;
+            let mut column = parquet_values::open(CheckedPages::new(chunk, metadata, &self.budget)?, *logical);
+            column.skip_rows(skipped as usize)?;
+            self.columns.push(column);
         }
-        Ok(())
+        Ok(true)
     }
 }
 
 impl Records for ParquetFile {
-    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool> {
-        while self.rows_left_in_group == 0 {
-            if self.next_group == self.file.num_row_groups() || self.fields.is_empty() {
-                return Ok(false);
+    fn read(&mut self, out: &mut Output) -> io::Result<Progress> {
+        while !out.is_full() {
+            if self.rows_left_in_group > 0 {
+                self.rows_left_in_group -= 1;
+                write_struct(&self.fields, &mut self.columns, &mut out.json).map_err(to_io_error)?;
+                out.emit();
+            } else if !self.advance().map_err(to_io_error)? {
+                return Ok(Progress::Finished);
             }
-            self.open_next_group()?;
         }
-        self.rows_left_in_group -= 1;
-        write_struct(&self.fields, &mut self.columns, out)?;
-        Ok(true)
+        Ok(Progress::More)
     }
 
     fn count(&self) -> Option<i64> {
-        Some(self.file.metadata().file_metadata().num_rows())
+        Some(self.footer.rows)
+    }
+}
+
+/// Preserves the kind of an error that has passed through the crate, since it decides whether the file is retried.
+fn to_io_error(error: ParquetError) -> io::Error {
+    match error {
+        ParquetError::External(cause) => cause.downcast().map_or_else(io::Error::other, |cause| *cause),
+        error => error.into(),
     }
 }

@@ -1,20 +1,30 @@
 //! Reads one Parquet column and writes its values according to their logical type.
 
 use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
+use super::memory::Budget;
+use super::parquet_pages::CheckedPages;
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
 use parquet::data_type::{DataType, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::FileMetaData;
 use parquet::schema::types::ColumnDescriptor;
 use serde_json::value::RawValue;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Rows decoded at once. Few, because each value may pin its page in memory.
+/// The most rows decoded at once. A batch stays within one page, because its values pin their pages in memory.
 const BATCH_ROWS: usize = 32;
+/// Estimated memory of parsed JSON, per byte of its text.
+const JSON_EXPANSION: usize = 32;
 const UNIX_EPOCH_JULIAN_DAY: i64 = 2_440_588;
 
 /// A cursor over the entries of a column chunk.
 pub trait Column {
+    /// Skips the first rows of the chunk.
+    fn skip_rows(&mut self, count: usize) -> Result<()>;
+    fn is_exhausted(&mut self) -> Result<bool>;
     fn definition_level(&mut self) -> Result<i16>;
     /// 0 at the start of a row and after the last one.
     fn repetition_level(&self) -> i16;
@@ -41,10 +51,11 @@ pub enum Logical {
 
 impl Logical {
     /// The type of each column. Parquet has no durations, so pandas stores integers and notes their unit in its metadata.
-    pub fn of_columns(file: &FileMetaData) -> Vec<Self> {
+    pub fn of_columns(file: &FileMetaData, budget: &Budget) -> io::Result<Vec<Self>> {
         let pandas = file.key_value_metadata().into_iter().flatten().find(|entry| entry.key == "pandas");
-        let pandas: serde_json::Value =
-            pandas.and_then(|entry| serde_json::from_str(entry.value.as_deref()?).ok()).unwrap_or_default();
+        let pandas = pandas.and_then(|entry| entry.value.as_deref()).unwrap_or_default();
+        budget.check(pandas.len() * JSON_EXPANSION)?;
+        let pandas: serde_json::Value = serde_json::from_str(pandas).unwrap_or_default();
         let mut durations = std::collections::HashMap::new();
         for column in pandas["columns"].as_array().into_iter().flatten() {
             let mut parts = column["numpy_type"].as_str().unwrap_or_default().split(['[', ']']);
@@ -61,7 +72,7 @@ impl Logical {
             (Self::Time { per_second, .. }, Some(_)) | (Self::None, Some(&per_second)) => Self::Duration { per_second },
             (logical, _) => logical,
         };
-        file.schema_descr().columns().iter().map(|column| of(column)).collect()
+        Ok(file.schema_descr().columns().iter().map(|column| of(column)).collect())
     }
 
     fn of(column: &ColumnDescriptor) -> Self {
@@ -141,34 +152,34 @@ impl Logical {
     }
 }
 
-/// Opens a column chunk after its first `skip` rows.
-pub fn open(reader: ColumnReader, column: &ColumnDescriptor, logical: Logical, skip: usize) -> Result<Box<dyn Column>> {
+pub fn open(pages: CheckedPages, logical: Logical) -> Box<dyn Column> {
     use ColumnReader::*;
-    match reader {
-        BoolColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.value(value)),
-        Int32ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int32),
-        Int64ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int64),
-        Int96ColumnReader(reader) => typed(reader, column, logical, skip, Logical::write_int96),
-        FloatColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.float(*value)),
-        DoubleColumnReader(reader) => typed(reader, column, logical, skip, |_, value, out| out.float(*value)),
+    let (column, rows) = (&Arc::clone(&pages.column), Arc::clone(&pages.batchable_rows));
+    match get_column_reader(Arc::clone(column), Box::new(pages)) {
+        BoolColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.value(value)),
+        Int32ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int32),
+        Int64ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int64),
+        Int96ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int96),
+        FloatColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.float(*value)),
+        DoubleColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.float(*value)),
         ByteArrayColumnReader(reader) => {
-            typed(reader, column, logical, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+            typed(reader, column, logical, rows, |logical, value, out| logical.write_bytes(value.data(), out))
         }
         FixedLenByteArrayColumnReader(reader) => {
-            typed(reader, column, logical, skip, |logical, value, out| logical.write_bytes(value.data(), out))
+            typed(reader, column, logical, rows, |logical, value, out| logical.write_bytes(value.data(), out))
         }
     }
 }
 
 fn typed<T: DataType>(
-    mut reader: ColumnReaderImpl<T>,
+    reader: ColumnReaderImpl<T>,
     column: &ColumnDescriptor,
     logical: Logical,
-    skip: usize,
+    batchable_rows: Arc<AtomicUsize>,
     write: fn(Logical, &T::T, &mut JsonWriter),
-) -> Result<Box<dyn Column>> {
-    reader.skip_records(skip)?;
-    Ok(Box::new(TypedColumn {
+) -> Box<dyn Column> {
+    Box::new(TypedColumn {
+        batchable_rows,
         reader,
         write,
         logical,
@@ -178,13 +189,14 @@ fn typed<T: DataType>(
         values: Vec::new(),
         entries: 0..0,
         next_value: 0,
-    }))
+    })
 }
 
 struct TypedColumn<T: DataType> {
     reader: ColumnReaderImpl<T>,
     write: fn(Logical, &T::T, &mut JsonWriter),
     logical: Logical,
+    batchable_rows: Arc<AtomicUsize>,
     max_definition: i16,
     /// Levels of whole rows. Empty if the maximum level is 0.
     definitions: Vec<i16>,
@@ -210,17 +222,30 @@ fn truncated() -> ParquetError {
 }
 
 impl<T: DataType> Column for TypedColumn<T> {
-    fn definition_level(&mut self) -> Result<i16> {
+    fn skip_rows(&mut self, count: usize) -> Result<()> {
+        let skipped = self.reader.skip_records(count)?;
+        // The position within the page is unknown.
+        self.batchable_rows.store(0, Relaxed);
+        if skipped == count { Ok(()) } else { Err(truncated()) }
+    }
+
+    fn is_exhausted(&mut self) -> Result<bool> {
         if self.entries.is_empty() {
             let Self { reader, definitions, repetitions, values, .. } = self;
             definitions.clear();
             repetitions.clear();
             values.clear();
-            let (_, _, levels) = reader.read_records(BATCH_ROWS, Some(definitions), Some(repetitions), values)?;
-            if levels == 0 {
-                return Err(truncated());
-            }
+            let rows = self.batchable_rows.load(Relaxed).clamp(1, BATCH_ROWS);
+            let (_, _, levels) = reader.read_records(rows, Some(definitions), Some(repetitions), values)?;
+            self.batchable_rows.store(self.batchable_rows.load(Relaxed).saturating_sub(rows), Relaxed);
             (self.entries, self.next_value) = (0..levels, 0);
+        }
+        Ok(self.entries.is_empty())
+    }
+
+    fn definition_level(&mut self) -> Result<i16> {
+        if self.entries.is_empty() && self.is_exhausted()? {
+            return Err(truncated());
         }
         Ok(self.definitions.get(self.entries.start).copied().unwrap_or(0))
     }

@@ -2,9 +2,10 @@
 //!
 //! A position is an offset in the decompressed text for CSV and JSON, and a row number for Parquet and Avro.
 
-use super::avro::AvroFile;
+use super::avro_file::AvroFile;
 use super::blob::Content;
 use super::json_writer::JsonWriter;
+use super::memory::Budget;
 use super::options::{Format, Options};
 use super::parquet::ParquetFile;
 use super::text_reader::TextReader;
@@ -46,6 +47,8 @@ pub fn counts_rows(format: Format) -> bool {
 }
 
 /// `is_complete`: nothing will be appended, so the last line needs no terminator.
+///
+/// `memory_limit` bounds the bytes of metadata, pages and blocks. Exceeding it is an error of kind `OutOfMemory`.
 pub fn open(
     format: Format,
     options: &Options,
@@ -53,16 +56,18 @@ pub fn open(
     content: &Content,
     position: i64,
     is_complete: bool,
+    memory_limit: usize,
 ) -> io::Result<Box<dyn Reader>> {
     if !counts_rows(format) || content.blob.size() == 0 {
         return Ok(Box::new(TextReader::open(format, options, fields, content, position.max(0) as u64, is_complete)?));
     }
     let layout = Layout::of_messages(format, options, fields).map_err(io::Error::other)?;
     let is_wanted = |name: &str| layout.strict || !fields.whole.is_empty() || !fields.matches(name).is_empty();
+    let budget = Budget::new(memory_limit);
     let records = catch_panic(|| -> io::Result<Box<dyn Records>> {
         Ok(match format {
-            Format::Parquet => Box::new(ParquetFile::open(content, is_wanted, position)?),
-            _ => Box::new(AvroFile::open(content, position)?),
+            Format::Parquet => Box::new(ParquetFile::open(content, is_wanted, position, budget)?),
+            _ => Box::new(AvroFile::open(content, position, budget)?),
         })
     })?;
     Ok(Box::new(RecordReader { records, layout, position }))
@@ -70,10 +75,32 @@ pub fn open(
 
 /// A file of typed records.
 pub(crate) trait Records {
-    /// Writes the next record as JSON. False at the end.
-    fn next(&mut self, out: &mut JsonWriter) -> io::Result<bool>;
+    /// Finishes only if no data and no declared record remains.
+    fn read(&mut self, out: &mut Output) -> io::Result<Progress>;
 
     fn count(&self) -> Option<i64>;
+}
+
+/// Numbers records and delivers them as JSON.
+pub(crate) struct Output<'a> {
+    pub json: JsonWriter,
+    sink: &'a mut dyn Sink,
+    position: &'a mut i64,
+}
+
+impl Output<'_> {
+    pub fn is_full(&self) -> bool {
+        self.sink.is_full()
+    }
+
+    /// Delivers the record in `json`.
+    pub fn emit(&mut self) {
+        let bytes = &self.json.bytes;
+        let length = if bytes.len() > MAX_MESSAGE_BYTES { EXCERPT_BYTES } else { bytes.len() };
+        self.sink.push(*self.position..*self.position + 1, &bytes[..length], self.json.error());
+        *self.position += 1;
+        self.json.clear();
+    }
 }
 
 struct RecordReader {
@@ -84,17 +111,8 @@ struct RecordReader {
 
 impl Reader for RecordReader {
     fn read(&mut self, sink: &mut dyn Sink) -> io::Result<Progress> {
-        let mut out = JsonWriter::default();
-        while !sink.is_full() {
-            out.clear();
-            if !catch_panic(|| self.records.next(&mut out))? {
-                return Ok(Progress::Finished);
-            }
-            let length = if out.bytes.len() > MAX_MESSAGE_BYTES { EXCERPT_BYTES } else { out.bytes.len() };
-            sink.push(self.position..self.position + 1, &out.bytes[..length], out.error());
-            self.position += 1;
-        }
-        Ok(Progress::More)
+        let mut out = Output { json: JsonWriter::default(), sink, position: &mut self.position };
+        catch_panic(|| self.records.read(&mut out))
     }
 
     fn layout(&self) -> &Layout {

@@ -2,8 +2,10 @@
 
 use super::blob::Content;
 use super::csv::Tokenizer;
+use super::encoding::PLACEHOLDER;
 use super::json_framing::{self, ValueSkipper};
 use super::layout::{Syntax, missing_header};
+use super::memory;
 use super::options::{Format, Options};
 use super::reader::{Progress, Reader, Sink};
 use super::{EXCERPT_BYTES, Encoding, Fields, Frame, Layout, MAX_MESSAGE_BYTES, Malformed, is_newline, line_end};
@@ -88,7 +90,9 @@ impl TextReader {
     fn fill(&mut self) -> io::Result<()> {
         let old = self.buffer.len();
         let wanted = old.min(MAX_MESSAGE_BYTES.saturating_sub(old)).max(READ_BYTES);
-        self.buffer.resize(old + self.unread().min(wanted as u64) as usize, 0);
+        let more = self.unread().min(wanted as u64) as usize;
+        memory::try_reserve(&mut self.buffer, more)?;
+        self.buffer.resize(old + more, 0);
         self.stream.read_exact(&mut self.buffer[old..])?;
         self.layout.encoding.confirm(&self.buffer[old..]);
         Ok(())
@@ -102,8 +106,12 @@ impl TextReader {
 
     /// Delivers the buffered messages. Returns what follows them, or `None` if the sink is full.
     fn deliver(&mut self, sink: &mut dyn Sink) -> Option<Frame> {
-        let (view, unit) = (self.layout.encoding.ascii_view(&self.buffer), self.layout.encoding.unit());
+        let (mut view, unit) = (self.layout.encoding.ascii_view(&self.buffer), self.layout.encoding.unit());
         let (at_end, mut from) = (self.is_complete && self.unread() == 0, 0);
+        // Half a UTF-16 code unit shows that the file is truncated, and invalidates its message.
+        if at_end && !self.buffer[view.len() * unit..].iter().all(is_padding) {
+            view.to_mut().push(PLACEHOLDER);
+        }
         let rest = loop {
             if sink.is_full() {
                 break None;
@@ -124,7 +132,7 @@ impl TextReader {
                 Frame::Blank => break Some(Frame::Blank),
             };
             from = range.end;
-            let bytes = &self.buffer[range.start * unit..range.end * unit];
+            let bytes = &self.buffer[range.start * unit..self.buffer.len().min(range.end * unit)];
             let start = self.position as i64 + (range.start * unit) as i64;
             let positions = start..start + bytes.len() as i64;
             let is_remainder = std::mem::take(&mut self.is_mid_line) && range.start == 0;
@@ -136,7 +144,7 @@ impl TextReader {
                 sink.push(positions, bytes, is_remainder.then(|| Malformed::Invalid(error.into())));
             }
         };
-        self.consume(from * unit);
+        self.consume(self.buffer.len().min(from * unit));
         rest
     }
 
@@ -205,9 +213,9 @@ fn is_blank(content: &Content, position: u64) -> io::Result<bool> {
     let rest = content.read_range(position, EXCERPT_BYTES)?;
     let (encoding, bom) = Encoding::detect(None, &rest);
     // The encoding is a guess, and its view omits an incomplete last character.
-    Ok(encoding
-        .ascii_view(&rest[bom..])
-        .iter()
-        .chain(&rest[bom..])
-        .all(|byte| byte.is_ascii_whitespace() || *byte == 0))
+    Ok(encoding.ascii_view(&rest[bom..]).iter().chain(&rest[bom..]).all(is_padding))
+}
+
+fn is_padding(byte: &u8) -> bool {
+    byte.is_ascii_whitespace() || *byte == 0
 }

@@ -2,6 +2,7 @@
 
 use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Origin, Seek};
+use crate::pipelines::settings;
 use orochi_formats::Malformed;
 use orochi_formats::blob::Content;
 use orochi_formats::reader::{self, Progress, Reader, Sink};
@@ -41,8 +42,8 @@ impl Cursor {
         is_complete: bool,
         marker: Marker,
     ) -> io::Result<Self> {
-        let position = from.position;
-        let reader = reader::open(context.format, &context.options, &context.fields, content, position, is_complete)?;
+        let (Context { format, options, fields, .. }, position) = (context, from.position);
+        let reader = reader::open(*format, options, fields, content, position, is_complete, settings::reader_memory())?;
         Ok(Self { name: name.into(), position, reader, marker, skips_next: from.request() == Some(Seek::Skip) })
     }
 

@@ -8,6 +8,7 @@ use super::{Batch, Checkpoint, Checkpoints, Context, Found, Seek, Source, Troubl
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;
 use crate::objects::settings;
+use crate::pipelines::out_of_memory::Backoff;
 use orochi_formats::blob::{Blob, Content};
 use orochi_formats::options::Format;
 use orochi_formats::reader::Progress;
@@ -60,6 +61,8 @@ struct Delivered {
 struct Blocked {
     /// The version that cannot be read, or `None` if a retry may succeed.
     etag: Option<String>,
+    /// When to retry that version after all.
+    backoff: Option<Backoff>,
     trouble: Trouble,
     is_listed: bool,
 }
@@ -142,7 +145,10 @@ impl Bucket {
                 let what = format!(
                     "object {name} was replaced after it had been read. Set option \"on_replace\" to \"restart\" to read it again"
                 );
-                self.blocked.insert(name, Blocked { etag: None, trouble: Trouble::failing(what), is_listed: true });
+                self.blocked.insert(
+                    name,
+                    Blocked { etag: None, backoff: None, trouble: Trouble::failing(what), is_listed: true },
+                );
                 return None;
             }
         };
@@ -169,6 +175,7 @@ impl Bucket {
             let name = self.name(&object);
             if let Some(blocked) =
                 self.blocked.remove(&name).filter(|blocked| blocked.etag.as_ref() == Some(&object.etag))
+                && !blocked.backoff.is_some_and(Backoff::is_over)
             {
                 self.blocked.insert(name, Blocked { is_listed: true, ..blocked });
                 return true;
@@ -206,7 +213,7 @@ impl Bucket {
             None => (Some(version.object.etag.clone()), error.to_string()),
         };
         let trouble = Trouble::failing(format!("object {name}: {trouble}"));
-        self.blocked.insert(name, Blocked { etag, trouble, is_listed: true });
+        self.blocked.insert(name, Blocked { etag, backoff: Backoff::after(error), trouble, is_listed: true });
     }
 
     fn suspend(&mut self, fault: &Fault) {
@@ -244,7 +251,7 @@ impl Source for Bucket {
         let object =
             self.delivered.iter().map(|delivered| &delivered.object).find(|object| self.name(object) == origin);
         let etag = object.map(|object| object.etag.clone());
-        self.blocked.insert(origin.into(), Blocked { etag, trouble, is_listed: true });
+        self.blocked.insert(origin.into(), Blocked { etag, backoff: None, trouble, is_listed: true });
     }
 
     fn trouble(&self) -> Option<Trouble> {

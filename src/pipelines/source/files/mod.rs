@@ -12,6 +12,7 @@ mod writers;
 
 use super::cursor::{MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
 use super::{Batch, Checkpoints, Context, Found, Source, Trouble};
+use crate::pipelines::out_of_memory::Backoff;
 use local::{Entry, SETTLE_TIME, Stat};
 use mark::Mark;
 use orochi_formats::reader::Progress;
@@ -35,6 +36,7 @@ enum Retry {
     Never,
     WhenComplete,
     WhenSettled,
+    After(Backoff),
 }
 
 struct Delivered {
@@ -133,6 +135,7 @@ impl Files {
         match self.seen.get(&entry.name).filter(|(stat, _)| *stat == entry.stat) {
             None => true,
             Some((_, Retry::Never)) => false,
+            Some((_, Retry::After(backoff))) => backoff.is_over(),
             Some((_, Retry::WhenSettled)) => entry.stat.idle_time() >= SETTLE_TIME,
             Some((_, Retry::WhenComplete)) => {
                 let state = self.last_line(entry, checkpoints);
@@ -232,7 +235,12 @@ impl Files {
             self.seen.remove(name);
         }
         let is_unfit = error.kind() == io::ErrorKind::InvalidInput;
-        if !is_unfit && self.seen.get(name).is_some_and(|(stat, _)| stat.idle_time() < SETTLE_TIME) {
+        let backoff = Backoff::after(error);
+        if let Some(backoff) = backoff {
+            self.set_retry(name, Retry::After(backoff));
+        }
+        if !is_unfit && backoff.is_none() && self.seen.get(name).is_some_and(|(stat, _)| stat.idle_time() < SETTLE_TIME)
+        {
             // A compressed or Parquet file is invalid until its writer is done.
             self.set_retry(name, Retry::WhenSettled);
         } else if !is_gone {

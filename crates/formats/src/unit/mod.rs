@@ -1,5 +1,9 @@
 //! Tests from the bytes of a file to the values of its rows.
 
+mod avro_files;
+mod parquet_files;
+mod streams;
+
 use super::blob::Content;
 use super::options::{Format, Options};
 use super::reader::{self, Sink};
@@ -50,7 +54,7 @@ fn parse(fields: &Rc<Fields>, layout: &Layout, message: &[u8]) -> Result<Vec<Str
 fn read(format: Format, options: Json, file: &str, is_complete: bool) -> Vec<String> {
     let (fields, options, mut messages) = (customers(), Options::checked(options), Messages::default());
     let reader = Content::new(Arc::new(file.as_bytes().to_vec()))
-        .and_then(|content| reader::open(format, &options, &fields, &content, 0, is_complete))
+        .and_then(|content| reader::open(format, &options, &fields, &content, 0, is_complete, usize::MAX))
         .and_then(|mut reader| reader.read(&mut messages).map(|_| reader));
     let Ok(reader) = reader else { return vec!["refused".into()] };
     let rows = messages.0.into_iter().map(|message| parse(&fields, reader.layout(), &message?));
@@ -198,4 +202,51 @@ fn blank_lines_of_a_message_take_linear_time() {
 #[test]
 fn a_short_tail_that_resembles_utf16_is_not_skipped() {
     assert_eq!(read(Format::Json, json!({"encoding": "UTF-8"}), "\n\0 \0x", true), ["rejected"]);
+}
+
+const MEMORY_LIMIT: usize = 1 << 20;
+
+/// The messages of a complete file from a position on, and the error that ends them.
+fn messages(format: Format, file: &[u8], position: usize) -> (Vec<String>, Option<std::io::Error>) {
+    let whole = Field { name: "row".into(), selector: Selector::Path(Vec::new()), kind: Kind::Json };
+    let (fields, options, mut sink) = (Fields::new(vec![whole], false), Options::default(), Messages::default());
+    let result = Content::new(Arc::new(file.to_vec()))
+        .and_then(|content| reader::open(format, &options, &fields, &content, position as i64, true, MEMORY_LIMIT))
+        .and_then(|mut reader| reader.read(&mut sink));
+    (sink.0.into_iter().map(|message| String::from_utf8(message.unwrap()).unwrap()).collect(), result.err())
+}
+
+/// From every checkpoint.
+#[track_caller]
+fn assert_records(format: Format, file: &[u8], expected: &[&str]) {
+    for position in 0..=expected.len() {
+        let (found, error) = messages(format, file, position);
+        assert!(error.is_none(), "from {position}: {error:?}");
+        assert_eq!(found, expected[position..]);
+    }
+}
+
+/// From every checkpoint before the error, so that a restart does not hide it.
+#[track_caller]
+fn assert_fails(format: Format, file: &[u8], problem: &str) {
+    for position in 0..=messages(format, file, 0).0.len() {
+        let error = messages(format, file, position).1;
+        assert!(error.as_ref().is_some_and(|error| error.to_string().contains(problem)), "from {position}: {error:?}");
+    }
+}
+
+#[track_caller]
+fn assert_exceeds_memory(format: Format, file: &[u8]) {
+    let error = messages(format, file, 0).1.unwrap();
+    assert_eq!(error.kind(), std::io::ErrorKind::OutOfMemory, "{error}");
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn encode_varint(value: usize) -> Vec<u8> {
+    if value < 0x80 { vec![value as u8] } else { [vec![value as u8 | 0x80], encode_varint(value >> 7)].concat() }
 }
