@@ -9,3 +9,8 @@ CREATE FUNCTION @extschema@.finalize_upgrade() RETURNS int
 REVOKE EXECUTE ON FUNCTION @extschema@.finalize_upgrade() FROM PUBLIC;
 COMMENT ON FUNCTION @extschema@.cluster_version() IS 'protocol version that all servers of the cluster use';
 COMMENT ON FUNCTION @extschema@.finalize_upgrade() IS 'raises the cluster version once all servers are upgraded; prevents downgrades';
+
+-- Earlier versions left chunks and shards behind in ALTER TABLE ... SET SCHEMA.
+CREATE FUNCTION orochi_internal.gather_stray_parts() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'gather_stray_parts_wrapper';
+SELECT orochi_internal.gather_stray_parts();
+DROP FUNCTION orochi_internal.gather_stray_parts();

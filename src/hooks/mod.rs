@@ -10,6 +10,7 @@ mod query_counters;
 mod session;
 mod utility;
 
+use crate::pg::server::owner_code;
 use crate::pg::storage::prewarm;
 use pgrx::pg_sys::*;
 use std::sync::OnceLock;
@@ -73,4 +74,5 @@ pub fn init() {
         get_relation_stats_hook = Some(paths::get_relation_stats);
         get_attavgwidth_hook = Some(paths::get_attavgwidth);
     }
+    owner_code::init();
 }

@@ -10,7 +10,7 @@ use crate::columnar::{self, am};
 use crate::hypertable::continuous::{table_ddl, view_ddl};
 use crate::hypertable::{self, guard};
 use crate::jobs::{owners, renames};
-use crate::partitioning::{identity, rights};
+use crate::partitioning::{identity, parts, rights};
 use crate::pg::catalog::label;
 use crate::pg::commands::truncate;
 use crate::pg::compat;
@@ -19,6 +19,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::server::owner_code;
 use crate::{ann, pipelines, workers};
 use pgrx::pg_guard;
 use pgrx::pg_sys::*;
@@ -26,6 +27,28 @@ use pgrx::pg_sys::*;
 #[pg_guard]
 extern "C-unwind" fn flush_current() {
     write_buffer::flush_current();
+}
+
+/// Unguarded code, and a function that calls it from frames that an ERROR has to unwind.
+struct Wrapped<'a> {
+    wrapper: &'a dyn Fn(&dyn Fn()),
+    body: &'a dyn Fn(),
+}
+
+#[pg_guard]
+extern "C-unwind" fn call_wrapped(call: &Wrapped) {
+    // SAFETY: the bodies in this file own nothing that an ERROR could leak.
+    error_fields::keep(|| (call.wrapper)(&|| unsafe { ffi::pg_guard_ffi_boundary(call.body) }));
+}
+
+/// Calls `body`, through `wrapper` if that is needed.
+fn wrap_if(is_needed: bool, wrapper: &dyn Fn(&dyn Fn()), body: &dyn Fn()) {
+    if !is_needed {
+        return body();
+    }
+    // SAFETY: the utility hook's frames own nothing.
+    unsafe { reserve::require() };
+    call_wrapped(&Wrapped { wrapper, body });
 }
 
 pub unsafe extern "C-unwind" fn process_utility(
@@ -38,16 +61,34 @@ pub unsafe extern "C-unwind" fn process_utility(
     destination: *mut DestReceiver,
     completion: *mut QueryCompletion,
 ) {
+    reserve::hold();
+    // SAFETY: the arguments are passed on unchanged.
+    let body =
+        || unsafe { dispatch(statement, text, read_only, context, params, environment, destination, completion) };
+    let is_nested = context != ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
+    wrap_if(is_nested && owner_code::is_confined(), &|body| owner_code::outside_statement(body), &body);
+}
+
+unsafe extern "C-unwind" fn dispatch(
+    statement: *mut PlannedStmt,
+    text: *const std::ffi::c_char,
+    read_only: bool,
+    context: ProcessUtilityContext::Type,
+    params: ParamListInfo,
+    environment: *mut QueryEnvironment,
+    destination: *mut DestReceiver,
+    completion: *mut QueryCompletion,
+) {
     // SAFETY: core's arguments.
     unsafe {
-        reserve::hold();
         let original = (*statement).utilityStmt;
         if write_pause::may_delay(original) {
             reserve::require();
             write_pause::wait((*original).type_);
         }
         let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
-        let run = |statement| next(statement, text, read_only, context, params, environment, destination, completion);
+        let pass_on =
+            |statement| next(statement, text, read_only, context, params, environment, destination, completion);
         // The most frequent utility statements skip the checks for DDL.
         if (*original).type_ == NodeTag::T_TransactionStmt {
             use TransactionStmtKind::{TRANS_STMT_COMMIT_PREPARED, TRANS_STMT_PREPARE, TRANS_STMT_ROLLBACK_PREPARED};
@@ -56,8 +97,14 @@ pub unsafe extern "C-unwind" fn process_utility(
                 reserve::require();
                 cluster::transaction::before_prepare(original.cast());
             }
-            return run(statement);
+            return pass_on(statement);
         }
+        let run = |statement: *mut PlannedStmt| {
+            let tag = (*(*statement).utilityStmt).type_;
+            wrap_if(owner_code::is_confined(), &|body| owner_code::utility_statement(tag, body), &|| {
+                pass_on(statement)
+            });
+        };
         if ann::alias::may_concern(original) {
             reserve::require();
             if ann::alias::intercept(original) {
@@ -125,7 +172,8 @@ pub unsafe extern "C-unwind" fn process_utility(
         };
         match tag {
             NodeTag::T_CopyStmt => guard::names::translated(|| {
-                if !copies(node.cast(), text, environment, completion) {
+                // A confined operation loads plain tables, and parallel workers would not be confined.
+                if owner_code::is_confined() || !copies(node.cast(), text, environment, completion) {
                     execute();
                     if !write_buffer::is_empty() {
                         flush_current();
@@ -156,7 +204,7 @@ pub unsafe extern "C-unwind" fn process_utility(
             NodeTag::T_IndexStmt => guard::names::translated(execute),
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
-            _ => execute(),
+            _ => wrap_if(parts::may_concern(node), &|body| parts::around(node, body), &execute),
         }
         match tag {
             NodeTag::T_VacuumStmt => compat::restore_prefetch(),

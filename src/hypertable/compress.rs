@@ -7,6 +7,7 @@ use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
+use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, compat, partition, server};
@@ -62,7 +63,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
     }
     let name = chunk.rel().sql_name();
     drop(chunk);
-    here(|| Spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}")))
+    owner_code::confine_table(oid, || here(|| Spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}"))))
         .map_err(|error| OrochiError::Internal(format!("could not rewrite chunk {name}: {error}")))
         .or_raise();
 }

@@ -11,6 +11,7 @@ use crate::partitioning::obstacles;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
+use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, Rel, server};
@@ -104,7 +105,7 @@ fn create(call: Frame) -> bool {
     let interval = length.interval(kind).or_raise();
     let (default_index, migrate) = (call.flag(place::DEFAULT_INDEXES, true), call.flag(place::MIGRATE, false));
     let wanted = Conversion { column, kind, interval, default_index, migrate };
-    done(server::with_system_names(|| convert::convert(table, &wanted)));
+    done(server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted))));
     true
 }
 
@@ -137,7 +138,9 @@ CREATE FUNCTION orochi_internal.partition_shards(hypertable regclass, migrate_da
 fn partition_shards(hypertable: RegClass, migrate_data: bool) {
     server::forbid_if_read_only(c"orochi_internal.partition_shards()");
     drop(OpenRel::owned(hypertable.0, pg_sys::AccessExclusiveLock));
-    done(server::with_system_names(|| convert::convert_shards(hypertable.0, migrate_data)));
+    done(server::with_system_names(|| {
+        owner_code::confine_table(hypertable.0, || convert::convert_shards(hypertable.0, migrate_data))
+    }));
 }
 
 fn set_interval(call: Frame) {

@@ -4,7 +4,8 @@
 //! dump it. A partition never exposes more than its parent: policies are not copied, and row security without a policy
 //! denies all rows.
 
-use crate::pg::catalog::{label, privileges};
+use super::parts;
+use crate::pg::catalog::privileges;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, partition, server};
@@ -23,24 +24,19 @@ pub fn may_concern(tag: NodeTag) -> bool {
 /// `name` must be valid.
 pub unsafe fn ours(name: *mut RangeVar) -> Option<Oid> {
     // SAFETY: the caller passes a name.
-    unsafe { relation(name) }.filter(|table| is_ours(*table))
+    unsafe { relation(name) }.filter(|table| parts::has_parts(*table))
 }
 
 /// The relation of a name; `None` if it is gone.
-unsafe fn relation(name: *mut RangeVar) -> Option<Oid> {
+///
+/// # Safety
+/// `name` must be valid.
+pub(super) unsafe fn relation(name: *mut RangeVar) -> Option<Oid> {
     let lock = pg_sys::NoLock as pg_sys::LOCKMODE;
     let if_there = pg_sys::RVROption::RVR_MISSING_OK;
     // SAFETY: the caller passes a name.
     let found = unsafe { pg_sys::RangeVarGetRelidExtended(name, lock, if_there, None, std::ptr::null_mut()) };
     (found != pg_sys::InvalidOid).then_some(found)
-}
-
-fn is_ours(relation: Oid) -> bool {
-    // SAFETY: within a transaction.
-    let kind = unsafe { pg_sys::get_rel_relkind(relation) };
-    let has_label = |provider| label::get(relation, 0, provider).is_some();
-    kind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
-        && (has_label(label::HYPERTABLE) || partition::is_by_hash(relation) && has_label(label::DISTRIBUTED))
 }
 
 /// Those of our tables that a GRANT or REVOKE names.
@@ -55,7 +51,7 @@ unsafe fn granted(statement: &pg_sys::GrantStmt) -> Vec<Oid> {
         },
         // Partitions need not be in the schema of their table.
         pg_sys::GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA => {
-            all().into_iter().filter(|table| is_ours(*table)).collect()
+            all().into_iter().filter(|table| parts::has_parts(*table)).collect()
         }
         _ => Vec::new(),
     }
@@ -70,7 +66,7 @@ unsafe fn tables_of_granted_partitions(statement: &pg_sys::GrantStmt) -> Vec<Oid
     }
     // SAFETY: the objects of such a statement are names.
     let named = unsafe { pointers::<RangeVar>(statement.objects).into_iter().filter_map(|name| relation(name)) };
-    named.flat_map(partition::ancestors).filter(|table| is_ours(*table)).collect()
+    named.flat_map(partition::ancestors).filter(|table| parts::has_parts(*table)).collect()
 }
 
 /// All hypertables and distributed tables of the database.
@@ -104,7 +100,7 @@ pub unsafe fn before_grant(statement: *const pg_sys::GrantStmt) {
 /// Gives all partitions of a table its rights.
 fn pass_on(table: Oid) {
     drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
-    partition::below(table).into_iter().for_each(|partition| privileges::copy(table, partition));
+    parts::of(table).into_iter().for_each(|partition| privileges::copy(table, partition));
 }
 
 /// Gives partitions the rights that the statement, one of those that [`may_concern`] names, has changed on their table, and those that it has added all of them.

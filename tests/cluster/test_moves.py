@@ -289,3 +289,16 @@ def test_server_without_a_map_needs_all_shards(server, database):
                 alone.cursor().copy_expert(copy, io.StringIO())
         assert ok(alone, "SELECT status FROM orochi.health() WHERE hint LIKE '%resume_node()%'") == [("fail",)]
         assert ok(alone, "ALTER TABLE t ATTACH PARTITION t_shard_0 FOR VALUES WITH (MODULUS 2, REMAINDER 0); EXECUTE total") == [("250",)]
+
+
+def test_set_schema_waits_for_a_move(nodes, session):
+    """The owner cannot use the schema, so changes are also replayed without its privileges."""
+    create(session, KINDS["hypertable"])
+    ok(session, "CREATE SCHEMA a; CREATE ROLE outsider; ALTER TABLE t OWNER TO outsider; REVOKE USAGE ON SCHEMA public FROM PUBLIC")
+    with held_move(nodes, session):
+        both(session, CHANGES)
+        assert perform(session, "SET LOCAL lock_timeout = 100; ALTER TABLE t SET SCHEMA a").error[0] == "55P03"
+    ok(session, "GRANT USAGE ON SCHEMA public TO PUBLIC")
+    assert state(session) == ("done", None)
+    ok(session, "ALTER TABLE t SET SCHEMA a; ALTER TABLE a.t SET SCHEMA public; DROP SCHEMA a")
+    compare(nodes, session)

@@ -444,3 +444,9 @@ def test_documentation(shared, store):
     for block in test_docs.blocks(test_docs.ROOT / "docs/guides/tiers.md"):
         test_docs.run(shared, "docs", test_docs.ROOT / "docs/guides/tiers.md", block)
     shared.query("DROP DATABASE docs WITH (FORCE)")
+
+
+def test_cold_chunks_follow_their_table(tiers):
+    ok(tiers, "CREATE SCHEMA a; CREATE SCHEMA b; ALTER TABLE cold SET SCHEMA a; ALTER TABLE a.cold SET SCHEMA b; DROP SCHEMA a")
+    assert all(name.startswith("b.") for name, in ok(tiers, "SELECT orochi.show_chunks('b.cold')"))
+    assert not ok(tiers, "TABLE warm EXCEPT TABLE b.cold")

@@ -5,6 +5,7 @@ use super::protocol::{Message, Origin, Session, Setting};
 use super::{notices, participant};
 use crate::pg::compat;
 use crate::pg::server::identity::{Identity, role_name};
+use crate::pg::server::owner_code;
 use crate::pg::server::replication;
 use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
@@ -49,6 +50,7 @@ pub(super) fn is_system_worker(identity: Identity) -> bool {
 #[derive(PartialEq)]
 pub struct SessionState {
     identity: Identity,
+    code_owner: Option<pg_sys::Oid>,
     search_path: String,
     always_forwarded: [String; ALWAYS_FORWARDED.len()],
     date_order: u32,
@@ -61,6 +63,7 @@ impl SessionState {
         let has_settings = compat::may_have_own_setting(is_forwarded);
         Self {
             identity: Identity::get(),
+            code_owner: owner_code::pending_owner(),
             search_path: session_settings::get(c"search_path"),
             always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
             // SAFETY: only the main thread changes settings.
@@ -95,6 +98,7 @@ impl SessionState {
                 .then_some(BOOTSTRAP_SUPERUSER)
                 .and_then(role_name),
             consistent_reads: self.consistent_reads,
+            code_owner: self.code_owner.and_then(role_name),
             session_user: role_name(self.identity.session_user),
             role: role_name(self.identity.role),
             current_user: role_name(self.identity.current.role),

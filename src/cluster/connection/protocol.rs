@@ -86,6 +86,9 @@ pub struct Session {
     /// The client's `orochi.consistent_reads`.
     #[serde(default)]
     pub consistent_reads: bool,
+    /// The role to which a conversion confines user-defined code. Versions before 0.4.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code_owner: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]

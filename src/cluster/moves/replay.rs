@@ -1,7 +1,7 @@
 //! Applies captured changes to the new shard, which has no triggers or foreign keys yet.
 
 use super::capture::Change;
-use super::catalog;
+use super::{catalog, staging};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::{OpenRel, server};
@@ -43,8 +43,7 @@ pub fn apply(relation: Oid, changes: &[Change]) -> Result<(), OrochiError> {
         );
         let expected = copies.iter().sum::<i64>() as usize;
         let run = || Spi::connect_mut(|client| Ok(client.update(&sql, None, &[rows.into(), copies.into()])?.len()));
-        let found =
-            done(server::as_owner(table.owner(), || server::with_setting(c"enable_seqscan", Some(c"off"), run)));
+        let found = done(staging::as_loader(table, || server::with_setting(c"enable_seqscan", Some(c"off"), run)));
         if found != expected {
             return Err(OrochiError::Internal(format!(
                 "the copy of {name} has diverged: {found} of {expected} changes applied"

@@ -11,7 +11,8 @@ use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};
 use crate::pg::server::identity::role_name;
-use crate::pg::{OpenRel, server};
+use crate::pg::server::owner_code;
+use crate::pg::{OpenRel, Rel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::quote_identifier;
 use std::ffi::CString;
@@ -64,9 +65,20 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
     Ok((new.to_u32(), name))
 }
 
+/// Runs a statement that writes to the copy of `leaf` as its owner. If the owner cannot name the table, only its code runs that way.
+pub fn as_loader<R>(leaf: Rel, statement: impl FnOnce() -> R) -> R {
+    let arguments = [leaf.owner().into(), leaf.schema().into()];
+    if catalog::query::<(bool,)>("SELECT has_schema_privilege($1, $2, 'USAGE')", &arguments) == [(true,)] {
+        return server::as_owner(leaf.owner(), statement);
+    }
+    owner_code::confine(leaf.owner(), || owner_code::restricted_statement(statement))
+}
+
 pub fn build_indexes(table: &str, shard: Oid) {
     let table = find(table);
-    server::with_setting(c"search_path", None, || loaded::build_indexes(table, shard));
+    server::with_setting(c"search_path", None, || {
+        owner_code::confine_table(table, || loaded::build_indexes(table, shard))
+    });
     // Stripes have their own statistics.
     for leaf in partition::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel().raw())) {
         ddl::execute(&format!("ANALYZE {}", catalog::name(leaf)));
@@ -77,7 +89,7 @@ pub fn attach(table: &str, shard: Oid, number: u32) {
     let table = find(table);
     let count = catalog::shard_count(table);
     let attach = || part::attach(open(table).rel(), shard, &format!("WITH (MODULUS {count}, REMAINDER {number})"));
-    done(loaded::without_validation(table, shard, (count, number), attach));
+    done(owner_code::confine_table(table, || loaded::without_validation(table, shard, (count, number), attach)));
     privileges::copy(table, shard);
     for chunk in partition::below(shard) {
         privileges::copy(table, chunk);

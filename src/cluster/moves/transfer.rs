@@ -3,7 +3,7 @@
 use super::catalog::{self, Definition};
 use super::progress::{self, Phase};
 use super::request::Request;
-use super::{capture, cold, restart};
+use super::{capture, cold, restart, staging};
 use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{self, copy_row};
 use crate::cluster::map::NodeId;
@@ -101,7 +101,7 @@ impl Transfer {
         let mut encoders: Vec<_> =
             stored.map(|column| (column.attnum as usize - 1, Encoder::new(column.atttypid))).collect();
         let link = connection::to(self.target)?;
-        let begin = || server::as_owner(leaf.owner(), || link.begin_copy(&format!("COPY {to} FROM STDIN")));
+        let begin = || staging::as_loader(leaf, || link.begin_copy(&format!("COPY {to} FROM STDIN")));
         // Only rows in stripes are compressed, and can go to the object store.
         let copy = server::with_setting(c"orochi.row_store_rows", Some(c"0"), begin)?;
         let (mut batch, mut rows) = (Vec::new(), 0);

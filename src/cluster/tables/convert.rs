@@ -13,6 +13,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, HashKey};
+use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
@@ -102,11 +103,14 @@ pub fn set_conversion_hook(hook: ConversionHook) {
     let _ = HOOK.set(hook);
 }
 
+/// Runs a change of distribution, confined to the table's owner.
 pub fn with_hook(table: Oid, convert: impl Fn() -> Result<(), spi::Error>) -> Result<(), spi::Error> {
-    let Some(hook) = HOOK.get() else { return convert() };
-    let mut result = Ok(());
-    hook(table, &mut || result = convert());
-    result
+    owner_code::confine_table(table, || {
+        let Some(hook) = HOOK.get() else { return convert() };
+        let mut result = Ok(());
+        hook(table, &mut || result = convert());
+        result
+    })
 }
 
 /// Distributes a locked table, and then each of its partitions.
@@ -115,16 +119,21 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     if is_hypertable {
         members.truncate(1);
     }
-    let restore: Vec<_> = here(|| members.iter().map(|member| prepare(*member, layout)).collect::<Result<_, _>>())?;
+    // Partitions may have different owners.
+    let prepare = |member: &Oid| owner_code::confine_table(*member, || prepare(*member, layout));
+    let restore: Vec<_> = here(|| members.iter().map(prepare).collect::<Result<_, _>>())?;
     pending_keys::around(&members, layout.nodes, true, |member| {
         let _scratch = ScratchContext::enter();
-        match is_partitioned(member) {
+        owner_code::confine_table(member, || match is_partitioned(member) {
             true if is_hypertable => hypertable::convert(member, layout),
             true => convert_parent(member, layout),
             false => convert_leaf(member, layout),
-        }
+        })
     })?;
-    restore.iter().flatten().try_for_each(|statements| server::with_portable_settings(|| Spi::run(statements)))?;
+    for (member, statements) in members.iter().zip(&restore) {
+        let run = || statements.as_deref().map_or(Ok(()), Spi::run);
+        owner_code::confine_table(*member, || server::with_portable_settings(run))?;
+    }
     waiting::guard()?;
     dependents::share(&members)
 }

@@ -9,6 +9,7 @@ use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
 use crate::pg::server;
+use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use pgrx::{pg_sys, spi};
@@ -26,6 +27,7 @@ struct Definition {
     object: Option<pg_sys::Oid>,
     name: String,
     text: String,
+    owner: Option<pg_sys::Oid>,
 }
 
 /// What a node does not have yet.
@@ -40,7 +42,13 @@ impl Definitions {
         let read = |row: spi::SpiHeapTupleData| {
             let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(pg_sys::Oid::from);
             let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
-            Ok(Definition { step: row.get(1)?.unwrap_or(0), object, name: text(3)?, text: text(4)? })
+            Ok(Definition {
+                step: row.get(1)?.unwrap_or(0),
+                object,
+                name: text(3)?,
+                text: text(4)?,
+                owner: row.get(5)?,
+            })
         };
         let all = || Spi::connect(|client| client.select(DEFINITIONS, None, &[])?.map(read).collect::<Result<_, _>>());
         server::with_portable_settings(all).map(Self)
@@ -85,9 +93,8 @@ impl Definition {
         let text =
             self.object.map_or_else(|| self.text.clone(), |object| operator_schemas::wrap(object, self.text.clone()));
         let text = format!("SET LOCAL check_function_bodies = off; {text}");
-        let tried = subtransaction::attempt(|| {
-            connection::to(node).and_then(|link| run_on(&link, &text, SYSTEM)).or_raise();
-        });
+        let run = || connection::to(node).and_then(|link| run_on(&link, &text, SYSTEM)).or_raise();
+        let tried = subtransaction::attempt(|| self.owner.map_or_else(run, |owner| owner_code::confine(owner, run)));
         let known =
             [ERRCODE_DUPLICATE_OBJECT, ERRCODE_DUPLICATE_SCHEMA, ERRCODE_DUPLICATE_FUNCTION, ERRCODE_DUPLICATE_TABLE];
         tried.map_or_else(|failure| known.contains(&failure.sqlstate), |()| true)

@@ -7,6 +7,7 @@ use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
 use crate::pg::server;
+use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
 use pgrx::pg_sys::{self, Oid};
@@ -51,7 +52,9 @@ impl Dependent {
         // SAFETY: a catalog lookup that accepts any OIDs.
         let is_owner = unsafe { pg_sys::has_privs_of_role(server::current_user(), self.owner) };
         server::with_portable_text(|| {
-            subtransaction::attempt(|| if is_owner { run() } else { server::as_user(self.owner, run) })
+            subtransaction::attempt(|| {
+                if is_owner { owner_code::confine(self.owner, run) } else { server::as_user(self.owner, run) }
+            })
         })
     }
 }

@@ -24,8 +24,8 @@ pub struct Elsewhere<'a> {
     table: Oid,
     /// The name of the table with its schema, quoted.
     name: String,
-    /// Enabled last: a user who is subject to it could not send rows.
-    row_security: String,
+    /// Applied last: a user who is subject to them could not send rows.
+    restrictions: String,
     /// The sequences that the other nodes did not have before.
     sequences: Vec<sequences::Sequence>,
     /// The node of each shard.
@@ -52,7 +52,7 @@ impl<'a> Elsewhere<'a> {
         let key = server::with_portable_settings(|| one("SELECT pg_get_partkeydef($1)", &[table.into()]))?;
         let ddl = TableDdl::of(table, &format!(" PARTITION BY {}", key.unwrap_or_default()))?;
         nodes.run(&format!("{}{}{}", ddl.table, label(&name, &layout.distribution()), ddl.links), SYSTEM).or_raise();
-        Ok(Self { nodes: Some(nodes), table, name, row_security: ddl.row_security, sequences, places })
+        Ok(Self { nodes: Some(nodes), table, name, restrictions: ddl.restrictions, sequences, places })
     }
 
     /// The connection to a shard's node; `None` if that is this one.
@@ -82,7 +82,7 @@ impl<'a> Elsewhere<'a> {
     /// Completes the table when all rows are in place.
     pub fn finish(self) {
         let Some(nodes) = self.nodes else { return };
-        nodes.run(&self.row_security, SYSTEM).or_raise();
+        nodes.run(&self.restrictions, SYSTEM).or_raise();
         self.sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
         table_ddl::compare(nodes, self.table).or_raise();
     }

@@ -12,6 +12,7 @@ use crate::partitioning::convert::{oids, one};
 use crate::partitioning::moving;
 use crate::pg::catalog::constraints;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -40,7 +41,7 @@ fn name(table: Oid) -> String {
 /// The other table of a key may belong to another role.
 fn as_owner_of<R>(table: Oid, body: impl FnOnce() -> R) -> R {
     let owner = OpenRel::table(table, pg_sys::AccessShareLock).rel().owner();
-    if server::owns(table) { body() } else { server::as_user(owner, body) }
+    if server::owns(table) { owner_code::confine(owner, body) } else { server::as_user(owner, body) }
 }
 
 impl ForeignKey {

@@ -40,7 +40,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     rows::send(table, &name, &links)?;
     // With the label, rows would be for all nodes.
     let label = label(&name, &Distribution::Reference);
-    nodes.run(&format!("{}{}{label}", ddl.links, ddl.row_security), SYSTEM).or_raise();
+    nodes.run(&format!("{}{}{label}", ddl.links, ddl.restrictions), SYSTEM).or_raise();
     Distribution::Reference.set(table);
     sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
     table_ddl::compare(nodes, table).or_raise();

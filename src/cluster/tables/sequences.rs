@@ -18,6 +18,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::partition::ddl;
 use crate::pg::server;
+use crate::pg::server::owner_code;
 use pgrx::PgSqlErrorCode;
 use pgrx::pg_sys::{self, DependencyType, Oid};
 use std::ffi::CStr;
@@ -34,7 +35,8 @@ const USED: &str = "SELECT array_agg(seqrelid ORDER BY seqrelid) FROM pg_sequenc
         WHERE a.adrelid = $1 AND d.refclassid = 'pg_class'::regclass)";
 
 /// For each numeric column that owns sequence `$1` or uses it in a default, a query for aggregate `$2` of its values.
-const COLUMN_QUERIES: &str = "SELECT array_agg(format('SELECT %1$s(%2$I)::int8 FROM %3$s WHERE %2$I BETWEEN %4$s AND %5$s', $2, a.attname, c.oid::regclass, s.seqmin, s.seqmax))
+const COLUMN_QUERIES: &str = "SELECT array_agg(format('SELECT %1$s(%2$I)::int8 FROM %3$s WHERE %2$I BETWEEN %4$s AND %5$s', $2, a.attname, c.oid::regclass, s.seqmin, s.seqmax)),
+        array_agg(c.relowner)
     FROM pg_sequence s, pg_attribute a JOIN pg_type t ON t.oid = a.atttypid JOIN pg_class c ON c.oid = a.attrelid
     WHERE s.seqrelid = $1 AND t.typcategory = 'N' AND c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relpersistence <> 't'
         AND c.relnamespace <> 'orochi_internal'::regnamespace AND (a.attrelid, a.attnum) IN (
@@ -199,9 +201,15 @@ impl Sequence {
     /// `position`, or the furthest value in the numeric columns that the sequence fills. Reads those columns on all nodes.
     pub fn position_in_columns(&self, position: (i64, bool)) -> (i64, bool) {
         let aggregate = if self.declared.increment > 0 { "max" } else { "min" };
-        let queries =
-            done(select::one::<Vec<String>>(COLUMN_QUERIES, &[self.oid.into(), aggregate.into()])).unwrap_or_default();
-        let values = queries.iter().filter_map(|query| done(select::one::<i64>(query, &[])));
+        let (queries, owners) = done(pgrx::Spi::connect(|client| {
+            client
+                .select(COLUMN_QUERIES, None, &[self.oid.into(), aggregate.into()])?
+                .first()
+                .get_two::<Vec<String>, Vec<Oid>>()
+        }));
+        let columns = queries.into_iter().flatten().zip(owners.into_iter().flatten());
+        let values =
+            columns.filter_map(|(query, owner)| done(owner_code::confine(owner, || select::one::<i64>(&query, &[]))));
         values.fold(position, |position, value| self.furthest(position, (value, true)))
     }
 

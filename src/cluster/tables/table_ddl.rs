@@ -1,8 +1,9 @@
 //! Deparses a table into the DDL that recreates it, and compares that DDL between nodes.
 
 use super::ddl_propagation::{AllNodes, ask};
-use crate::pg::catalog::operator_schemas;
+use crate::pg::catalog::{operator_schemas, relations};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::select;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -28,32 +29,55 @@ const CONSTRAINTS: i32 = 5;
 const LINKS: i32 = 7;
 const ROW_SECURITY: i32 = 12;
 
+/// The first step that sets privileges.
+const PRIVILEGES: i32 = 17;
+
 /// The statements that make a table, in their order.
 pub struct TableDdl {
     pub table: String,
     /// ATTACH PARTITION, foreign keys and triggers.
     pub links: String,
-    pub row_security: String,
+    /// What would keep the owner from loading rows: row security, and privileges if the owner lacks some.
+    pub restrictions: String,
 }
 
 impl TableDdl {
     /// That of a table on this node. `clauses` follow the columns in CREATE TABLE.
     pub fn of(table: Oid, clauses: &str) -> Result<Self, spi::Error> {
-        let mut all = statements(table, clauses)?;
+        let (mut all, is_owner_limited) = creation_statements(table, clauses)?;
         all.retain(|(step, _)| *step != SEQUENCES);
         let (links, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|(step, _)| *step == LINKS);
-        let (row_security, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(step, _)| *step == ROW_SECURITY);
+        let (restrictions, rest): (Vec<_>, Vec<_>) =
+            rest.into_iter().partition(|(step, _)| *step == ROW_SECURITY || is_owner_limited && *step >= PRIVILEGES);
         let text = |some| script(table, some);
-        Ok(Self { table: text(rest), links: text(links), row_security: text(row_security) })
+        Ok(Self { table: text(rest), links: text(links), restrictions: text(restrictions) })
     }
 }
 
 /// The statements that make a table: those before it has its rows, and those after.
 pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::Error> {
     let (first, rest): (Vec<_>, Vec<_>) =
-        statements(table, clauses)?.into_iter().partition(|(step, _)| *step < CONSTRAINTS);
+        creation_statements(table, clauses)?.0.into_iter().partition(|(step, _)| *step < CONSTRAINTS);
     let text = |some| script(table, some);
     Ok((text(first), text(rest)))
+}
+
+/// Whether some of the owner's own privileges on a table are revoked.
+pub fn owner_lacks_privileges(table: Oid) -> Result<bool, spi::Error> {
+    const QUERY: &str = "SELECT NOT relacl @> (acldefault('r', relowner))[1] FROM pg_class WHERE oid = $1";
+    Ok(server::with_system_names(|| select::one(QUERY, &[table.into()]))? == Some(true))
+}
+
+/// The [`statements`], and whether the owner's implicit privileges are revoked in addition. That is no part of the description,
+/// which has to equal that of older nodes.
+fn creation_statements(table: Oid, clauses: &str) -> Result<(Vec<(i32, String)>, bool), spi::Error> {
+    let (mut all, is_owner_limited) = (statements(table, clauses)?, owner_lacks_privileges(table)?);
+    if is_owner_limited {
+        // Any REVOKE makes them explicit, so that the next statement finds them.
+        let revoke = format!("REVOKE ALL ON {} FROM PUBLIC", relations::sql_name(table));
+        all.insert(all.partition_point(|(step, _)| *step < PRIVILEGES), (PRIVILEGES, revoke));
+    }
+    Ok((all, is_owner_limited))
 }
 
 /// Joins some of a table's statements into one script.

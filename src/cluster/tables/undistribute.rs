@@ -8,6 +8,7 @@ use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
@@ -53,13 +54,23 @@ const OBSTACLES: [Obstacle; 6] = [
 
 /// Makes a table of the cluster one of this node. The caller has checked permissions, and that it is one.
 pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    owner_code::confine_table(table, || make_local(table, nodes))
+}
+
+fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     // SAFETY: a variable of this process.
     if unsafe { pg_sys::XactIsoLevel } >= pg_sys::XACT_REPEATABLE_READ as i32 {
         let what = "orochi.undistribute_table() is not supported at this isolation level".into();
         OrochiError::Unsupported { what, hint: Some("Call it at isolation level READ COMMITTED.") }.raise();
     }
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
-    Spi::run(&format!("LOCK TABLE {name} IN ACCESS EXCLUSIVE MODE"))?;
+    // LOCK requires privileges that the owner may have revoked from itself.
+    let lock = || Spi::run(&format!("LOCK TABLE {name} IN ACCESS EXCLUSIVE MODE"));
+    if table_ddl::owner_lacks_privileges(table)? {
+        server::as_superuser(lock)?
+    } else {
+        lock()?
+    }
     check_all(&OBSTACLES, table, if nodes.is_some() { 1 } else { 0 }, &AIM)?;
     let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
     let numbers: String =
@@ -87,17 +98,19 @@ fn keep_local_copy(table: Oid, name: &str, nodes: Option<&AllNodes>) {
 fn gather_partitions(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     const BOUND: &str = "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1";
     crate::pg::memory::stack::check_depth();
-    let mut attach = String::new();
+    let mut attach = Vec::new();
     let members = partition::own(OpenRel::table(table, pg_sys::NoLock).rel());
     for member in members {
         let own = OpenRel::owned(member, pg_sys::AccessExclusiveLock).rel().sql_name();
         let bound = server::with_portable_text(|| one(BOUND, &[member.into()]))?.unwrap_or_default();
-        attach += &format!("ALTER TABLE {name} ATTACH PARTITION {own} {bound};");
+        let owner = OpenRel::table(member, pg_sys::NoLock).rel().owner();
+        attach.push((owner, format!("ALTER TABLE {name} ATTACH PARTITION {own} {bound}")));
         Spi::run(&format!("ALTER TABLE {name} DETACH PARTITION {own}"))?;
         undistribute(member, nodes)?;
     }
     keep_local_copy(table, name, nodes);
-    server::with_portable_text(|| here(|| Spi::run(&attach)))
+    let run = |(owner, statement): &(Oid, String)| owner_code::confine(*owner, || Spi::run(statement));
+    server::with_portable_text(|| here(|| attach.iter().try_for_each(run)))
 }
 
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.
@@ -110,6 +123,10 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     let (made, later) = table_ddl::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
     let parameters =
         one(storage::PARAMETERS, &[name.into()])?.or_else(|| others::ask(table, storage::PARAMETERS, &[]).pop());
+    // The new table gets its privileges and row security from `later`.
+    if !server::is_superuser() {
+        Spi::run(&format!("ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY; GRANT SELECT ON {name} TO CURRENT_USER"))?;
+    }
     // Policies must not hide rows: then it is an error.
     server::with_setting(c"row_security", Some(c"off"), || {
         Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed AS SELECT {columns} FROM {name}"))
@@ -118,10 +135,11 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     here(|| {
         Spi::run(&made)?;
         parameters.iter().try_for_each(|parameters| Spi::run(&format!("ALTER TABLE {name} SET ({parameters})")))?;
-        Spi::run(&format!(
-            "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_temp.orochi_undistributed;
-            DROP TABLE pg_temp.orochi_undistributed"
-        ))?;
+        let insert = format!(
+            "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_temp.orochi_undistributed"
+        );
+        owner_code::restricted_statement(|| Spi::run(&insert))?;
+        Spi::run("DROP TABLE pg_temp.orochi_undistributed")?;
         Spi::run(&later)
     })
 }

@@ -6,6 +6,7 @@
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Node, NodeTag, Oid};
 use pgrx::prelude::*;
@@ -49,7 +50,7 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
     );
     // The owner of the other table may be another one, and policies must hide no row.
     let has_rows = server::as_superuser(|| {
-        server::with_system_names(|| {
+        owner_code::confine_table(table, || {
             Spi::run(&create)?;
             Spi::get_one::<bool>(&format!("SELECT EXISTS (SELECT FROM {name})"))
         })

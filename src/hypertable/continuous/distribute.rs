@@ -9,6 +9,7 @@ use super::{fetch, run, table_ddl, triggers, unsupported};
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
+use crate::pg::server::{self, owner_code};
 use pgrx::pg_sys::{self, AttrNumber, Oid};
 
 /// The distribution column of a table.
@@ -68,7 +69,8 @@ pub fn around_conversion(table: Oid, convert: &mut dyn FnMut()) {
     convert();
     table_ddl::unobserved(|| {
         for aggregate in &aggregates {
-            parts(aggregate);
+            server::require_owner_of(aggregate.log);
+            owner_code::confine(aggregate.owner, || parts(aggregate));
             triggers::install(aggregate);
         }
     });

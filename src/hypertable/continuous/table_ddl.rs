@@ -9,6 +9,7 @@ use crate::cluster::tables::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::convert::oids;
+use crate::partitioning::parts;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
@@ -223,6 +224,8 @@ fn collect_drop(statement: Ref<pg_sys::DropStmt>, effects: &mut Vec<Effect>) {
             effects.extend(
                 done(server::with_system_names(|| oids(STRAY_PARTITIONS, &[schemas.into()])))
                     .into_iter()
+                    // Chunks are moved to their table's schema instead.
+                    .filter(|partition| parts::table_of(*partition).is_none())
                     .filter_map(removal),
             );
         }

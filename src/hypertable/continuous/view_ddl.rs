@@ -5,14 +5,15 @@ use super::create::NewAggregate;
 use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, relation, string};
 use super::refresh::{self, Refresh};
-use super::{retention, run, table_ddl};
+use super::{retention, run, table_ddl, unsupported};
 use crate::cluster::tables::{is_here, others};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::commands::set_schema::replacement_name;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::{catalog, server};
+use crate::pg::{OpenRel, catalog, server};
 use pgrx::pg_guard;
 use pgrx::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
 use pgrx::pg_sys::{self, AlterTableType, NodeTag, Oid, PlannedStmt, RangeVar};
@@ -123,15 +124,7 @@ fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
             // The view's query lists the function's columns by name.
             table_ddl::unobserved(|| super::create::replace_view(&aggregate, aggregate.materialized_only));
         }
-        NodeTag::T_AlterObjectSchemaStmt => {
-            let statement = node.cast::<pg_sys::AlterObjectSchemaStmt>()?;
-            let aggregate = lock_for_ddl(named(field!(statement.relation))?.view);
-            let action = format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?));
-            alter_parts(&aggregate.parts(), &action);
-            if crate::cluster::definition::Distribution::of(aggregate.storage).is_none() {
-                alter_parts(&crate::pg::partition::below(aggregate.storage), &action);
-            }
-        }
+        NodeTag::T_AlterObjectSchemaStmt => set_schema(node.cast()?)?,
         _ => {
             let truncate = node.cast::<pg_sys::TruncateStmt>()?;
             for found in
@@ -157,6 +150,31 @@ fn drop_several(statement: Ref<pg_sys::DropStmt>) -> Option<()> {
     let behavior = if statement.behavior == pg_sys::DropBehavior::DROP_CASCADE { "CASCADE" } else { "" };
     for view in views.into_iter().filter(|view| relations::class(*view).is_some()) {
         run(&format!("DROP MATERIALIZED VIEW {} {behavior}", sql_name(view)), &[]);
+    }
+    Some(())
+}
+
+/// Moves an aggregate with its parts, which are renamed if their names are taken. A part alone can only move to the view's schema.
+fn set_schema(statement: Ref<pg_sys::AlterObjectSchemaStmt>) -> Option<()> {
+    let target = relation(field!(statement.relation))?;
+    let aggregate = Aggregate::of_part(target)?;
+    // SAFETY: the statement has a terminated schema name.
+    let schema = unsafe { pg_sys::get_namespace_oid(statement.newschema, false) };
+    if target != aggregate.view {
+        relations::class(aggregate.view).filter(|view| view.relnamespace != schema)?;
+        let what = format!("cannot change the schema of {}", sql_name(target));
+        let detail = format!("The relation belongs to continuous aggregate {}.", aggregate.name());
+        unsupported(what, detail, "Change the schema of the aggregate.").raise();
+    }
+    let action = format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?));
+    for part in lock_for_ddl(target).parts() {
+        let indexes = OpenRel::table(part, pg_sys::AccessExclusiveLock).rel().index_oids();
+        for member in indexes.into_iter().chain([part]).filter(|member| *member != target) {
+            if let Some(name) = replacement_name(member, schema) {
+                alter_parts(&[member], &format!("RENAME TO {}", quote_identifier(name.to_string_lossy())));
+            }
+        }
+        alter_parts(&[part], &action);
     }
     Some(())
 }

@@ -5,6 +5,7 @@ pub mod columns;
 pub mod constraints;
 pub mod equality;
 pub mod label;
+pub mod object_access;
 pub mod operator_schemas;
 pub mod privileges;
 pub mod relations;

@@ -3,4 +3,5 @@
 pub mod progress;
 pub mod reindex;
 pub mod row_trigger;
+pub mod set_schema;
 pub mod truncate;

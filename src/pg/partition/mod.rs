@@ -11,6 +11,7 @@ pub mod stand_in;
 use super::catalog::label;
 use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
+use super::server::{self, owner_code};
 use super::{Rel, compat};
 use pgrx::pg_sys;
 use pgrx::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
@@ -54,6 +55,18 @@ guarded! {
     ) -> *mut pg_sys::ResultRelInfo;
     /// Closes the partitions that were found (executor/execPartition.h).
     fn ExecCleanupTupleRouting(state: *mut ModifyTableState, routing: *mut PartitionTupleRouting);
+}
+
+/// A table's partition key; null if it has none. Loading it folds its expressions, which must not happen as a superuser.
+fn key(table: Rel) -> *const Key {
+    // SAFETY: the table is open, and so has its cache entry.
+    unsafe {
+        let load = || RelationGetPartitionKey(table.raw());
+        if (*table.raw()).rd_partkey.is_null() && table.owner() != server::current_user() && server::is_superuser() {
+            return owner_code::confine(table.owner(), || owner_code::restricted_statement(load));
+        }
+        load()
+    }
 }
 
 /// The table or index that is partitioned, and whose partition, or a partition's partition, a relation is.
@@ -166,7 +179,7 @@ pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
     }
     // SAFETY: the table is open; its key stays as long.
     unsafe {
-        let key = RelationGetPartitionKey(table.raw()).as_ref()?;
+        let key = key(table).as_ref()?;
         let alone = key.strategy as u8 == RANGE && key.columns == 1;
         alone.then(|| *key.numbers).filter(|number| *number > 0)
     }
@@ -225,7 +238,7 @@ impl HashKey<'_> {
         }
         // SAFETY: the key stays valid while the table is open, and each of its arrays has at least one member.
         unsafe {
-            let key = RelationGetPartitionKey(table.raw()).as_ref()?;
+            let key = key(table).as_ref()?;
             if key.strategy as u8 != HASH {
                 return Self::from_labels(table);
             }
@@ -317,6 +330,7 @@ pub struct Range {
 /// The table must be partitioned.
 unsafe fn described(table: Rel) -> pg_sys::PartitionDesc {
     let _scratch = ScratchContext::enter();
+    key(table);
     // SAFETY: the table is open; the description has memory of its own.
     unsafe { pg_sys::RelationGetPartitionDesc(table.raw(), true) }
 }

@@ -112,7 +112,10 @@ unsafe extern "C-unwind" fn on_access(
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn on_lookup(function: Oid) -> bool {
     let Some(state) = STATE.get() else { return false };
-    switch_to_owner(state.owner, function);
+    // A compiled function, such as an access method's handler, is never inlined, and `on_access` sees it in expressions.
+    if !server::function_language::is_compiled(function) {
+        switch_to_owner(state.owner, function);
+    }
     // SAFETY: PostgreSQL's own argument; this frame owns nothing that an ERROR could leak.
     state.previous_lookup.is_some_and(|previous| unsafe { previous(function) })
 }

@@ -9,6 +9,7 @@ pub mod guc;
 pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;
+pub mod owner_code;
 pub mod process;
 pub mod random;
 pub mod recovery;
@@ -273,7 +274,7 @@ fn restricted_to<R>(user: pg_sys::Oid, body: impl FnOnce() -> R) -> R {
         pg_sys::GetUserIdAndSecContext(&mut before, &mut context);
         pg_sys::SetUserIdAndSecContext(user, context | pg_sys::SECURITY_RESTRICTED_OPERATION as i32);
     }
-    let result = body();
+    let result = owner_code::outside_statement(body);
     // SAFETY: as above.
     unsafe { pg_sys::SetUserIdAndSecContext(before, context) };
     result

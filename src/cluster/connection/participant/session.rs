@@ -7,6 +7,7 @@ use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
+use crate::pg::server::owner_code;
 use crate::pg::server::session_settings;
 use pgrx::pg_sys;
 use std::cell::RefCell;
@@ -16,6 +17,7 @@ use std::ffi::CString;
 #[derive(Default)]
 struct Desired {
     identity: Option<Identity>,
+    code_owner: Option<CString>,
     search_path: CString,
     /// Every setting that the coordinator has ever sent.
     settings: BTreeMap<CString, Value>,
@@ -44,6 +46,8 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
             .identity
             .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session state".into()))?
             .adopt();
+        // SAFETY: a catalog lookup by a terminated name, within the control message's transaction.
+        owner_code::adopt(desired.code_owner.as_ref().map(|name| unsafe { pg_sys::get_role_oid(name.as_ptr(), true) }));
         let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
         if !session_settings::equals(c"search_path", path) {
             session_settings::set(c"search_path", Some(path), false);
@@ -71,6 +75,7 @@ impl Desired {
             role: find(&session.role),
             current: CurrentUser { role: find(&session.current_user), context: session.security_context },
         });
+        self.code_owner = session.code_owner.map(to_c);
         self.search_path = to_c(session.search_path);
         let mut previous = std::mem::take(&mut self.settings);
         for setting in session.settings {

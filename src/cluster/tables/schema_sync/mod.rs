@@ -21,6 +21,7 @@ use crate::partitioning::obstacles::Aim;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
+use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::{query_snapshot, subtransaction};
 use crate::pg::{OpenRel, server};
@@ -119,7 +120,9 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     shared.iter().for_each(|(_, sequence)| sequence.create_on(&link, |table| Distribution::of(table).is_some()));
     let remaining = create_tables(node, &mut definitions);
     definitions.create_on(node, false);
-    run_on(&*connection::to(node)?, &remaining, SYSTEM)?;
+    for (table, statements) in remaining {
+        owner_code::confine_table(table, || run_on(&*connection::to(node)?, &statements, SYSTEM))?;
+    }
     for (oid, sequence) in shared {
         if sequences::has_label(oid) && !was_alone {
             sequence.extend_to(&nodes, &link);
@@ -143,13 +146,19 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
 }
 
 /// Creates the tables in whatever order they and the definitions depend on each other. Returns the statements that need all of them.
-fn create_tables(node: NodeId, definitions: &mut Definitions) -> String {
-    let (mut missing, mut remaining) = (done(tables()), String::new());
+fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, String)> {
+    let (mut missing, mut remaining) = (done(tables()), Vec::new());
+    let has_other_owner =
+        |table| OpenRel::table(table, pg_sys::AccessShareLock).rel().owner() != server::current_user();
     loop {
+        // An owner's code needs that role's privileges.
+        if missing.iter().any(|(table, _)| has_other_owner(*table)) {
+            connection::to(node).and_then(|link| privileges::copy_to(&link)).or_raise();
+        }
         let (before, mut first_failure) = (missing.len(), None);
         missing.retain(|(table, clauses)| match attempt(|| create_table(node, *table, clauses)) {
             Ok(statements) => {
-                remaining += &statements;
+                remaining.push((*table, statements));
                 false
             }
             Err(failure) => {
@@ -171,12 +180,14 @@ fn create_table(node: NodeId, table: Oid, partition_by: &str) -> String {
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     let ddl = done(TableDdl::of(table, if is_reference(table) { reference::clauses(table) } else { partition_by }));
     let link = connection::to(node).or_raise();
-    run_on(&link, &ddl.table, SYSTEM).or_raise();
-    if is_reference(table) {
-        done(rows::send(table, &name, &[link]));
-    }
+    owner_code::confine_table(table, || {
+        run_on(&link, &ddl.table, SYSTEM).or_raise();
+        if is_reference(table) {
+            done(rows::send(table, &name, &[link]));
+        }
+    });
     let label = Distribution::of(table).map(|distribution| label(&name, &distribution)).unwrap_or_default();
-    label + &ddl.links + &ddl.row_security
+    label + &ddl.links + &ddl.restrictions
 }
 
 /// The tables of the cluster with their names, which are kept from others' changes.

@@ -15,6 +15,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
+use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, server};
 use pgrx::pg_sys::{self, Oid};
@@ -39,7 +40,9 @@ pub fn restored_node() -> Result<(), OrochiError> {
     compare_definitions(source)?;
     write_pause::begin(&nodes.map, Vec::new())?;
     for (table, name) in tables.iter().filter(|(table, _)| is_reference(*table)) {
-        warn_on_error(&format!("copy reference table {name}"), || copy_reference_table(source.node().id, *table, name));
+        warn_on_error(&format!("copy reference table {name}"), || {
+            owner_code::confine_table(*table, || copy_reference_table(source.node().id, *table, name))
+        });
     }
     for oid in sequences::shared() {
         warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {
@@ -163,14 +166,15 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
     let insert =
         format!("INSERT INTO {name} ({stored}) OVERRIDING SYSTEM VALUE SELECT {stored} FROM unnest($1::{name}[])");
     server::with_setting(c"session_replication_role", Some(c"replica"), || {
-        done(Spi::run(&format!("{} DELETE FROM {name}", disable.unwrap_or_default())));
+        disable.iter().for_each(|statements| done(Spi::run(statements)));
+        done(owner_code::restricted_statement(|| Spi::run(&format!("DELETE FROM {name}"))));
         loop {
             let _scratch = ScratchContext::enter();
             let rows = ask(&link, &format!("FETCH {BATCH_ROWS} FROM orochi_reference"), &[]).or_raise();
             if rows.is_empty() {
                 break;
             }
-            done(Spi::run_with_args(&insert, &[rows.into()]));
+            done(owner_code::restricted_statement(|| Spi::run_with_args(&insert, &[rows.into()])));
         }
         enable.iter().for_each(|statements| done(Spi::run(statements)));
     });

@@ -1,0 +1,80 @@
+//! Refuses a drop that cascades to a part while its table remains, which would silently lose some of the table's rows.
+//!
+//! The guard watches what PostgreSQL actually drops, so it covers every kind of dependency.
+
+use super::schema;
+use crate::partitioning::convert::oids;
+use crate::partitioning::rights;
+use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::catalog::{self, object_access};
+use crate::pg::compat::pointers;
+use crate::pg::error::{OrochiError, done};
+use crate::pg::{partition, server};
+use pgrx::PgSqlErrorCode;
+use pgrx::pg_sys::{self, ObjectAccessType, ObjectType, Oid};
+
+struct DroppedPart {
+    name: String,
+    table: Oid,
+    /// The part and its ancestors.
+    lineage: Vec<Oid>,
+}
+
+impl DroppedPart {
+    /// `None` for a foreign chunk too, whose rows are elsewhere.
+    fn of(relation: Oid) -> Option<Self> {
+        let is_table =
+            [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE].contains(&catalog::relation_kind(relation));
+        let table = is_table.then(|| super::table_of(relation))??;
+        Some(Self {
+            name: sql_name(relation),
+            table,
+            lineage: partition::ancestors(relation).chain([relation]).collect(),
+        })
+    }
+}
+
+/// # Safety
+/// `statement` must come from the parser.
+pub unsafe fn around_drop(statement: &pg_sys::DropStmt, execute: impl FnOnce()) {
+    let mut named = Vec::new();
+    // SAFETY: a table is named by a list of strings, and a schema by a string.
+    unsafe {
+        match statement.removeType {
+            ObjectType::OBJECT_TABLE => {
+                let names = pointers(statement.objects).into_iter();
+                named.extend(names.filter_map(|name| rights::relation(pg_sys::makeRangeVarFromNameList(name))));
+            }
+            ObjectType::OBJECT_SCHEMA => {
+                server::forbid_if_read_only(c"DROP SCHEMA");
+                let names = pointers::<pg_sys::String>(statement.objects).into_iter();
+                schema::evacuate(&owned(names.map(|name| pg_sys::get_namespace_oid((*name).sval, true)).collect()));
+            }
+            _ => {}
+        }
+    }
+    protect(&named, execute);
+}
+
+/// A user who cannot drop a schema must not get locks on its tables.
+fn owned(schemas: Vec<Oid>) -> Vec<Oid> {
+    const OWNED: &str = "SELECT oid FROM pg_namespace WHERE oid = ANY ($1) AND pg_has_role(nspowner, 'USAGE')";
+    done(server::with_system_names(|| oids(OWNED, &[schemas.into()])))
+}
+
+/// Calls `execute`, which may drop the `named` parts, and others only with their table.
+pub fn protect(named: &[Oid], execute: impl FnOnce()) {
+    let dropped = object_access::collect(ObjectAccessType::OAT_DROP, DroppedPart::of, execute);
+    let is_lost = |part: &DroppedPart| {
+        relations::class(part.table).is_some() && !part.lineage.iter().any(|oid| named.contains(oid))
+    };
+    if let Some(part) = dropped.into_iter().find(is_lost) {
+        OrochiError::NotDone {
+            what: format!("cannot drop {} because table {} requires it", part.name, sql_name(part.table)),
+            sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
+            detail: "The drop cascades to a chunk or shard, but not to its table, which would lose rows.".into(),
+            hint: Some("Drop the table or the chunk first. Or run ALTER TABLE ... OWNER TO or SET SCHEMA on the table, which applies to all its chunks and shards."),
+        }
+        .raise();
+    }
+}

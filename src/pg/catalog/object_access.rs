@@ -1,0 +1,85 @@
+//! Temporary listeners on `object_access_hook`. A permanent hook would slow down every query.
+
+use crate::pg::error::error_fields;
+use pgrx::pg_sys::{self, ObjectAccessType, Oid};
+use std::cell::{Cell, RefCell};
+use std::ffi::{c_int, c_void};
+use std::rc::Rc;
+
+/// A kind of access, and the catalog of the objects.
+type Event = (ObjectAccessType::Type, Oid);
+type Callback = Rc<dyn Fn(Oid)>;
+
+thread_local! {
+    static LISTENERS: RefCell<Vec<(Event, Callback)>> = const { RefCell::new(Vec::new()) };
+    static PREVIOUS: Cell<pg_sys::object_access_hook_type> = const { Cell::new(None) };
+}
+
+/// Receives the events of whole objects while it lives. Listeners must be dropped in reverse order of creation.
+pub struct Listener(());
+
+impl Listener {
+    pub fn new(event: Event, callback: impl Fn(Oid) + 'static) -> Self {
+        LISTENERS.with_borrow_mut(|listeners| {
+            if listeners.is_empty() {
+                // SAFETY: only the main thread uses the hook, and `on_access` chains to its predecessor.
+                PREVIOUS.set(unsafe { std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_access)) });
+            }
+            listeners.push((event, Rc::new(callback)));
+        });
+        Self(())
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        // The list may already be destroyed at process exit.
+        let _ = LISTENERS.try_with(|listeners| {
+            listeners.borrow_mut().pop();
+            if listeners.borrow().is_empty() {
+                // SAFETY: only the main thread uses the hook, and nested users have restored it.
+                unsafe { pg_sys::object_access_hook = PREVIOUS.get() };
+            }
+        });
+    }
+}
+
+/// Runs `body`, and collects what `inspect` returns for each relation at the moment of an access.
+pub fn collect<T: 'static>(
+    access: ObjectAccessType::Type,
+    inspect: fn(Oid) -> Option<T>,
+    body: impl FnOnce(),
+) -> Vec<T> {
+    let found = Rc::new(RefCell::new(Vec::new()));
+    let sink = found.clone();
+    let _listener = Listener::new((access, pg_sys::RelationRelationId), move |relation| {
+        let item = inspect(relation);
+        sink.borrow_mut().extend(item);
+    });
+    body();
+    found.take()
+}
+
+unsafe extern "C-unwind" fn on_access(
+    access: ObjectAccessType::Type,
+    catalog: Oid,
+    object: Oid,
+    column: c_int,
+    argument: *mut c_void,
+) {
+    if let Some(previous) = PREVIOUS.get() {
+        // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.
+        unsafe { previous(access, catalog, object, column, argument) };
+    }
+    if column == 0 {
+        dispatch(access, catalog, object);
+    }
+}
+
+#[pgrx::pg_guard]
+extern "C-unwind" fn dispatch(access: ObjectAccessType::Type, catalog: Oid, object: Oid) {
+    error_fields::keep(|| {
+        let listeners = LISTENERS.with_borrow(Vec::clone).into_iter();
+        listeners.filter(|(event, _)| *event == (access, catalog)).for_each(|(_, callback)| callback(object));
+    });
+}
