@@ -1,13 +1,14 @@
 //! Extends `orochi.health()` to the whole cluster (docs/reference/health-checks.md).
 //!
 //! The coordinator logs in to every other server ([`login`], [`probe`]), collects its findings ([`report`]) and compares the catalogs
-//! ([`drift`]). [`node`] has the local checks that only matter in a cluster.
+//! ([`drift`]) and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
 
 mod drift;
 mod login;
 mod node;
 mod probe;
 mod report;
+mod tablespaces;
 
 use super::fence::peers::{Peer, Peers, Role};
 use super::raft::directory::{Directory, Identity};

@@ -4,7 +4,7 @@
 //! without preloading. A server that has a request runs its own checks as the caller's role, and sends no query to any other server.
 
 use super::probe::{self, Failure};
-use super::{Membership, Session, label, login};
+use super::{Membership, Session, label, login, tablespaces};
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::raft::directory::Directory;
@@ -53,6 +53,9 @@ struct Request {
     is_superuser: bool,
     /// The members that are worth a login test.
     reachable: Vec<u64>,
+    /// Asks for the rows of [`tablespaces::describe`], which a coordinator of version 0.3.0 would show as findings.
+    #[serde(default)]
+    wants_tablespaces: bool,
 }
 
 pub fn define_setting() {
@@ -81,7 +84,10 @@ pub fn collect(cluster: &Membership, sessions: &mut Vec<Session>, rows: &mut Vec
         role: server::identity::role_name(server::current_user()).unwrap_or_default(),
         is_superuser: server::is_superuser(),
         reachable: sessions.iter().map(|session| session.peer.member).chain([cluster.me.member]).collect(),
+        wants_tablespaces: true,
     };
+    let mut directories = tablespaces::Directories::default();
+    directories.take(&cluster.me, &mut tablespaces::describe());
     for Session { peer, probe } in sessions.iter_mut() {
         request.member = peer.member;
         probe.send(&format!(
@@ -91,15 +97,17 @@ pub fn collect(cluster: &Membership, sessions: &mut Vec<Session>, rows: &mut Vec
     }
     probe::wait(sessions.iter_mut().map(|session| &mut session.probe), TIMEOUT);
     sessions.retain_mut(|Session { peer, probe }| {
-        let found = match probe.take_rows() {
+        let mut found = match probe.take_rows() {
             Ok(found) => found.into_iter().filter_map(parse).collect(),
             Err(failure) => vec![missing_report(&failure)],
         };
+        directories.take(peer, &mut found);
         let has_reported = found.iter().all(|row| row.check != CHECK);
         let new = Vec::from_iter(found.into_iter().filter_map(|row| attribute(row, peer, rows)));
         rows.extend(new);
         has_reported
     });
+    rows.extend(directories.shared());
 }
 
 fn missing_report(failure: &Failure) -> HealthRow {
@@ -166,6 +174,9 @@ pub fn serve() -> Option<Vec<HealthRow>> {
         let detail = format!("The cluster secret differs from that of {}.", request.coordinator);
         let hint = "Make the file orochi_cluster/secret in the data directory identical on all servers.";
         rows.push(HealthRow::new("cluster secret", Status::Fail, detail).hint(hint));
+    }
+    if request.wants_tablespaces {
+        rows.extend(tablespaces::describe());
     }
     Some(rows)
 }
