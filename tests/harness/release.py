@@ -14,12 +14,20 @@ from pathlib import Path
 from . import process, scratch
 from .cluster import Cluster
 from .objects import BUCKET, ObjectServer
+from .server import Server
 
 FILES = Path(__file__).parents[1] / "files"
 #: The first is distributed; the second exists on node 1 only.
 DATABASES = ("postgres", "single")
 #: The Raft log stores the addresses. These are outside the blocks of ports.py.
-_PORTS = (28101, 28102)
+_PORTS = {"node1": 28101, "node2": 28102, "standby": 28103, "witness": 28104}
+#: The saved audit events do not expire, and servers that start one by one cause no failover.
+_CONFIG = {"orochi.mover_enabled": "off", "autovacuum": "off", "max_worker_processes": 20, "orochi.audit_retention": "24000d", "orochi.failover_timeout": "1h"}
+
+
+def _place(server):
+    server.port, server.config["orochi.machine"] = _PORTS[server.name], server.name
+    return server
 
 
 @contextlib.contextmanager
@@ -27,13 +35,27 @@ def _cluster_and_store(installation):
     with contextlib.ExitStack() as cleanup:
         store = ObjectServer().start()
         cleanup.callback(store.destroy)
-        config = {**store.settings(), "orochi.mover_enabled": "off", "autovacuum": "off", "max_worker_processes": 20}
-        cluster = Cluster(installation, size=len(_PORTS), config=config)
+        cluster = Cluster(installation, size=2, config={**store.settings(), **_CONFIG})
         cleanup.callback(cluster.destroy)
-        for server, port in zip(cluster.servers, _PORTS, strict=True):
-            server.port = port
+        for server in cluster.servers:
+            _place(server)
         yield cluster, store
         assert not cluster.disasters()
+
+
+def _append_replicas(cluster):
+    """Node 1's standby and a witness, without data directories."""
+    first = cluster.servers[0]
+    cluster.servers += [_place(Server(first.installation, first.config, name=name)) for name in ("standby", "witness")]
+    return cluster.servers[2:]
+
+
+def await_quorum(cluster):
+    process.wait_until(lambda: cluster.scalar("SELECT bool_and(quorum) FROM orochi.cluster_health()") == "t", 60, "the cluster has a quorum", 0.1)
+
+
+def await_standby(server):
+    process.wait_until(lambda: server.query("SELECT FROM orochi.replication_status() WHERE failover_safe"), 90, "node 1 can fail over", 0.1)
 
 
 def save(version):
@@ -46,12 +68,27 @@ def save(version):
             first.psql((FILES / f"cluster-{version}.sql").read_text(), database)
             process.wait_until(lambda database=database: first.query("TABLE ingested", database=database), 60, "the pipeline loads its message")
         process.wait_until(lambda: sum("/holders/" in key for key in store.stored()) == len(DATABASES), 180, "the holder lists are written", 1)
+        # Discarding the WAL keeps the archive small, and is only possible before there is a standby.
         for server in cluster.servers:
             server.stop()
             server.run("pg_resetwal", server.data)
+            server.start()
+        await_quorum(cluster)
+        standby, witness = _append_replicas(cluster)
+        witness.init().start().query("CREATE EXTENSION orochi")
+        first.query("SELECT orochi.add_witness('127.0.0.1', %s)", (witness.port,))
+        standby.run("orochi_ctl", "create-standby", "-D", standby.data, "--primary", first.dsn(), "--host", "127.0.0.1", "--port", standby.port,
+                    "--machine", standby.name)
+        await_standby(standby.start())
+        for server in cluster.servers:
+            server.stop()
             (server.data / "postgresql.conf").write_text("")
             (server.data / "postmaster.opts").unlink()
-            archive.add(server.data, server.name)
+        witness.run("pg_resetwal", witness.data)
+        # The servers' copies of a file are adjacent, so that they compress to little more than one.
+        files = [(path.relative_to(server.data), server.name, path) for server in cluster.servers for path in (server.data, *server.data.rglob("*"))]
+        for relative, name, path in sorted(files):
+            archive.add(path, name / relative, recursive=False)
         for key in store.stored():
             body, member = store.request("GET", f"{BUCKET}/{key}").read(), tarfile.TarInfo(f"{BUCKET}/{key}")
             member.size = len(body)
@@ -63,23 +100,29 @@ def _adopt(directory):
     log, member, cluster_map = (directory / name for name in ("raft.redb", "member.json", "map.json"))
     born = int(subprocess.check_output(["stat", "-c", "%.9W", log], text=True, env=process.environment()).replace(".", ""))
     member.write_text(json.dumps({**json.loads(member.read_text()), "log": {"inode": log.stat().st_ino, "made": born}}))
-    cluster_map.write_text(json.dumps({**json.loads(cluster_map.read_text()), "inode": cluster_map.stat().st_ino}))
+    if cluster_map.exists():
+        cluster_map.write_text(json.dumps({**json.loads(cluster_map.read_text()), "inode": cluster_map.stat().st_ino}))
 
 
 @contextlib.contextmanager
 def restored(installation, version):
-    """The saved cluster, running the installed library, and its object store."""
+    """The saved cluster, running the installed library, and its object store. Since 0.3.0, node 1's standby and a witness follow the two nodes."""
     with _cluster_and_store(installation) as (cluster, store), scratch.directory("release") as root:
         subprocess.run(["tar", "xf", FILES / f"cluster-{version}.tar.xz", "-C", root], check=True)
         for path in filter(Path.is_file, (root / BUCKET).rglob("*")):
             store.request("PUT", str(path.relative_to(root)), body=path.read_bytes())
+        if (root / "standby").exists():
+            _append_replicas(cluster)
         for server in cluster.servers:
             (root / server.name).rename(server.data)
             for path in [server.data, *server.data.rglob("*")]:
                 process.give_away(path)
             _adopt(server.data / "orochi_cluster")
             server.configure(server.config)
+        # A primary with a standby accepts no login until other members have confirmed it.
+        for server in reversed(cluster.servers):
             server.start()
+        await_quorum(cluster)
         yield cluster, store
 
 

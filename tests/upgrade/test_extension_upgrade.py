@@ -13,7 +13,8 @@ from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 FILES = Path(__file__).parents[1] / "files"
-RELEASED = ["0.1.0", "0.2.0-dev"]
+RELEASED = ["0.1.0", "0.2.0-dev", "0.3.0"]
+WITH_CLUSTERS = RELEASED[1:]
 TABLES = ["wide", "wide_rows", "wide_sorted", "t", "m", "s"]
 
 
@@ -43,7 +44,7 @@ def test_catalog(server, database, old_script):
         server.query("DROP DATABASE old WITH (FORCE)")
 
 
-@pytest.mark.parametrize("old_script", RELEASED[-1:], indirect=True)
+@pytest.mark.parametrize("old_script", WITH_CLUSTERS, indirect=True)
 def test_update_records_node_identity(make_server, old_script):
     """A cluster works before the update, and pg_upgrade may follow it at once."""
     nodes = [make_server(name=f"node{number}") for number in (1, 2)]
@@ -58,7 +59,7 @@ def test_update_records_node_identity(make_server, old_script):
     assert nodes[1].query("SELECT node, action, result FROM orochi.audit_log") == [("1", "add_node", "succeeded")]
 
 
-@pytest.mark.parametrize("old_script", RELEASED[-1:], indirect=True)
+@pytest.mark.parametrize("old_script", WITH_CLUSTERS, indirect=True)
 def test_update_without_preloading(make_server, old_script):
     server = make_server(preload="")
     server.query(f"CREATE EXTENSION orochi VERSION '{old_script}'")

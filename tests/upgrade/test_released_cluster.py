@@ -1,21 +1,31 @@
 """A cluster that a released version wrote works with this library, before and after ALTER EXTENSION UPDATE."""
 
 import hashlib
+import tomllib
 
 import pytest
 
 from harness import process, release, settings
 from harness.catalog import describe_extension, differences
 from harness.cluster import Cluster
+from harness.machines import control
 from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 TABLES = ("tombstones", "sharded", "replicated", "cold")
+#: SET SCHEMA of 0.3.0 has left their chunks and shards in the schema "old".
+MOVED = ("moved_hypertable", "moved_sharded", "moved_sharded_hypertable")
+TABLES_OF = {"0.2.0-dev": TABLES, "0.3.0": (*TABLES, "single_shard", "readings", *MOVED)}
+DAILY = "SELECT date_trunc('day', at), count(*), sum(id), max(word) FROM expected GROUP BY 1 ORDER BY 1"
+DAILY_BY_ID = "SELECT date_trunc('day', at), id, word FROM expected ORDER BY 1, 2"
+AGGREGATES = {"daily": DAILY, "moved_daily": DAILY, "moved_sharded_daily": DAILY_BY_ID}
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'orochi'"
 RELEASED_SQL = {
     "tests/files/orochi--0.1.0.sql": "63d76274097d851a1a2767778457ef3da08119afa8c52ddb0905916e45e7b9e5",
     "tests/files/orochi--0.2.0-dev.sql": "6002f8e093096d51b97f748d841a5abad83f5c0fb3e9d6635617ab06499c4201",
+    "tests/files/orochi--0.3.0.sql": "b2bce1334dc8af03f33bbb260ba9cc20268f42b26c8aeb96cc5e44e16415ae55",
     "sql/orochi--0.1.0--0.2.0-dev.sql": "a2d2546341e8239a578dfea763420f1555eb3507f0e3abf2ae06bac61563d8e7",
+    "sql/orochi--0.2.0-dev--0.3.0.sql": "3e0b21a9caf2bbbae57c7c564233d28f3e98336b2c920ea38236438ee11c9b1e",
 }
 
 
@@ -25,9 +35,23 @@ def test_released_sql_is_frozen(path):
     assert hashlib.sha256((release.FILES.parents[1] / path).read_bytes()).hexdigest() == RELEASED_SQL[path]
 
 
-def use_stored_data(session, turn):
+def test_all_released_sql_has_a_checksum():
+    root = release.FILES.parents[1]
+    current = tomllib.loads((root / "Cargo.toml").read_text())["package"]["version"]
+    scripts = [*release.FILES.glob("orochi--*.sql"), *root.glob("sql/orochi--*.sql")]
+    assert {str(path.relative_to(root)) for path in scripts if not path.name.endswith(f"--{current}.sql")} <= RELEASED_SQL.keys()
+
+
+@pytest.fixture
+def postgres_15(installation):
+    if installation.major != 15:
+        pytest.skip("the data directories are PostgreSQL 15's")
+    return installation
+
+
+def use_stored_data(session, turn, tables):
     """Reads and changes data of every stored format."""
-    for table in ("expected", *TABLES):
+    for table in ("expected", *tables):
         ok(session, f"""UPDATE {table} SET word = word || '+' WHERE id % 50 = {turn}; DELETE FROM {table} WHERE id % 70 = {turn};
             INSERT INTO {table} VALUES (-{turn}, '202{turn}-01-01', 'new')""")
         assert ok(session, f"TABLE {table} ORDER BY id") == ok(session, "TABLE expected ORDER BY id"), table
@@ -47,25 +71,80 @@ def use_stored_data(session, turn):
         ok(session, f"SELECT orochi.move_chunk_to_tier(chunk, '{tier}') FROM orochi.show_chunks('cold') chunk")
 
 
-def test_upgrade_in_place(installation, copies):
-    if installation.major != 15:
-        pytest.skip("the data directories are PostgreSQL 15's")
-    fresh = Cluster(installation, size=2)
+def compare_aggregates(session):
+    for aggregate, query in AGGREGATES.items():
+        assert ok(session, f"TABLE {aggregate} ORDER BY 1, 2") == ok(session, query), aggregate
+
+
+def use_data_since_0_3(session, turn):
+    compare_aggregates(session)
+    for aggregate in AGGREGATES:
+        ok(session, f"CALL orochi.refresh_continuous_aggregate('{aggregate}', NULL, NULL)")
+    compare_aggregates(session)
+    ok(session, f"INSERT INTO quantized SELECT -{turn}, v, v, v, binary_quantize(v) FROM embed(-{turn}) v; SET enable_seqscan = off")
+    for column, distance in ("graph", "<-> {}"), ("lists", "<-> {}::halfvec"), ("sparse", "<-> {}::sparsevec"), ("bits", "<~> binary_quantize({})"):
+        for key in (100, -turn):
+            query = f"SELECT id FROM quantized WHERE id <> 7 ORDER BY {column} {distance.format(f'embed({key})')} LIMIT 1"
+            assert f"quantized_{column}" in str(ok(session, f"EXPLAIN {query}")) and ok(session, query) == [(str(key),)]
+    ok(session, "RESET enable_seqscan")
+    # Adding the same values again changes a HyperLogLog sketch only if their hashes have changed.
+    merged = "SELECT orochi.distinct_count(orochi.rollup(numbers)) FROM (TABLE stored_sketches UNION ALL TABLE new_sketches) s"
+    assert ok(session, f"SELECT ({merged}), orochi.approx_percentile(0.5, repeated) FROM stored_sketches") == ok(session, "TABLE stored_estimates")
+    assert ok(session, "TABLE audited") and not ok(session, "TABLE audited EXCEPT SELECT event_id, action, object, result FROM orochi.audit_log")
+
+
+def use_replicas(cluster):
+    """The saved standby takes over, and the saved primary follows it."""
+    primary, second, standby, witness = cluster.servers
+    witness.query("ALTER EXTENSION orochi UPDATE")
+    rows = primary.query("TABLE expected ORDER BY id")
+    release.await_standby(primary)
+    second.query("SELECT orochi.switchover(1)")
+    assert second.query("TABLE sharded ORDER BY id") == standby.query("TABLE cold ORDER BY id") == rows
+    process.wait_until(lambda: not primary.running(), 60, "the old primary shuts down", 0.1)
+    control(primary, "prestart")
+    release.await_standby(primary.start())
+
+
+@pytest.mark.parametrize("released", TABLES_OF)
+def test_upgrade_in_place(postgres_15, copies, released):
+    fresh = Cluster(postgres_15, size=2)
     copies.extend(fresh.servers)
     fresh.start().servers[0].create_database("single")
-    with release.restored(installation, "0.2.0-dev") as (cluster, store):
-        process.wait_until(lambda: cluster.scalar("SELECT bool_and(quorum) FROM orochi.cluster_health()") == "t", 60, "the cluster has a quorum", 0.1)
+    with release.restored(postgres_15, released) as (cluster, store):
         login = "SELECT result[1] FROM orochi.run_on_nodes('SELECT usename FROM pg_stat_activity WHERE pid = pg_backend_pid()')"
         process.wait_until(lambda: cluster.scalar(login) == "orochi_node", 60, "sessions log in as the cluster role", 0.1)
         sessions = [cluster.servers[0].connect(database) for database in release.DATABASES]
-        for turn, version in ((2, "0.2.0-dev"), (3, fresh.scalar(VERSION))):
+        for turn, version in ((2, released), (3, fresh.scalar(VERSION))):
             store.put(f"in/{turn}.json", f'{{"id": {turn}}}\n')
             assert cluster.scalar(VERSION, node=2) == version
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
-                use_stored_data(session, turn)
+                use_stored_data(session, turn, TABLES_OF[released])
+                if released != "0.2.0-dev":
+                    use_data_since_0_3(session, turn)
                 ok(session, "ALTER EXTENSION orochi UPDATE")
             cluster.query("ALTER EXTENSION orochi UPDATE", node=2)
             assert cluster.query("TABLE sharded ORDER BY id", node=2) == cluster.query("TABLE expected ORDER BY id")
         for node, database in ((0, "postgres"), (1, "postgres"), (0, "single")):
             assert not differences(*(describe_extension(each.servers[node].connect(database)) for each in (cluster, fresh)))
+        if released != "0.2.0-dev":
+            use_replicas(cluster)
+
+
+def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
+    with release.restored(postgres_15, "0.3.0") as (cluster, _):
+        first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")
+        for session in (first, second, single):
+            assert ok(session, "SELECT FROM pg_class WHERE relnamespace = 'old'::regnamespace")
+        for session in (first, second, single):
+            ok(session, "ALTER EXTENSION orochi UPDATE")
+        rows = ok(first, "TABLE expected ORDER BY id")
+        for session in (first, single):
+            ok(session, "DROP SCHEMA old")
+            for table in MOVED:
+                assert ok(session, f"TABLE {table} ORDER BY id") == rows, table
+            compare_aggregates(session)
+        assert ok(second, "SELECT to_regnamespace('old')") == [(None,)]
+        for table in ("moved_sharded", "moved_sharded_hypertable"):
+            assert ok(second, f"TABLE {table} ORDER BY id") == rows, table
