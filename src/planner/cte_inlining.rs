@@ -79,6 +79,17 @@ fn subquery(entry: Ref<RangeTblEntry>) -> Option<Ref<Query>> {
     child!(entry.subquery)?.cast()
 }
 
+/// The CTE that an entry of the innermost level reads, if any, and the levels around the entry's query.
+fn referenced_cte(entry: Ref<RangeTblEntry>, levels: &[Ref<Query>]) -> (Option<Cte>, &[Ref<Query>]) {
+    if entry.rtekind != RTEKind::RTE_CTE {
+        return (None, levels);
+    }
+    let levels = &levels[..levels.len().saturating_sub(entry.ctelevelsup as usize)];
+    // SAFETY: a CTE and each reference to it have terminated names.
+    let is_named = |cte: &Cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) };
+    (levels.last().and_then(|&owner| items!(owner.cteList, CommonTableExpr).find(is_named)), levels)
+}
+
 fn is_candidate(cte: Cte) -> bool {
     let is_default = cte.ctematerialized == CTEMaterialize::CTEMaterializeDefault;
     let Some(body) = body(cte).filter(|_| is_default && (2..=MAX_REFERENCES).contains(&cte.cterefcount)) else {
@@ -101,7 +112,9 @@ fn is_deterministic(node: NodeRef) -> bool {
                 && entry.tablesample.is_null()
                 && entry.relkind as u8 != pg_sys::RELKIND_FOREIGN_TABLE
         };
+        // A predicate that is pushed into grouping sets can be mistaken for one of their keys.
         return !(query.has_limit() || query.hasDistinctOn || query.hasWindowFuncs)
+            && query.groupingSets.is_null()
             && items!(query.rtable, RangeTblEntry).all(is_stable);
     }
     if let Some(call) = node.cast::<pg_sys::Aggref>() {
@@ -159,6 +172,9 @@ impl Analysis {
         if is_lateral || query.hasRecursive || query.hasModifyingCTE || !query.rowMarks.is_null() {
             return self.candidates.clear();
         }
+        if !query.groupingSets.is_null() {
+            self.reject_pulled_up(levels);
+        }
         if evaluates_outputs_early(query) {
             self.candidates.retain(|cte| !body(*cte).is_some_and(exposes_joins));
         }
@@ -170,6 +186,20 @@ impl Analysis {
             self.trace(predicates, levels, Risk::None, None);
         }
         self.check_nested(query.node(), levels);
+    }
+
+    /// Rejects the candidates that could be merged into the innermost level. Its grouping sets would take equal outputs for one key.
+    fn reject_pulled_up(&mut self, levels: &[Ref<Query>]) {
+        stack::check_depth();
+        self.steps += 1;
+        let Some(&query) = levels.last().filter(|_| self.steps <= MAX_STEPS) else { return self.candidates.clear() };
+        for entry in items!(query.rtable, RangeTblEntry).filter(|entry| !entry.self_reference) {
+            let (cte, outer) = referenced_cte(entry, levels);
+            if let Some(source) = cte.map_or_else(|| subquery(entry), body).filter(|source| !stays_separate(*source)) {
+                self.reject_if(true, cte);
+                self.reject_pulled_up(&[outer, &[source]].concat());
+            }
+        }
     }
 
     fn check_nested(&mut self, node: NodeRef, levels: &[Ref<Query>]) {
@@ -217,10 +247,8 @@ impl Analysis {
         }
         let mut source = subquery(entry);
         if entry.rtekind == RTEKind::RTE_CTE {
-            levels = &levels[..levels.len().saturating_sub(entry.ctelevelsup as usize)];
-            // SAFETY: a CTE and each reference to it have terminated names.
-            let is_named = |cte: &Cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) };
-            let cte = levels.last().and_then(|&owner| items!(owner.cteList, CommonTableExpr).find(is_named));
+            let cte;
+            (cte, levels) = referenced_cte(entry, levels);
             source = cte.and_then(body);
             within = cte.filter(|cte| self.candidates.contains(cte));
         }

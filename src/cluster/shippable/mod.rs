@@ -14,8 +14,8 @@ pub use functions::of_function;
 pub use types::is_transferable;
 
 use crate::pg::catalog;
-use crate::pg::node::NodeRef;
-use pgrx::pg_sys::{self, NodeTag, Var};
+use crate::pg::node::{NodeRef, Ref, items};
+use pgrx::pg_sys::{self, NodeTag, Query, Var};
 
 /// Ordered from the least to the most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +48,7 @@ pub fn of_node(node: NodeRef) -> Shippability {
     use NodeTag::*;
     use Shippability::*;
     let own = match node.tag() {
+        T_Query if node.cast().is_some_and(has_ambiguous_keys) => return CoordinatorOnly,
         _ if is_structure(node) => return Portable,
         T_SubPlan | T_AlternativeSubPlan | T_PlaceHolderVar | T_NextValueExpr | T_CurrentOfExpr => {
             return CoordinatorOnly;
@@ -73,6 +74,16 @@ pub fn of_node(node: NodeRef) -> Shippability {
         return CoordinatorOnly;
     }
     node.functions().into_iter().map(of_function).fold(own, Ord::max)
+}
+
+/// The deparser prints `ORDER BY 2` as an expression, which the parser binds to the first equal output. That is another key if it is
+/// volatile or belongs to other grouping sets.
+fn has_ambiguous_keys(query: Ref<Query>) -> bool {
+    let targets: Vec<_> = items!(query.targetList, TargetEntry).collect();
+    targets.iter().enumerate().filter(|(_, key)| key.ressortgroupref != 0).any(|(position, key)| {
+        targets[..position].iter().any(|earlier| earlier.value().equals(key.value()))
+            && (!query.groupingSets.is_null() || query.node().is_volatile())
+    })
 }
 
 /// Whether a node is part of a statement's structure, and has no value of its own.

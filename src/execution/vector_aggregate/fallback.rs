@@ -2,6 +2,7 @@
 
 use super::functions::{equality_of, function_of};
 use super::grouping_sets::CONSTANT_KEY;
+use super::plan::VOLATILE_KEY;
 use crate::execution::explain_fallback::DEARER;
 use crate::pg::compat::pointers;
 use pgrx::pg_guard;
@@ -30,6 +31,9 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         };
         if (*above).numCols > 0 && !keys.iter().all(known) {
             return "a grouping expression of a type or collation that is not vectorized";
+        }
+        if child.iter().any(|entry| contain_volatile_functions(entry.cast())) {
+            return VOLATILE_KEY;
         }
         let sets = !(*above).groupingSets.is_null() || !(*above).chain.is_null();
         if sets

@@ -13,6 +13,9 @@ use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag, TargetEntry};
 use std::ffi::c_void;
 
+/// setrefs.c finds the columns of a custom node by `equal()`, which would give two calls of `random()` one value.
+pub const VOLATILE_KEY: &str = "a volatile grouping expression";
+
 /// What a node takes and gives.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -70,6 +73,9 @@ impl Grouping {
             }
             for key in &search.keys {
                 let expression = child[*key];
+                if pg_sys::contain_volatile_functions(expression) {
+                    return Err(VOLATILE_KEY);
+                }
                 equality_of(expression).ok_or("a grouping expression of a type or collation that is not vectorized")?;
             }
             if search.keys.len() > 60 {

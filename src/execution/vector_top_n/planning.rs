@@ -178,7 +178,8 @@ unsafe fn sort_columns(order: *mut List, child: *mut Path) -> Option<Vec<SortCol
     // SAFETY: the caller's promise.
     unsafe {
         let target = (*child).pathtarget;
-        if (*target).sortgrouprefs.is_null() {
+        // setrefs.c would map equal volatile expressions to the same column.
+        if (*target).sortgrouprefs.is_null() || contain_volatile_functions((*target).exprs.cast()) {
             return None;
         }
         let expressions = pointers::<Node>((*target).exprs);

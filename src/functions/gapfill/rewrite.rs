@@ -5,7 +5,7 @@ use super::layer::{Layer, nested};
 use super::marker::{self, BucketCall, Marker};
 use crate::pg::error::OrochiError;
 use crate::pg::node::build::{self, Strategy};
-use crate::pg::node::{NodeRef, Ref, bool_expr, case_when, child, children, items, list_of, null_test};
+use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, children, items, list_of, null_test};
 use pgrx::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
 use pgrx::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
 use pgrx::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
@@ -44,6 +44,8 @@ struct Rewrite {
     aggregated: Layer,
     neighbors: Layer,
     filled: Layer,
+    /// The result of [`Self::buckets`].
+    buckets: Option<[NodeRef; 2]>,
 }
 
 impl Rewrite {
@@ -56,8 +58,10 @@ impl Rewrite {
         }
         let mut keys: Vec<Key> = Vec::new();
         for clause in items!(query.groupClause, SortGroupClause) {
-            let value =
-                query.target_of(clause).map(Ref::value).filter(|value| !keys.iter().any(|key| key.1.equals(*value)));
+            let value = query
+                .target_of(clause)
+                .map(Ref::value)
+                .filter(|value| !keys.iter().any(|key| key.1.has_same_value(*value)));
             keys.extend(value.map(|value| (*clause, value)));
         }
         let (buckets, series): (Vec<_>, Vec<_>) =
@@ -79,7 +83,16 @@ impl Rewrite {
         let [mut aggregated, neighbors, filled]: [Layer; 3] = Default::default();
         // Without other keys, there is one series even if there is no row.
         aggregated.is_outer_joined = series.is_empty();
-        Ok(Self { call, range: bounds::range(query, call)?, bucket: *bucket, series, aggregated, neighbors, filled })
+        Ok(Self {
+            call,
+            range: bounds::range(query, call)?,
+            bucket: *bucket,
+            series,
+            aggregated,
+            neighbors,
+            filled,
+            buckets: None,
+        })
     }
 
     /// Passes an expression of `neighbors` up to the top query.
@@ -95,6 +108,9 @@ impl Rewrite {
 
     /// In the top query: a row's bucket, and that of the aggregated row which it repeats.
     fn buckets(&mut self) -> [NodeRef; 2] {
+        if let Some(buckets) = self.buckets {
+            return buckets;
+        }
         let [previous, own, next] = self.adjacent_buckets().map(|bucket| self.neighbors.column(bucket));
         let exists = self.neighbors.column(self.aggregated.column(build::constant(BOOLOID, true)));
         let ([first, last], has_zone) = (self.range, build::constant(BOOLOID, self.call.zone.is_some()));
@@ -106,11 +122,13 @@ impl Rewrite {
             own.result_type(),
             &[self.call.width, has_zone, zone, first, last, previous, own, next, exists],
         );
-        [series, own].map(|bucket| self.filled.column(bucket))
+        *self.buckets.insert([series, own].map(|bucket| self.filled.column(bucket)))
     }
 
-    fn is_key(&self, node: NodeRef) -> bool {
-        node.tag() != NodeTag::T_Const && self.series.iter().chain([&self.bucket]).any(|key| key.1.equals(node))
+    /// The key that an expression stands for. Several volatile keys can be equal.
+    fn key(&self, node: NodeRef) -> Option<NodeRef> {
+        let keys = self.series.iter().chain([&self.bucket]).map(|key| key.1);
+        keys.filter(|key| key.tag() != NodeTag::T_Const && key.equals(node)).min_by_key(|key| !key.is(node))
     }
 
     /// Copies an expression of the original select list, passing keys, aggregates, `locf` and `interpolate` through `replace`.
@@ -122,8 +140,11 @@ impl Rewrite {
         if level == Some(depth) {
             return shifted(replace(self, shifted(node, -(depth as i32))), depth as i32);
         }
-        if depth == 0 && (self.is_key(node) || matches!(Marker::of(node), Some(Marker::Locf | Marker::Interpolate))) {
-            return replace(self, node);
+        let is_fill = || matches!(Marker::of(node), Some(Marker::Locf | Marker::Interpolate));
+        if depth == 0
+            && let Some(found) = self.key(node).or_else(|| is_fill().then_some(node))
+        {
+            return replace(self, found);
         }
         node.map_children(&mut |child| {
             self.translate(child, depth + u32::from(child.tag() == NodeTag::T_Query), replace)
@@ -283,7 +304,16 @@ impl Rewrite {
             })
         };
         let Query { rtable, jointree, .. } = self.filled.reader(filled, c"filled");
-        Ok(Query { rtable, jointree, targetList: targets, ..crate::pg::compat::without_tables_and_groups(*query) })
+        let mut top =
+            Query { rtable, jointree, targetList: targets, ..crate::pg::compat::without_tables_and_groups(*query) };
+        // OFFSET 0 prevents a pull-up, after which grouping sets above would confuse equal columns.
+        let mut distinct = Vec::new();
+        if !query.has_limit()
+            && query.outputs().enumerate().any(|(index, output)| output.value().intern(&mut distinct) != index)
+        {
+            (top.limitOffset, top.limitOption) = (bigint(0).raw(), pg_sys::LimitOption::LIMIT_OPTION_COUNT);
+        }
+        Ok(top)
     }
 }
 

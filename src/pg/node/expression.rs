@@ -31,6 +31,16 @@ impl NodeRef {
         unsafe { pg_sys::equal(self.raw(), other.raw()) }
     }
 
+    /// Whether both handles point to the same node.
+    pub fn is(self, other: Self) -> bool {
+        self.0 == other.0
+    }
+
+    /// Whether one evaluation can stand for both. Each occurrence of a volatile expression has its own value.
+    pub fn has_same_value(self, other: Self) -> bool {
+        self.is(other) || self.equals(other) && !self.is_volatile()
+    }
+
     /// A deep copy in the current memory context.
     pub fn copy(self) -> Self {
         // SAFETY: the copy of a well-formed node is one.
@@ -88,9 +98,9 @@ impl NodeRef {
         operands.into_iter().flat_map(Self::conjuncts).collect()
     }
 
-    /// The index of an equal expression in a list, to which this one is appended if there is none.
+    /// The index of an expression with the same value in a list, to which this one is appended if there is none.
     pub fn intern(self, list: &mut Vec<Self>) -> usize {
-        list.iter().position(|other| other.equals(self)).unwrap_or_else(|| {
+        list.iter().position(|other| other.has_same_value(self)).unwrap_or_else(|| {
             list.push(self);
             list.len() - 1
         })

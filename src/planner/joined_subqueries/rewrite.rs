@@ -6,6 +6,7 @@ use super::restriction::restriction;
 use super::safety::is_count;
 use super::subquery::{Correlated, Correlation, reads_as_whole, shares_expressions};
 use crate::pg::compat::{self, list, pointers};
+use crate::pg::node::Ref;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, Aggref, CmdType, CoalesceExpr, FromExpr, JoinExpr, JoinType, List, Node, NodeTag, Query, RTEKind,
@@ -23,6 +24,8 @@ struct Walk {
     found: bool,
     /// Some of them have conditions on their keys that they did not have.
     restricted: bool,
+    /// The statement has grouping sets. They tell two references to a subquery's value apart, but not two to a joined column.
+    keeps_outputs: bool,
 }
 
 /// Whether a query has such subqueries at any depth.
@@ -45,7 +48,9 @@ pub unsafe fn rewrite(query: *mut Query, form: Form) -> bool {
 }
 
 unsafe fn walk(query: *mut Query, form: Option<Form>) -> Walk {
-    let mut walk = Walk { form, found: false, restricted: false };
+    // SAFETY: a rewritten query is well-formed, and is only read here.
+    let keeps_outputs = unsafe { Ref::of(query) }.levels().iter().any(|level| !level.groupingSets.is_null());
+    let mut walk = Walk { form, found: false, restricted: false, keeps_outputs };
     // SAFETY: the caller's promise.
     unsafe { enter(query.cast(), (&raw mut walk).cast()) };
     walk
@@ -60,7 +65,7 @@ unsafe extern "C-unwind" fn enter(node: *mut Node, context: *mut c_void) -> bool
             return pg_sys::expression_tree_walker(node, Some(enter), context);
         }
         let query = node.cast::<Query>();
-        let found = correlated_in(query);
+        let found = correlated_in(query, walk.keeps_outputs);
         walk.found |= !found.is_empty();
         match walk.form {
             Some(form) if !found.is_empty() => walk.restricted |= join_all(query, &found, form),
@@ -75,7 +80,7 @@ unsafe extern "C-unwind" fn enter(node: *mut Node, context: *mut c_void) -> bool
 ///
 /// # Safety
 /// `query` must be a valid query.
-unsafe fn correlated_in(query: *mut Query) -> Vec<Correlated> {
+unsafe fn correlated_in(query: *mut Query, keeps_outputs: bool) -> Vec<Correlated> {
     // SAFETY: the caller's promise.
     unsafe {
         let q = &*query;
@@ -86,7 +91,7 @@ unsafe fn correlated_in(query: *mut Query) -> Vec<Correlated> {
             return found;
         }
         look((*q.jointree).quals, (&raw mut found).cast());
-        if !q.hasAggs && q.groupClause.is_null() && q.groupingSets.is_null() {
+        if !q.hasAggs && q.groupClause.is_null() && !keeps_outputs {
             look(q.targetList.cast(), (&raw mut found).cast());
         }
         found.retain(|subquery| shares_expressions(query, subquery.query));
