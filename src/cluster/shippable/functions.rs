@@ -49,7 +49,7 @@ fn classify(function: Oid) -> Shippability {
     }
     match catalog::volatility(function) {
         volatility if catalog::is_builtin(function) => of_builtin(&definition, volatility),
-        pg_sys::PROVOLATILE_IMMUTABLE if !reads_tables(&definition.source) => Portable,
+        pg_sys::PROVOLATILE_IMMUTABLE => Portable,
         _ => NodeDependent,
     }
 }
@@ -77,18 +77,4 @@ fn of_builtin(function: &Function, volatility: u8) -> Shippability {
 pub fn is_time_arithmetic(function: &Function) -> bool {
     function.arguments.iter().all(|kind| TIMES.contains(kind))
         && (TIMES.contains(&function.result) || function.result == pg_sys::BOOLOID)
-}
-
-/// Lookup functions are often declared immutable although they read a table, which other nodes may not have.
-fn reads_tables(source: &str) -> bool {
-    let words = source
-        .split(|letter: char| !letter.is_alphanumeric() && !"_.\"".contains(letter))
-        .filter(|word| !word.is_empty());
-    let identifier = |name: &str| if name.contains('"') { name.replace('"', "") } else { name.to_ascii_lowercase() };
-    words.clone().zip(words.skip(1)).any(|(keyword, name)| {
-        let (schema, name) =
-            name.split_once('.').map_or((None, name), |(schema, name)| (Some(identifier(schema)), name));
-        ["from", "join", "only", "table"].iter().any(|known| keyword.eq_ignore_ascii_case(known))
-            && catalog::relation_exists(schema.as_deref(), &identifier(name))
-    })
 }

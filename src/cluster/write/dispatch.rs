@@ -1,9 +1,9 @@
-//! Runs fragments on their nodes, all at the same time.
+//! Runs fragments on their nodes, all at the same time unless they call user code.
 
 use super::row_store::RowStore;
 use super::scope::Scope;
 use super::target::Target;
-use super::transition;
+use super::{transition, volatile};
 use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::NodeId;
 use crate::cluster::unseen;
@@ -38,6 +38,8 @@ pub struct Dispatcher<'a> {
     /// The view owner whose policies apply to the target.
     pub owner: Option<Oid>,
     pub transition_tables: Option<transition::Tables>,
+    /// Evaluates RETURNING on the coordinator. If it is set, each write must be of one row.
+    pub after_row: Option<&'a dyn Fn() -> Result<(), OrochiError>>,
 }
 
 impl Dispatcher<'_> {
@@ -49,13 +51,21 @@ impl Dispatcher<'_> {
     /// Runs fragments that modify the target, at most one per node, and returns the number of rows.
     pub fn write(&self, tasks: &[Task]) -> Result<u64, OrochiError> {
         tasks.iter().try_for_each(|task| unseen::write(self.target.table.oid(), task.node))?;
-        let count = self.run(tasks, CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() })?;
+        let check_as = CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() };
+        let count = if self.scope.runs_user_code.get() {
+            // Nodes take turns, so that each learns what user code has written before. Only the coordinator sees all of it, and is last.
+            let mut ordered = tasks.to_vec();
+            ordered.sort_by_key(|task| task.node == self.target.map.me);
+            ordered.into_iter().map(|task| self.run(&[task], check_as)).sum::<Result<_, _>>()?
+        } else {
+            self.run(tasks, check_as).map_err(|error| volatile::explain_domain_recheck(error, self.target.table))?
+        };
         if let Some(tables) = self.transition_tables {
             tasks.iter().try_for_each(|task| {
                 if task.node == self.target.map.me { tables.add_own() } else { tables.add_of(task.node) }
             })?;
         }
-        Ok(count)
+        self.after_row.map_or(Ok(()), |after_row| after_row()).map(|()| count)
     }
 
     /// The same for fragments without parameters.

@@ -1,17 +1,33 @@
 //! The SQL of fragments: statements whose aliases restrict them to the shards of the node that executes them.
 
-use super::pushdown;
 use super::tree::{self, set};
+use super::{pushdown, target};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{deparse, part};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, children, field};
+use crate::pg::statement::supplied_columns;
+use crate::pg::{Rel, compat};
 use pgrx::pg_sys::{self, Query, RTEKind, RangeTblEntry};
 use std::hash::{BuildHasher, RandomState};
 
 /// The fragment for a statement, under this version of the cluster map.
 pub fn sql(statement: Ref<Query>, version: u64) -> String {
+    let text = without_comment(statement, version);
+    if statement.commandType != pg_sys::CmdType::CMD_MERGE {
+        return text;
+    }
+    text + &supplied_columns::comment(target::open(tree::target(statement).relid).rel(), &supplied(statement))
+}
+
+/// The columns for which the client's statement has values.
+pub fn supplied(statement: Ref<Query>) -> Vec<i16> {
+    let columns = tree::table_columns(target::open(tree::target(statement).relid).rel());
+    columns.iter().map(|column| column.attnum).filter(|column| compat::is_supplied(statement, *column)).collect()
+}
+
+/// [`sql`] without the list of [`supplied_columns`].
+pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
     let statement = pushdown::shipped_part(statement, &[]);
     let target = statement.entry(statement.resultRelation);
     // The target of a view would also be printed in FROM.
@@ -44,7 +60,7 @@ pub fn is_part(entry: Ref<RangeTblEntry>) -> bool {
 }
 
 /// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type.
-pub fn insert_sql(table: Rel, statement: Ref<Query>, version: u64) -> Result<String, OrochiError> {
+pub fn insert_sql(table: Rel, statement: Ref<Query>, supplied: &[i16], version: u64) -> Result<String, OrochiError> {
     let name = table.sql_name();
     let whole = sql(statement, version);
     let parts = whole
@@ -55,9 +71,10 @@ pub fn insert_sql(table: Rel, statement: Ref<Query>, version: u64) -> Result<Str
     let columns =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
     let columns = columns.map(|column| table.sql_column(column.attnum)).collect::<Vec<_>>().join(", ");
+    let comment = supplied_columns::comment(table, supplied);
     // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
     Ok(format!(
-        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::pg_catalog.text::{name}[]){clauses}"
+        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::pg_catalog.text::{name}[]){clauses}{comment}"
     ))
 }
 

@@ -2,6 +2,7 @@
 
 use super::locality::NonLocal;
 use super::tree::{self, Nil, set};
+use super::volatile;
 use crate::cluster::deparse::operators;
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::catalog::{self, Function};
@@ -16,7 +17,7 @@ pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
     tree.contains(&mut |node| {
         let class = if node.cast::<Var>().is_some() { Shippability::Portable } else { shippable::of_node(node) };
         let formats = matches!(class, Shippability::Formatting | Shippability::NodeDependent);
-        if class > limit {
+        if class > limit || limit < Shippability::NodeDependent && volatile::node_observes_changes(node) {
             found = Some(describe(node));
         } else if formats && !has_default_styles {
             found = Some(describe(node) + " with this DateStyle, IntervalStyle or extra_float_digits");
@@ -63,5 +64,5 @@ pub fn is_pseudo_type(value: NodeRef) -> bool {
 pub fn calls_user_code(tree: NodeRef) -> bool {
     let is_user_code =
         |function| !catalog::is_builtin(function) && shippable::of_function(function) > Shippability::Random;
-    tree.contains(&mut |node| node.functions().into_iter().any(is_user_code))
+    tree.contains(&mut |node| node.functions().into_iter().any(is_user_code) || volatile::node_observes_changes(node))
 }

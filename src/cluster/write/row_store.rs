@@ -165,6 +165,15 @@ impl RowStore {
         }
     }
 
+    /// Moves the unread rows to a new store, and empties this one.
+    pub fn take(&self) -> Self {
+        let taken = self.sibling();
+        self.rows().for_each(|row| taken.push(row));
+        // SAFETY: the store has not been ended, and reading past its last row has emptied the slot.
+        unsafe { pg_sys::tuplestore_clear(self.store) };
+        taken
+    }
+
     /// The rows that have not been read yet.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         // SAFETY: a row that comes from the file is allocated in the slot's context, and freed by the slot.

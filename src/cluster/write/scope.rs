@@ -102,7 +102,8 @@ impl Scope {
             return Ok(());
         }
         let nodes = Vec::from_iter(self.participants.take());
-        self.with_user_code(&nodes, || Request::End.send(&nodes))
+        let at_once = if self.runs_user_code.get() { 1 } else { usize::MAX };
+        nodes.chunks(at_once).try_for_each(|nodes| self.with_user_code(nodes, || Request::End.send(nodes)))
     }
 }
 

@@ -137,12 +137,19 @@ fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
         // These write only to a shard that is co-located with the row.
         found.retain(|trigger| trigger.tgisinternal || !crate::pg::commands::row_trigger::is_invalidation(trigger));
     }
-    if table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some() {
-        for member in partition::own(table) {
-            found.extend(with_those_of_partitions(OpenRel::table(member, pg_sys::AccessShareLock).rel()));
-        }
-    }
+    found.extend(user_partitions(table).flat_map(|partition| with_those_of_partitions(partition.rel())));
     found
+}
+
+/// The range or list partitions directly below a distributed table.
+pub fn user_partitions(table: Rel) -> impl Iterator<Item = OpenRel> {
+    let has_any =
+        table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some();
+    has_any
+        .then(|| partition::own(table))
+        .into_iter()
+        .flatten()
+        .map(|member| OpenRel::table(member, pg_sys::AccessShareLock))
 }
 
 /// Whether row security applies to the current user.

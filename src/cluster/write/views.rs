@@ -1,6 +1,7 @@
 //! Writes through views. Fragments name the base table, so they have to spell out what the view adds.
 
 use super::tree::{self, Nil, set};
+use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
 use crate::pg::{compat, server};
@@ -65,6 +66,50 @@ pub fn inline_checks(statement: Ref<Query>) {
         set!(statement, returningList = returned);
     }
     set!(statement, withCheckOptions = Nil);
+}
+
+/// Undoes [`inline_checks`] for the new rows of a fragment, so that PostgreSQL reports a violation with its usual DETAIL.
+pub fn restore_checks(fragment: Ref<Query>) {
+    fn restore(node: NodeRef, fragment: Ref<Query>) -> NodeRef {
+        match as_check_option(node, fragment.resultRelation) {
+            Some(option) => {
+                set!(fragment, withCheckOptions = [children!(fragment.withCheckOptions), vec![option]].concat());
+                tree::boolean(true)
+            }
+            None if node.tag() == pg_sys::NodeTag::T_SubLink => node,
+            None => node.map_children(&mut |child| restore(child, fragment)),
+        }
+    }
+    if matches!(fragment.commandType, pg_sys::CmdType::CMD_INSERT | pg_sys::CmdType::CMD_UPDATE)
+        && let Some(first) = items!(fragment.returningList, TargetEntry).next()
+    {
+        set!(first, expr = restore(first.value(), fragment));
+    }
+}
+
+/// The inverse of [`check`]. Users can write such a call too, so its form is verified.
+fn as_check_option(node: NodeRef, target: i32) -> Option<NodeRef> {
+    let call = node
+        .cast::<pg_sys::FuncExpr>()
+        .filter(|call| orochi_function_name(call.funcid).as_deref() == Some("check_view"))?;
+    let [condition, name, is_conflict] = children!(call.args)[..] else { return None };
+    let name = tree::datum(name).filter(|_| name.result_type() == pg_sys::NAMEOID)?;
+    if is_conflict.constant_value() != Some(false)
+        || tree::columns(condition).iter().any(|column| column.varno != target)
+    {
+        return None;
+    }
+    let condition = tree::map_columns(condition, &mut |column| column.node().as_column(target, column.varattno));
+    // SAFETY: the tag is set, the condition comes from a handle, and a value of type name is terminated.
+    Some(unsafe {
+        NodeRef::alloc(WithCheckOption {
+            type_: pg_sys::NodeTag::T_WithCheckOption,
+            kind: pg_sys::WCOKind::WCO_VIEW_CHECK,
+            relname: pg_sys::pstrdup(name.cast_mut_ptr()),
+            qual: condition.raw(),
+            ..Default::default()
+        })
+    })
 }
 
 /// A call that returns true if a row passes a check, and raises an error otherwise.

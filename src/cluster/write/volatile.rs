@@ -1,84 +1,157 @@
-//! Finds volatile functions that may query tables.
+//! Finds code that may see the rows that its statement has written so far.
 //!
-//! Such a function sees the rows that its statement has modified so far, so these cannot wait in a batch. PostgreSQL does not record what
-//! a function body uses. The source is therefore searched for names of relations, for dynamic SQL and for calls of further functions.
+//! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query. Function bodies are not inspected.
+//!
+//! - If the coordinator evaluates it, each row is written before the next one is computed.
+//! - If the row's node evaluates it, nodes take turns, and [`unseen`](crate::cluster::unseen) refuses a read that would miss a write.
 
+use super::errors::unsupported;
 use super::{target, tree};
-use crate::pg::catalog::{self, Function};
-use crate::pg::node::NodeRef;
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::Rel;
+use crate::pg::catalog::{self, Aggregate, Function, expressions};
+use crate::pg::error::OrochiError;
+use crate::pg::memory::stack;
+use crate::pg::node::{NodeRef, Ref, children, field};
+use crate::pg::server::function_language;
+use pgrx::pg_sys::{self, NodeTag, Oid};
 
-/// With more functions to inspect, the answer is yes.
-const MAX_FUNCTIONS: usize = 64;
+/// The built-in volatile functions that run a query which they are given.
+const QUERYING_BUILTINS: [u32; 6] = [
+    pg_sys::F_QUERY_TO_XML,
+    pg_sys::F_QUERY_TO_XML_AND_XMLSCHEMA,
+    pg_sys::F_CURSOR_TO_XML,
+    pg_sys::F_TS_STAT_TEXT,
+    pg_sys::F_TS_STAT_TEXT_TEXT,
+    pg_sys::F_TS_REWRITE_TSQUERY_TEXT,
+];
+/// Their C functions count as built-in: `uuid_generate_v4()`, `gen_salt()`, the row source of pipelines.
+const BUNDLED_EXTENSIONS: [&str; 4] = ["orochi", "uuid-ossp", "pgcrypto", "moddatetime"];
 
-/// Whether evaluating a tree may observe earlier changes of the statement that modifies `table`.
-pub fn observes_changes(tree: NodeRef, table: Rel) -> bool {
-    let mut functions = Vec::new();
-    tree.walk(|node| functions.extend(node.functions().into_iter().filter(|function| !catalog::is_builtin(*function))));
-    may_query(functions, table)
+/// Whether evaluating a tree may observe earlier changes of its statement.
+pub fn observes_changes(tree: NodeRef) -> bool {
+    tree.contains(&mut node_observes_changes)
 }
 
-/// The same for the defaults of the columns that are not `given`.
+/// The same for one node, without its children.
+pub fn node_observes_changes(node: NodeRef) -> bool {
+    let is_checked = matches!(node.tag(), NodeTag::T_CoerceToDomain | NodeTag::T_CoerceViaIO);
+    let call = node.cast::<pg_sys::FuncExpr>();
+    let omits_arguments = call.filter(|call| {
+        !catalog::is_builtin(call.funcid) && children!(call.args).len() < Function::get(call.funcid).arguments.len()
+    });
+    stack::check_depth();
+    node.functions().into_iter().any(function_observes_changes)
+        // A function checks the domains in its result, as `json_populate_record` does.
+        || (is_checked || call.is_some()) && type_observes_changes(node.result_type())
+        || omits_arguments.and_then(|call| expressions::default_arguments(call.funcid)).is_some_and(observes_changes)
+}
+
+fn function_observes_changes(function: Oid) -> bool {
+    if catalog::is_builtin(function) {
+        return QUERYING_BUILTINS.contains(&function.to_u32());
+    }
+    // Every aggregate is declared immutable.
+    if Function::get(function).is_aggregate {
+        let Aggregate { transition, finalize, .. } = Aggregate::get(function);
+        return transition.into_iter().chain(finalize).any(function_observes_changes);
+    }
+    let is_bundled = || {
+        function_language::is_compiled(function)
+            && catalog::extension_of((pg_sys::ProcedureRelationId, function))
+                .is_some_and(|name| BUNDLED_EXTENSIONS.contains(&&*name))
+    };
+    catalog::volatility(function) == pg_sys::PROVOLATILE_VOLATILE && !is_bundled()
+}
+
+/// For the constraints of the domains within a type.
+fn type_observes_changes(kind: Oid) -> bool {
+    // This includes the invalid OID.
+    if catalog::is_builtin(kind) {
+        return false;
+    }
+    stack::check_depth();
+    match catalog::type_kind(kind) {
+        pg_sys::TYPTYPE_DOMAIN => {
+            expressions::domain_checks(kind).into_iter().any(observes_changes)
+                || type_observes_changes(catalog::base_type(kind))
+        }
+        pg_sys::TYPTYPE_COMPOSITE => catalog::field_types(kind).into_iter().any(type_observes_changes),
+        pg_sys::TYPTYPE_RANGE => type_observes_changes(catalog::range_subtype(kind)),
+        pg_sys::TYPTYPE_MULTIRANGE => type_observes_changes(catalog::multirange_range(kind)),
+        _ => type_observes_changes(catalog::element_type(kind)),
+    }
+}
+
+/// For the domains of a table's columns.
+pub fn domains_observe_changes(table: Rel) -> bool {
+    tree::table_columns(table).iter().any(|column| type_observes_changes(column.atttypid))
+}
+
+/// For the defaults of the columns that are not `given`.
 pub fn defaults_observe_changes(table: Rel, given: &[i16]) -> bool {
     let omitted =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && !given.contains(&column.attnum));
     // SAFETY: the table is open and has these columns.
     let mut defaults = omitted
         .filter_map(|column| unsafe { NodeRef::new(pg_sys::build_column_default(table.raw(), column.attnum.into())) });
-    defaults.any(|default| observes_changes(default, table))
+    defaults.any(observes_changes)
 }
 
-/// The same for BEFORE ROW triggers.
-pub fn triggers_observe_changes(table: Rel) -> bool {
-    let before_row = (pg_sys::TRIGGER_TYPE_ROW | pg_sys::TRIGGER_TYPE_BEFORE) as i16;
-    let triggers = target::triggers(table).into_iter().filter(|trigger| trigger.tgtype & before_row == before_row);
-    may_query(triggers.map(|trigger| trigger.tgfoid).collect(), table)
+/// For CHECK constraints.
+pub fn checks_observe_changes(table: Rel) -> bool {
+    expressions::table_checks(table).into_iter().any(observes_changes)
+        || target::user_partitions(table).any(|partition| checks_observe_changes(partition.rel()))
 }
 
-fn may_query(mut functions: Vec<Oid>, table: Rel) -> bool {
-    functions.retain(|function| catalog::volatility(*function) == pg_sys::PROVOLATILE_VOLATILE);
-    functions.sort_unstable_by_key(|function| function.to_u32());
-    functions.dedup();
-    let mut next = 0;
-    while let Some(function) = functions.get(next) {
-        next += 1;
-        // A body in BEGIN ATOMIC has no source.
-        let source = Function::get(*function).source;
-        if source.is_empty() || next > MAX_FUNCTIONS {
-            return true;
+pub const ALL_EVENTS: u32 = pg_sys::TRIGGER_TYPE_INSERT | pg_sys::TRIGGER_TYPE_UPDATE | pg_sys::TRIGGER_TYPE_DELETE;
+
+/// The trigger events of an INSERT.
+pub fn insert_events(statement: Ref<pg_sys::Query>) -> u32 {
+    let updates = field!(statement.onConflict)
+        .is_some_and(|conflict| conflict.action == pg_sys::OnConflictAction::ONCONFLICT_UPDATE);
+    pg_sys::TRIGGER_TYPE_INSERT | if updates { pg_sys::TRIGGER_TYPE_UPDATE } else { 0 }
+}
+
+/// For what runs while a row is stored: CHECK constraints, and the BEFORE ROW triggers and WHEN conditions for any of these events.
+pub fn storing_observes_changes(table: Rel, events: u32) -> bool {
+    let code = |trigger: &pg_sys::Trigger| {
+        let has = |flags: u32| trigger.tgtype & flags as i16 != 0;
+        // SAFETY: a condition is a serialized expression in the descriptor of the open table.
+        let condition = || unsafe { NodeRef::new(pg_sys::stringToNode(trigger.tgqual)) };
+        let is_active =
+            has(pg_sys::TRIGGER_TYPE_ROW) && has(events) && trigger.tgenabled as u8 != pg_sys::TRIGGER_DISABLED;
+        let condition = (is_active && !trigger.tgqual.is_null()).then(condition).flatten();
+        (condition, (is_active && has(pg_sys::TRIGGER_TYPE_BEFORE)).then_some(trigger.tgfoid))
+    };
+    // The conditions are parsed first, because a catalog lookup can rebuild the descriptor.
+    let (conditions, functions): (Vec<_>, Vec<_>) = target::triggers(table).iter().map(code).unzip();
+    functions.into_iter().flatten().any(function_observes_changes)
+        || conditions.into_iter().flatten().chain(expressions::table_checks(table)).any(observes_changes)
+        || target::user_partitions(table).any(|partition| storing_observes_changes(partition.rel(), events))
+}
+
+/// Whether a tree calls a STABLE user function, which must not see the rows that its statement has written.
+pub fn calls_stable_function(tree: NodeRef) -> bool {
+    let is_stable =
+        |function| !catalog::is_builtin(function) && catalog::volatility(function) == pg_sys::PROVOLATILE_STABLE;
+    tree.contains(&mut |node| node.functions().into_iter().any(is_stable))
+}
+
+/// A node checks domains again, without seeing the statement's rows on other nodes. If it rejects a value that the coordinator has
+/// accepted, the value is not at fault.
+pub fn explain_domain_recheck(error: OrochiError, table: Rel) -> OrochiError {
+    let OrochiError::Reported(report) = &error else { return error };
+    match (&*report.sqlstate, &report.schema, &report.data_type) {
+        ("23514", Some(schema), Some(name)) if catalog::find_type(schema, name).is_some_and(type_observes_changes) => {
+            unsupported(
+                "modify distributed",
+                table.oid(),
+                format!(
+                    "A VOLATILE constraint of domain \"{name}\" accepts a value on the coordinator, but not on the row's node."
+                ),
+                "Check the value in the statement or in a statement trigger.",
+            )
         }
-        let names = identifiers(&source);
-        for (position, name) in names.iter().enumerate() {
-            let previous = position.checked_sub(1).map(|previous| names[previous].as_str());
-            let is_sequence = names[position.saturating_sub(2)..position].iter().any(|word| word == "nextval");
-            let is_relation =
-                !is_sequence && (catalog::relation_exists(None, name) || catalog::relation_exists(previous, name));
-            if is_relation || name == "execute" || *name == table.name() {
-                return true;
-            }
-            for called in compat::functions_named(name) {
-                if !catalog::is_builtin(called) && !functions.contains(&called) {
-                    functions.push(called);
-                }
-            }
-        }
-    }
-    false
-}
-
-/// Every word that might be an identifier, including those in strings and comments.
-fn identifiers(source: &str) -> Vec<String> {
-    let words = source.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
-    let quoted = source.split('"').skip(1).filter(|piece| *piece != ".");
-    words.map(str::to_ascii_lowercase).chain(quoted.map(str::to_owned)).collect()
-}
-
-#[cfg(test)]
-mod unit {
-    #[test]
-    fn identifiers_are_folded_unless_quoted() {
-        let found = super::identifiers(r#"SELECT Max(n) FROM "Shop"."Order Lines""#);
-        assert!(found.contains(&"max".to_owned()) && found.windows(2).any(|pair| pair == ["Shop", "Order Lines"]));
+        _ => error,
     }
 }

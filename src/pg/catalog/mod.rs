@@ -4,6 +4,7 @@ pub mod collation;
 pub mod columns;
 pub mod constraints;
 pub mod equality;
+pub mod expressions;
 pub mod label;
 pub mod object_access;
 pub mod operator_schemas;
@@ -33,6 +34,10 @@ lookups! {
     base_type: getBaseType -> Oid;
     /// Invalid unless the type is an array.
     element_type: get_element_type -> Oid;
+    /// Invalid unless the type is a range.
+    range_subtype: get_range_subtype -> Oid;
+    /// Invalid unless the type is a multirange.
+    multirange_range: get_multirange_range -> Oid;
     type_kind: get_typtype -> u8;
     type_collation: get_typcollation -> Oid;
     /// Invalid unless the type is composite.
@@ -110,7 +115,6 @@ pub struct Function {
     pub is_aggregate: bool,
     pub arguments: Vec<Oid>,
     pub result: Oid,
-    pub source: String,
 }
 
 impl Function {
@@ -134,7 +138,7 @@ impl Function {
     }
 
     pub fn get(function: Oid) -> Self {
-        // SAFETY: these columns are NOT NULL and of type name, oidvector and text.
+        // SAFETY: these columns are NOT NULL and of type name and oidvector.
         with_row(SysCacheIdentifier::PROCOID, function, |column| unsafe {
             let arguments = &*column(pg_sys::Anum_pg_proc_proargtypes).cast_mut_ptr::<pg_sys::oidvector>();
             let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
@@ -143,7 +147,6 @@ impl Function {
                 is_aggregate: column(pg_sys::Anum_pg_proc_prokind).value() as u8 == pg_sys::PROKIND_AGGREGATE,
                 arguments: arguments.values.as_slice(arguments.dim1 as usize).to_vec(),
                 result: oid(column(pg_sys::Anum_pg_proc_prorettype)),
-                source: text(pg_sys::text_to_cstring(column(pg_sys::Anum_pg_proc_prosrc).cast_mut_ptr())),
             }
         })
     }
@@ -186,6 +189,33 @@ pub fn dependencies((catalog, object): Object) -> Vec<Object> {
 pub fn is_extension_member((catalog, object): Object) -> bool {
     // SAFETY: a catalog scan that takes and returns plain values.
     unsafe { pg_sys::getExtensionOfObject(catalog, object) != pg_sys::InvalidOid }
+}
+
+/// The name of the extension that an object belongs to.
+pub fn extension_of((catalog, object): Object) -> Option<String> {
+    // SAFETY: catalog scans. The name is null for an invalid OID, and otherwise a terminated copy.
+    unsafe {
+        let name = pg_sys::get_extension_name(pg_sys::getExtensionOfObject(catalog, object));
+        (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
+    }
+}
+
+/// Checks no privileges.
+pub fn find_type(schema: &str, name: &str) -> Option<Oid> {
+    let (schema, name, none) = (CString::new(schema).ok()?, CString::new(name).ok()?, Datum::null());
+    // SAFETY: the keys of this cache are a terminated name and a schema.
+    let found = unsafe {
+        let schema = pg_sys::get_namespace_oid(schema.as_ptr(), true);
+        pg_sys::GetSysCacheOid(
+            SysCacheIdentifier::TYPENAMENSP as i32,
+            1,
+            name.as_ptr().into(),
+            schema.into(),
+            none,
+            none,
+        )
+    };
+    (found != pg_sys::InvalidOid).then_some(found)
 }
 
 /// Their text is a name, and their value differs between servers.

@@ -68,6 +68,20 @@ struct SoftError {
 }
 
 impl CopyState {
+    /// Calls `report` while the state describes the current line by its number only.
+    ///
+    /// # Safety
+    /// `state` must be that of an open COPY whose layout is known.
+    pub unsafe fn without_values(state: *mut Self, report: impl FnOnce()) {
+        // SAFETY: both fields only serve error reports, and are restored.
+        unsafe {
+            let before = ((*state).cur_attname, (*state).line_buf_valid);
+            ((*state).cur_attname, (*state).line_buf_valid) = (std::ptr::null(), false);
+            report();
+            ((*state).cur_attname, (*state).line_buf_valid) = before;
+        }
+    }
+
     /// Whether the structure has the layout that is declared here, so far as what COPY has put there tells. The header is not meant for
     /// extensions, and a minor release may change it.
     pub fn is_known(&self, table: Rel, columns: usize) -> bool {

@@ -54,6 +54,7 @@ pub struct CopyInput {
     feed: Option<&'static Feed<'static>>,
     columns: usize,
     known: bool,
+    hides_values: bool,
     /// The memory for what reading a line leaves behind.
     scratch: pg_sys::MemoryContext,
 }
@@ -69,7 +70,14 @@ impl CopyInput {
             let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
             if let Some(feed) = statement.feed.as_ref() {
                 assert!(feed.table().oid() == table.oid(), "the COPY target name now resolves to a different table");
-                return Self { state: std::ptr::null_mut(), feed: Some(feed), columns, known: false, scratch };
+                return Self {
+                    state: std::ptr::null_mut(),
+                    feed: Some(feed),
+                    columns,
+                    known: false,
+                    hides_values: false,
+                    scratch,
+                };
             }
             let raw = &*statement.raw();
             let null = std::ptr::null_mut();
@@ -84,7 +92,7 @@ impl CopyInput {
                 raw.options,
             );
             let known = (*state.cast::<CopyState>()).is_known(table, columns);
-            Self { state, feed: None, columns, known, scratch }
+            Self { state, feed: None, columns, known, hides_values: false, scratch }
         }
     }
 
@@ -149,7 +157,16 @@ impl CopyInput {
 
     /// Runs `body`, whose errors say where COPY is.
     pub fn in_context<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> R {
-        if self.feed.is_some() { body(self) } else { in_context(self.state, || body(self)) }
+        if self.feed.is_some() || self.hides_values && !self.known {
+            return body(self);
+        }
+        let describe = if self.hides_values { describe_line_number } else { CopyFromErrorCallback };
+        with_callback(describe, self.state, || body(self))
+    }
+
+    /// Keeps the input out of the errors of [`Self::in_context`]. Lines from a coordinator include defaults, which the user may not read.
+    pub fn hide_values(&mut self) {
+        self.hides_values = true;
     }
 
     /// The state, if its layout is known.
@@ -275,11 +292,23 @@ impl Drop for PreviousContext {
 
 /// Runs `body`, whose errors say where COPY is.
 fn in_context<R>(state: pg_sys::CopyFromState, body: impl FnOnce() -> R) -> R {
+    with_callback(CopyFromErrorCallback, state, body)
+}
+
+unsafe extern "C-unwind" fn describe_line_number(state: *mut c_void) {
+    // SAFETY: installed only with the state of an open COPY whose layout is known.
+    unsafe { CopyState::without_values(state.cast(), || CopyFromErrorCallback(state)) }
+}
+
+fn with_callback<R>(
+    describe: unsafe extern "C-unwind" fn(*mut c_void),
+    state: pg_sys::CopyFromState,
+    body: impl FnOnce() -> R,
+) -> R {
     // SAFETY: the frame stands while it is on the stack.
     unsafe {
         let previous = pg_sys::error_context_stack;
-        let mut callback =
-            pg_sys::ErrorContextCallback { previous, callback: Some(CopyFromErrorCallback), arg: state.cast() };
+        let mut callback = pg_sys::ErrorContextCallback { previous, callback: Some(describe), arg: state.cast() };
         let _before = PreviousContext(previous);
         pg_sys::error_context_stack = &mut callback;
         body()

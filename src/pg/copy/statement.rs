@@ -79,6 +79,16 @@ impl Statement {
         self.has_only(&[&READING, &READING_ROWS, &SKIPPING])
     }
 
+    /// Whether the input can ask for the defaults of listed columns, with the DEFAULT option.
+    pub fn has_default_marker(&self) -> bool {
+        self.without("default").is_some()
+    }
+
+    pub fn text(&self) -> &CStr {
+        // SAFETY: a text that is not null is terminated, and outlives the value.
+        if self.text.is_null() { c"" } else { unsafe { CStr::from_ptr(self.text) } }
+    }
+
     fn has_only(&self, names: &[&[&CStr]]) -> bool {
         // SAFETY: the list holds options; a name is terminated.
         unsafe {

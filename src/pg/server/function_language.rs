@@ -12,10 +12,7 @@ pub fn is_compiled(function: Oid) -> bool {
     PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))
 }
 
-/// Whether a function is a volatile SQL function whose body may call `name`. A SQL-standard body has no source text, so it always may.
-pub fn is_volatile_sql_calling(function: Oid, name: &str) -> bool {
+pub fn is_volatile_sql(function: Oid) -> bool {
     PgProc::new(function)
-        .filter(|found| found.prolang() == SQL_LANGUAGE && found.provolatile() == ProVolatile::Volatile)
-        .map(|found| found.prosrc().to_ascii_lowercase())
-        .is_some_and(|source| source.is_empty() || source.contains(name))
+        .is_some_and(|found| found.prolang() == SQL_LANGUAGE && found.provolatile() == ProVolatile::Volatile)
 }

@@ -103,6 +103,7 @@ pub unsafe extern "C-unwind" fn end(text: *const c_char, query: *mut Query) {
     unsafe {
         pg_sys::AtEOXact_GUC(true, analysis.settings_level);
         privileges::mark(query, analysis.check_as);
+        privileges::restrict_to_supplied(query, CStr::from_ptr(text));
     }
 }
 

@@ -1,21 +1,24 @@
 //! Deparsed statements, and their local execution with parameters of type text.
 //!
 //! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
+//! - [`supplied_columns`]: what constraint violations may show.
 
 pub mod analysis;
 pub mod prepared;
 mod privileges;
+pub mod supplied_columns;
 
 pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 
+use super::compat;
 use super::error::OrochiError;
 use super::ffi::externs::guarded;
-use super::server;
-use analysis::Setup;
-use pgrx::pg_sys::{self, DestReceiver, Tuplestorestate};
+use super::memory::ScratchContext;
+use pgrx::pg_sys::{self, CachedPlanSource, DestReceiver, Tuplestorestate};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::ffi::{CStr, CString, c_char};
+use std::ffi::{CString, c_char};
+use std::ptr::null_mut;
 
 guarded! {
     /// Says where rows are stored that a query returns (executor/tstoreReceiver.h).
@@ -37,33 +40,12 @@ pub struct Deparsed<'a> {
     pub check_as: CheckAs,
 }
 
-/// An SPI plan, with the memory that its parser setup callback reads.
-struct Plan {
-    raw: pg_sys::SPIPlanPtr,
-    _setup: Box<Setup>,
-    _types: Vec<pg_sys::Oid>,
-}
-
-impl Plan {
-    /// # Safety
-    /// SPI must be connected.
-    unsafe fn new(text: &CStr, check_as: CheckAs, parameters: usize) -> Self {
-        let types = vec![pg_sys::TEXTOID; parameters];
-        let mut setup = Box::new(Setup { check_as, types: types.as_ptr(), count: parameters as i32 });
-        // SAFETY: the setup and its types are on the heap, and are kept with the plan.
-        let raw = server::with_standard_literals(|| unsafe {
-            pg_sys::SPI_prepare_params(text.as_ptr(), Some(analysis::parser_setup), (&raw mut *setup).cast(), 0)
-        });
-        Self { raw, _setup: setup, _types: types }
-    }
-}
-
 /// A session keeps so many plans.
 const MOST_PLANS: usize = 400;
 
 thread_local! {
     /// Plans of statements, by text, roles and number of parameters.
-    static PLANS: RefCell<HashMap<(String, CheckAs, usize), Plan>> = RefCell::default();
+    static PLANS: RefCell<HashMap<(String, CheckAs, usize), *mut CachedPlanSource>> = RefCell::default();
     /// How many of them are being executed.
     static RUNNING: Cell<usize> = const { Cell::new(0) };
 }
@@ -86,6 +68,8 @@ impl Drop for Running {
 
 /// Executes a statement, and returns how many rows it has written or read. Rows that it returns are added to `rows`, if there is any.
 ///
+/// SPI is not used, because it adds the text to the CONTEXT of errors and notices. Its literals can be values that the user may not read.
+///
 /// # Safety
 /// `rows` must be null or a valid store, made in the current memory context or one above.
 pub unsafe fn execute_deparsed(
@@ -95,28 +79,22 @@ pub unsafe fn execute_deparsed(
     rows: *mut Tuplestorestate,
 ) -> Result<u64, OrochiError> {
     let key = cache_plan.then(|| (statement.text.to_owned(), statement.check_as, parameters.len()));
-    let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).map(|plan| plan.raw)));
-    let text = to_c(statement.text)?;
+    let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).copied()));
     // Parameters are text, which the statement casts while it runs.
     let _exact = super::types::exact_text::ExactArrays::begin();
-    // SAFETY: `run` connects SPI, and cached plans are not freed while any plan runs. SPI returns an error code for a null plan.
+    let _scratch = ScratchContext::enter();
+    let source =
+        cached.map_or_else(|| prepared::plan_source(statement, &vec![pg_sys::TEXTOID; parameters.len()]), Ok)?;
+    // SAFETY: a new source is complete and unsaved, and lasts as long as the scratch context. Cached ones are not freed while any plan runs.
     unsafe {
-        run(parameters, rows, |options| {
-            let execute = |plan| {
-                let _running = Running::begin();
-                pg_sys::SPI_execute_plan_extended(plan, options)
-            };
-            if let Some(plan) = cached {
-                return execute(plan);
-            }
-            let plan = Plan::new(&text, statement.check_as, parameters.len());
-            let raw = plan.raw;
-            if let Some(key) = key.filter(|_| pg_sys::SPI_keepplan(raw) == 0) {
-                forget_plans();
-                PLANS.with_borrow_mut(|plans| plans.insert(key, plan));
-            }
-            execute(raw)
-        })
+        (*source).cursor_options &= !(pg_sys::CURSOR_OPT_PARALLEL_OK as i32);
+        if let Some(key) = key.filter(|_| cached.is_none()) {
+            forget_plans();
+            pg_sys::SaveCachedPlan(source);
+            PLANS.with_borrow_mut(|plans| plans.insert(key, source));
+        }
+        let _running = Running::begin();
+        Ok(run(source, texts(parameters), rows))
     }
 }
 
@@ -128,7 +106,7 @@ unsafe fn forget_plans() {
     if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MOST_PLANS {
         for plan in PLANS.take().into_values() {
             // SAFETY: kept until now, and nobody executes it.
-            unsafe { pg_sys::SPI_freeplan(plan.raw) };
+            unsafe { pg_sys::DropCachedPlan(plan) };
         }
     }
 }
@@ -137,32 +115,45 @@ fn to_c(statement: &str) -> Result<CString, OrochiError> {
     CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))
 }
 
-/// Has a statement executed with these parameters.
+/// Executes a statement as a command of its own, with a snapshot taken after its locks.
 ///
 /// # Safety
-/// As for [`execute_deparsed`].
-unsafe fn run(
-    parameters: &[Option<CString>],
-    rows: *mut Tuplestorestate,
-    execute: impl FnOnce(&pg_sys::SPIExecuteOptions) -> i32,
-) -> Result<u64, OrochiError> {
-    // SAFETY: within a transaction; the list has as many parameters as it is made for, and lives as long as the statement.
+/// As for [`execute_deparsed`]. `source` must be a complete query or DML statement that takes these parameters.
+unsafe fn run(source: *mut CachedPlanSource, parameters: pg_sys::ParamListInfo, rows: *mut Tuplestorestate) -> u64 {
+    // SAFETY: the executor's usual sequence. After an ERROR the resource owner releases a saved plan, and the transaction the snapshot.
     unsafe {
-        let mut options = pg_sys::SPIExecuteOptions { params: texts(parameters), ..Default::default() };
+        let mut receiver = pg_sys::None_Receiver;
         if !rows.is_null() {
-            options.dest = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestTuplestore);
-            let memory = pg_sys::CurrentMemoryContext;
-            SetTuplestoreDestReceiverParams(options.dest, rows, memory, false, std::ptr::null_mut(), std::ptr::null());
+            receiver = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestTuplestore);
+            SetTuplestoreDestReceiverParams(
+                receiver,
+                rows,
+                pg_sys::CurrentMemoryContext,
+                false,
+                null_mut(),
+                std::ptr::null(),
+            );
         }
-        pg_sys::SPI_connect();
-        let result = execute(&options);
-        let count = pg_sys::SPI_processed;
-        pg_sys::SPI_finish();
-        if result < 0 {
-            let what = CStr::from_ptr(pg_sys::SPI_result_code_string(result)).to_string_lossy();
-            return Err(OrochiError::Internal(format!("could not execute a statement: {what}")));
+        let owner = if (*source).is_saved { pg_sys::CurrentResourceOwner } else { null_mut() };
+        let (plan, mut count) = (pg_sys::GetCachedPlan(source, parameters, owner, null_mut()), 0);
+        for statement in compat::pointers::<pg_sys::PlannedStmt>((*plan).stmt_list) {
+            pg_sys::CommandCounterIncrement();
+            pg_sys::PushCopiedSnapshot(pg_sys::GetTransactionSnapshot());
+            pg_sys::UpdateActiveSnapshotCommandId();
+            let (text, snapshot) = ((*source).query_string, pg_sys::GetActiveSnapshot());
+            let query =
+                pg_sys::CreateQueryDesc(statement, text, snapshot, null_mut(), receiver, parameters, null_mut(), 0);
+            pg_sys::ExecutorStart(query, 0);
+            compat::run_executor(query);
+            count = (*(*query).estate).es_processed;
+            pg_sys::ExecutorFinish(query);
+            pg_sys::ExecutorEnd(query);
+            pg_sys::FreeQueryDesc(query);
+            pg_sys::PopActiveSnapshot();
         }
-        Ok(count)
+        pg_sys::ReleaseCachedPlan(plan, owner);
+        pg_sys::CommandCounterIncrement();
+        count
     }
 }
 

@@ -4,10 +4,12 @@
 //! marked after analysis and not checked again. Tables that policies and inlined functions add later have no mark, and are checked as usual. So are the
 //! tables that a modifying statement only reads: their subqueries may be absent from the coordinator's plan.
 
+use super::supplied_columns;
+use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
-use crate::pg::node::NodeRef;
+use crate::pg::node::{NodeRef, Ref};
 use pgrx::pg_sys::{self, AclMode, NodeTag, Oid, PlannedStmt, Query, RangeTblEntry};
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 
 #[cfg(not(feature = "pg15"))]
 use pg_sys::RTEPermissionInfo as Permissions;
@@ -47,6 +49,28 @@ pub(super) unsafe fn mark(query: *mut Query, check_as: CheckAs) {
         (*query).stmt_location = DEPARSED;
         let is_read = (*query).commandType == pg_sys::CmdType::CMD_SELECT && !(*query).hasModifyingCTE;
         NodeRef::new(query).map(|query| mark_tables(query, check_as, is_read));
+    }
+}
+
+/// Lets constraint violations show only readable and [`supplied_columns`]. Without that list, no inserted column counts as supplied.
+///
+/// # Safety
+/// `query` must be the result of analyzing `text`, and not yet rewritten.
+pub(super) unsafe fn restrict_to_supplied(query: *mut Query, text: &CStr) {
+    // SAFETY: the parser has locked the result relation, and has given it permission information that the query owns.
+    unsafe {
+        let Some(entry) = Ref::of(query).entry((*query).resultRelation) else { return };
+        let supplied = supplied_columns::parse(OpenRel::table(entry.relid, pg_sys::NoLock).rel(), text);
+        #[cfg(feature = "pg15")]
+        let permissions = &mut *entry.raw();
+        #[cfg(not(feature = "pg15"))]
+        let permissions = &mut *pg_sys::getRTEPermissionInfo((*query).rteperminfos, entry.raw());
+        permissions.insertedCols = supplied.iter().flatten().fold(std::ptr::null_mut(), |set, column| {
+            pg_sys::bms_add_member(set, c_int::from(*column) - pg_sys::FirstLowInvalidHeapAttributeNumber)
+        });
+        if supplied.is_some() {
+            permissions.updatedCols = pg_sys::bms_intersect(permissions.updatedCols, permissions.insertedCols);
+        }
     }
 }
 

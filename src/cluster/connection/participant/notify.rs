@@ -105,7 +105,7 @@ pub unsafe extern "C-unwind" fn redirect_calls(query: *mut pg_sys::Query) {
 /// Whether inlining a function could hide a call from [`redirect_calls`].
 #[pg_guard]
 pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
-    function_language::is_volatile_sql_calling(function, "pg_notify")
+    function_language::is_volatile_sql(function)
 }
 
 /// `None` until ALTER EXTENSION has created it.

@@ -5,10 +5,10 @@ use crate::cluster::connection::{self, CopyIn, Link, copy_value};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::cluster::write::target::{self, Target};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
 use crate::pg::memory::new_context;
+use crate::pg::statement::supplied_columns;
 use pgrx::pg_sys::{self, Datum};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -67,7 +67,8 @@ pub struct CopyBuffer {
 
 impl CopyBuffer {
     /// Unbatched rows are sent at once. A query that needs the connection ends the COPY, and so sees them.
-    pub fn new(table: Rel, target: &Target, is_unbatched: bool) -> Self {
+    pub fn new(target: &Target, supplied: &[i16], is_unbatched: bool) -> Self {
+        let table = target.table;
         // SAFETY: the table is open, within a transaction.
         let outputs: Vec<_> = unsafe {
             let columns = attributes(table.desc()).iter();
@@ -78,7 +79,8 @@ impl CopyBuffer {
         let (name, columns, option) = (table.sql_name(), columns.join(", "), part::COPY_OPTION);
         // SAFETY: within a transaction.
         let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi buffers") };
-        let statement = format!("COPY {name} ({columns}) FROM STDIN ({option} {})", target.map.version);
+        let comment = supplied_columns::comment(table, supplied);
+        let statement = format!("COPY {name} ({columns}) FROM STDIN ({option} {}){comment}", target.map.version);
         // A foreign key to the same table can only be checked after the last row.
         let refers_to_itself = target::triggers(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
         let (max_bytes, max_rows) =

@@ -17,6 +17,8 @@ use crate::cluster::{map, part, unseen};
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
+use crate::pg::node::NodeRef;
+use crate::pg::statement::supplied_columns;
 use crate::pg::{Rel, server};
 use buffer::{CopyBuffer, CopyError};
 use pgrx::pg_sys::{self, CopyStmt, List, PlannedStmt};
@@ -37,7 +39,9 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let table = open.rel();
     let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
     let columns = statement.columns(table);
-    let parse = statement.parse_state(table, &columns);
+    let supplied =
+        if is_part { supplied_columns::parse(table, statement.text()).unwrap_or_default() } else { columns.clone() };
+    let parse = statement.parse_state(table, &supplied);
     let condition = parse.condition(statement);
     // PostgreSQL says what is wrong.
     if !statement.may_read() || !is_part && !parse.is_permitted() || target::hides_rows(table.oid()) {
@@ -61,9 +65,21 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     validate::transition_tables(table)?;
     capture::flush_enclosing()?;
     let target = Target::new(table, &distribution)?;
-    let is_unbatched = volatile::defaults_observe_changes(table, &columns);
     // SAFETY: the table and the parse state live until the end.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
+    // SAFETY: the condition is null or a list of expressions.
+    let filter = unsafe { NodeRef::new(condition) };
+    // A domain alone does not keep PostgreSQL's COPY from buffering rows either.
+    let checks_domains = volatile::domains_observe_changes(table)
+        && (input.has_volatile_defaults()
+            || filter.is_some_and(NodeRef::is_volatile)
+            || target::has_own_triggers(table));
+    let is_unbatched = checks_domains
+        || filter.is_some_and(volatile::observes_changes)
+        || volatile::defaults_observe_changes(table, if statement.has_default_marker() { &[] } else { &columns });
+    if is_part {
+        input.hide_values();
+    }
     if !statement.reads_rows() && !input.has_lines() {
         return Err(unsupported(
             "copy into",
@@ -73,18 +89,21 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
         ));
     }
     // Triggers of users may need the links while rows are on their way.
-    let is_streamed = is_part
-        || condition.is_null() && statement.reads_rows() && !target.is_reference() && !target::has_triggers(table);
+    let runs_user_code = || checks_domains || target::has_triggers(table) || volatile::checks_observe_changes(table);
+    let is_streamed =
+        is_part || condition.is_null() && statement.reads_rows() && !target.is_reference() && !runs_user_code();
     // SAFETY: as above.
     let rows = input.in_context(|input| unsafe {
         match is_streamed {
             true => {
                 let nodes = if is_part { Vec::new() } else { target.nodes() };
                 nodes.into_iter().try_for_each(|node| unseen::write(table.oid(), node))?;
-                let load = Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults());
-                Ok(stream(input, router(&load), load, &target, is_part, is_unbatched))
+                let load =
+                    Load::begin(table, &parse, statement.command(), !is_unbatched && !input.has_volatile_defaults());
+                let buffer = CopyBuffer::new(&target, &supplied, is_unbatched);
+                Ok(stream(input, router(&load), load, &target, is_part, buffer))
             }
-            false => insert_in_batches(input, condition, &target, is_unbatched),
+            false => insert_in_batches(input, condition, &target, &supplied, is_unbatched),
         }
     })?;
     input.report_skipped();
@@ -102,9 +121,8 @@ unsafe fn stream(
     mut load: Load,
     target: &Target,
     is_part: bool,
-    is_unbatched: bool,
+    mut buffer: CopyBuffer,
 ) -> u64 {
-    let mut buffer = CopyBuffer::new(target.table, target, is_unbatched);
     let key = target.key.as_ref().map_or(0, |key| usize::from(key.column().unsigned_abs()));
     while load.read(input) {
         pgrx::check_for_interrupts!();
@@ -155,6 +173,7 @@ unsafe fn insert_in_batches(
     input: &mut CopyInput,
     condition: *mut List,
     target: &Target,
+    supplied: &[i16],
     is_unbatched: bool,
 ) -> Result<u64, OrochiError> {
     let table = target.table;
@@ -164,24 +183,25 @@ unsafe fn insert_in_batches(
         let context = pg_sys::MakePerTupleExprContext(estate);
         let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
         let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
-        let text = fragment::insert_sql(table, tree::insert_into(table), target.map.version)?;
+        let text = fragment::insert_sql(table, tree::insert_into(table), supplied, target.map.version)?;
         pg_sys::AfterTriggerBeginQuery();
         let triggers = Triggers::of_copy(estate, table);
         let scope = Scope::new(pg_sys::GetCurrentCommandId(true));
-        scope.runs_user_code.set(target::has_triggers(table));
+        scope.runs_user_code.set(target::has_triggers(table) || volatile::checks_observe_changes(table));
+        let is_ordered = volatile::storing_observes_changes(table, pg_sys::TRIGGER_TYPE_INSERT);
         let mut capture = None;
         if target.is_reference() && target::has_own_triggers(table) {
             // AFTER triggers have to wait until the rows are replicated.
             scope.open();
-            let is_observed = is_unbatched || triggers.tables.is_some() || volatile::triggers_observe_changes(table);
+            let is_observed = is_unbatched || triggers.tables.is_some() || is_ordered;
             capture = Some(Capture::begin(target, &scope, is_observed, false)?);
         }
         let mut inserter = Inserter::new(
             text,
-            Dispatcher { target, scope: &scope, owner: None, transition_tables: triggers.tables },
+            Dispatcher { target, scope: &scope, owner: None, transition_tables: triggers.tables, after_row: None },
             None,
         );
-        inserter.is_unbatched = is_unbatched;
+        (inserter.is_unbatched, inserter.is_ordered) = (is_unbatched, is_ordered);
         triggers.before();
         loop {
             pgrx::check_for_interrupts!();

@@ -30,5 +30,7 @@ pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
 fn statement(plan: &WritePlan) -> Option<(&'static CStr, String)> {
     let has_sql = tree::all_entries(plan.statement).all(|entry| entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE)
         && operators::unshippable(plan.statement.node()).is_none();
-    has_sql.then(|| (c"Statement", fragment::sql(plan.statement, 0).split_whitespace().collect::<Vec<_>>().join(" ")))
+    has_sql.then(|| {
+        (c"Statement", fragment::without_comment(plan.statement, 0).split_whitespace().collect::<Vec<_>>().join(" "))
+    })
 }

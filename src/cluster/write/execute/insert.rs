@@ -16,13 +16,23 @@ pub struct Inserter<'a> {
     count: u64,
     /// Each row is inserted before the next one is computed.
     pub is_unbatched: bool,
+    /// Rows are stored in their order: a batch ends where the node changes.
+    pub is_ordered: bool,
 }
 
 impl<'a> Inserter<'a> {
     /// `sql` is a result of `fragment::insert_sql`.
     pub fn new(sql: String, dispatcher: Dispatcher<'a>, returned: Option<&'a RowStore>) -> Self {
         let table = dispatcher.target.table;
-        Self { sql, dispatcher, buffer: InsertBuffer::new(table), returned, count: 0, is_unbatched: false }
+        Self {
+            sql,
+            dispatcher,
+            buffer: InsertBuffer::new(table),
+            returned,
+            count: 0,
+            is_unbatched: false,
+            is_ordered: false,
+        }
     }
 
     /// # Safety
@@ -31,11 +41,18 @@ impl<'a> Inserter<'a> {
         let target = self.dispatcher.target;
         let node =
             target.node_of(target.key.as_ref().and_then(|key| row.value((key.column() as usize).checked_sub(1)?)));
+        if self.is_ordered && self.buffer.last_node().is_some_and(|last| last != node) {
+            self.flush_early()?;
+        }
         // SAFETY: the buffer was created for the same table.
         unsafe { self.buffer.push(node, row) };
         if !self.is_unbatched && !self.buffer.is_full() {
             return Ok(());
         }
+        self.flush_early()
+    }
+
+    fn flush_early(&mut self) -> Result<(), OrochiError> {
         self.dispatcher.scope.open();
         let _scratch = ScratchContext::enter();
         self.flush()

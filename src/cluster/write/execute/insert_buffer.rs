@@ -60,6 +60,10 @@ impl InsertBuffer {
         self.order.push(node);
     }
 
+    pub fn last_node(&self) -> Option<NodeId> {
+        self.order.last().copied()
+    }
+
     pub fn is_full(&self) -> bool {
         self.arrays.values().map(Vec::len).sum::<usize>() >= BATCH_BYTES
     }

@@ -28,7 +28,8 @@ pub fn run(
 ) -> Result<u64, OrochiError> {
     let (pushed, target) = (statement.copy(), dispatcher.target);
     let non_local = locality::non_local(pushed);
-    if pushdown_obstacle(pushed, target.table, &non_local).is_none()
+    if dispatcher.after_row.is_none()
+        && pushdown_obstacle(pushed, target.table, &non_local).is_none()
         && !is_broadcast_costly(pushed, &non_local, subqueries)
     {
         broadcast::finish(pushed, dispatcher);

@@ -1,24 +1,39 @@
 //! RETURNING lists that other nodes cannot evaluate. The nodes return the columns, and the coordinator computes the list from them.
 
+use super::constants;
 use super::subquery::{Subqueries, store_entry};
 use crate::cluster::shippable::Shippability;
+use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::tree::{self, set};
-use crate::cluster::write::{locality, pushdown};
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::{locality, pushdown, volatile};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, child, items};
+use crate::pg::node::{NodeRef, Ref, child, children, items};
 use pgrx::pg_sys::{NodeTag, Query};
+use std::cell::OnceCell;
 
 const NAME: &str = "orochi_returned";
 
-/// Calls `write` with the store for the statement's RETURNING list, which may have been replaced.
+/// Folds a statement's constants, and calls `write` with the store for its RETURNING list, which may have been replaced.
 pub fn with_projection(
     statement: Ref<Query>,
+    dispatcher: Dispatcher,
     subqueries: &Subqueries,
     returned: Option<&RowStore>,
-    write: impl FnOnce(Option<&RowStore>) -> Result<u64, OrochiError>,
+    write: impl FnOnce(Ref<Query>, Dispatcher, Option<&RowStore>) -> Result<u64, OrochiError>,
 ) -> Result<u64, OrochiError> {
-    let Some(result) = returned.filter(|_| needs_coordinator(statement)) else { return write(returned) };
+    let list = children!(statement.returningList);
+    let folds_late = list.iter().any(|entry| entry.contains(&mut sees_first_row));
+    if folds_late {
+        set!(statement, returningList = Nil);
+    }
+    let statement = constants::fold(statement, subqueries);
+    if folds_late {
+        set!(statement, returningList = list);
+    }
+    let Some(result) = returned.filter(|_| folds_late || needs_coordinator(statement)) else {
+        return write(statement, dispatcher, returned);
+    };
     // RETURNING needs at least one column.
     let mut inputs = vec![tree::boolean(true)];
     let outputs = tree::target_list(
@@ -26,9 +41,26 @@ pub fn with_projection(
     );
     set!(statement, returningList = tree::target_list(inputs.clone()));
     let rows = RowStore::new(inputs);
-    let count = write(Some(&rows))?;
-    subqueries.with(NAME, &rows).run_into(tree::select(outputs, Some(store_entry(NAME, &rows)), Vec::new()), result)?;
-    Ok(count)
+    let projection = tree::select(outputs, Some(store_entry(NAME, &rows)), Vec::new());
+    if !volatile::observes_changes(projection.node()) {
+        let count = write(statement, dispatcher, Some(&rows))?;
+        return subqueries.with(NAME, &rows).run_into(projection, result).map(|()| count);
+    }
+    let folded = OnceCell::new();
+    let after_row = || {
+        if rows.len() == 0 {
+            return Ok(());
+        }
+        let projection = folded.get_or_init(|| subqueries.keep(constants::fold(projection.copy(), subqueries)));
+        subqueries.with(NAME, &rows.take()).run_into(*projection, result)
+    };
+    dispatcher.scope.open();
+    write(statement, Dispatcher { after_row: Some(&after_row), ..dispatcher }, Some(&rows))
+}
+
+/// An uncorrelated subquery in RETURNING runs once, after the first row has been written.
+fn sees_first_row(node: NodeRef) -> bool {
+    node.cast::<Query>().is_some_and(|query| !query.is_correlated() && volatile::observes_changes(node))
 }
 
 fn needs_coordinator(statement: Ref<Query>) -> bool {

@@ -2,7 +2,7 @@
 
 use super::insert::Inserter;
 use super::subquery::Subqueries;
-use super::{broadcast, constants, modify, returning};
+use super::{broadcast, modify, returning};
 use crate::cluster::deparse::template;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::write::dispatch::{Dispatcher, Task};
@@ -12,7 +12,7 @@ use crate::cluster::write::scope::Scope;
 use crate::cluster::write::target::{self, Target};
 use crate::cluster::write::triggers::Triggers;
 use crate::cluster::write::write_plan::{Strategy, WritePlan, cte_name};
-use crate::cluster::write::{cursors, fragment, reference, tree, views};
+use crate::cluster::write::{cursors, fragment, reference, transition, tree, views, volatile};
 use crate::cluster::{parameters, part};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, field};
@@ -30,7 +30,10 @@ pub fn run(
     let entry = tree::target(plan.statement);
     let table = target::open(entry.relid);
     let target = Target::new(table.rel(), &plan.distribution)?;
-    if plan.has_querying_policies || target::has_triggers(target.table) {
+    if plan.has_querying_policies
+        || target::has_triggers(target.table)
+        || volatile::checks_observe_changes(target.table)
+    {
         scope.runs_user_code.set(true);
     }
     if plan.strategy == Strategy::Replicate {
@@ -45,6 +48,7 @@ pub fn run(
         scope,
         owner: views::owner(plan.statement, entry),
         transition_tables: triggers.tables,
+        after_row: None,
     };
     let count = match &plan.template {
         Some(sql) if plan.strategy == Strategy::Router => route(node, plan, sql, dispatcher, returned)?,
@@ -82,7 +86,8 @@ fn replicate(
     // Only foreign key actions leave their triggers to an enclosing statement.
     let is_cascade =
         field!(node.state).is_some_and(|estate| estate.es_top_eflags & pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 != 0);
-    let capture = Capture::begin(target, scope, plan.is_unbatched, is_cascade)?;
+    let is_unbatched = plan.is_unbatched || volatile::storing_observes_changes(target.table, volatile::ALL_EVENTS);
+    let capture = Capture::begin(target, scope, is_unbatched, is_cascade)?;
     // SAFETY: the child is a ModifyTable whose first result relation is the table. It runs to its end below.
     unsafe { capture.attach((*node.lefttree.cast::<ModifyTableState>()).resultRelInfo, node.state) };
     child_rows(node).for_each(|row| returned.into_iter().for_each(|returned| returned.push(row)));
@@ -98,6 +103,8 @@ fn insert(
 ) -> Result<u64, OrochiError> {
     let mut inserter = Inserter::new(sql, dispatcher, returned);
     inserter.is_unbatched = plan.is_unbatched;
+    inserter.is_ordered = dispatcher.scope.runs_user_code.get()
+        && volatile::storing_observes_changes(dispatcher.target.table, volatile::insert_events(plan.statement));
     // SAFETY: the subplan of an INSERT returns rows of the table.
     child_rows(node).try_for_each(|row| unsafe { inserter.push(row) })?;
     inserter.finish()
@@ -124,7 +131,8 @@ fn route(
             DistributionKey::of(table.oid()).map_or(Shards::All, |key| key.shards(filter, value, placements.len()));
         (shards, parameters::written(&states[1..], node.ps_ExprContext))
     };
-    let alias = shards.single().map_or_else(
+    // A shard has no column privileges, so a plan for it alone would omit readable columns from constraint violations.
+    let alias = shards.single().filter(|_| transition::may_see_all(table.oid())).map_or_else(
         || part::alias(map.version, 0),
         |shard| part::alias_of_shard(map.version, shard, placements.len()),
     );
@@ -152,13 +160,14 @@ fn deparse_and_run(
         .iter()
         .enumerate()
         .fold(Subqueries::new(estate), |all, (position, rows)| all.with(&cte_name(position), rows));
-    let statement = constants::fold(statement, &subqueries);
-    returning::with_projection(statement, &subqueries, returned, |returned| {
+    returning::with_projection(statement, dispatcher, &subqueries, returned, |statement, dispatcher, returned| {
         if plan.strategy != Strategy::Insert {
             return modify::run(statement, dispatcher, &subqueries, returned);
         }
         broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
-        insert(node, plan, fragment::insert_sql(table, statement, dispatcher.target.map.version)?, dispatcher, returned)
+        let sql =
+            fragment::insert_sql(table, statement, &fragment::supplied(statement), dispatcher.target.map.version)?;
+        insert(node, plan, sql, dispatcher, returned)
     })
 }
 

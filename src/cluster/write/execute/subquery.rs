@@ -45,6 +45,12 @@ impl<'a> Subqueries<'a> {
         result
     }
 
+    /// A copy of a query that lasts until the end of the statement.
+    pub fn keep(&self, query: Ref<Query>) -> Ref<Query> {
+        // SAFETY: the context belongs to the running executor, and the previous one is restored.
+        unsafe { pgrx::PgMemoryContexts::For(self.estate.es_query_cxt).switch_to(|_| query.copy()) }
+    }
+
     pub fn estimate_rows(&self, query: Ref<Query>) -> f64 {
         let (plan, _) = self.plan(query);
         field!(plan.planTree).map_or(0.0, |top| top.plan_rows)

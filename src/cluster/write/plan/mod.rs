@@ -69,7 +69,11 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> 
 
 /// Plans `query`, which is `top` or one of its CTEs.
 fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<WritePlan>, OrochiError> {
-    if !modifies(query) || fragment::is_part(tree::target(query)) {
+    if !modifies(query) {
+        return Ok(None);
+    }
+    if fragment::is_part(tree::target(query)) {
+        views::restore_checks(query);
         return Ok(None);
     }
     // A foreign key action on a distributed table runs on each node that has the referenced row.
@@ -81,21 +85,27 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     let table = table.rel();
     validate::table(table)?;
     normalize::ignore_only(top);
+    let inserts_rows = query.commandType == CmdType::CMD_INSERT && !inserts_one_row(top);
+    // The planner adds the domain checks of omitted columns later.
+    let is_unbatched = inserts_rows && volatile::domains_observe_changes(table)
+        || !inserts_one_row(top) && volatile::observes_changes(top.node());
     let mut plan = WritePlan {
         strategy: Strategy::Replicate,
         statement: normalize::detach(query),
         distribution,
         relation: 0,
-        is_unbatched: volatile::observes_changes(top.node(), table),
+        is_unbatched,
         has_querying_policies: false,
         reads_late: false,
         template: None,
         expressions: Vec::new(),
         ctes: Vec::new(),
     };
-    if plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table) {
-        plan.is_unbatched |= volatile::triggers_observe_changes(table);
-    } else {
+    let is_replicated = plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table);
+    let writes_early =
+        plan.is_unbatched || inserts_rows && volatile::storing_observes_changes(table, volatile::insert_events(query));
+    plan.reads_late = writes_early && volatile::calls_stable_function(top.node());
+    if !is_replicated {
         plan.ctes = ctes::resolve(plan.statement, &[query, top]);
         plan.has_querying_policies = has_querying_policies(query);
         plan_fragments(&mut plan, table, top.hasModifyingCTE)?;
@@ -114,15 +124,28 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> 
     normalize::for_fragments(statement, table);
     if statement.commandType == CmdType::CMD_INSERT {
         plan.strategy = Strategy::Insert;
-        let template = || fragment::template(|version| fragment::insert_sql(table, statement, version));
+        let template = || {
+            fragment::template(|version| {
+                fragment::insert_sql(table, statement, &fragment::supplied(statement), version)
+            })
+        };
         plan.template = pushdown::is_static(statement).then(template).transpose()?;
     } else if let Some((template, expressions)) = router::plan(statement, table)? {
         (plan.strategy, plan.template, plan.expressions) = (Strategy::Router, Some(template), expressions);
     } else {
         plan.strategy = Strategy::Modify;
     }
-    plan.reads_late = plan.template.is_none() && reads_late(statement, has_writable_ctes || plan.is_unbatched);
+    plan.reads_late |= plan.template.is_none() && reads_late(statement, has_writable_ctes, plan.is_unbatched);
+    plan.reads_late &= plan.strategy != Strategy::Router;
     Ok(())
+}
+
+/// Whether a statement is an INSERT that computes everything before it writes its only row.
+fn inserts_one_row(top: Ref<Query>) -> bool {
+    top.commandType == CmdType::CMD_INSERT
+        && tree::join_tree(top).fromlist.is_null()
+        && !top.hasTargetSRFs
+        && !top.hasModifyingCTE
 }
 
 /// Whether every copy of a reference table can execute a statement itself, given the rows.
@@ -131,6 +154,7 @@ fn is_deterministic_insert(statement: Ref<Query>, table: Rel) -> bool {
         && field!(statement.onConflict).is_none_or(|conflict| conflict.action == OnConflictAction::ONCONFLICT_NOTHING)
         && !target::has_own_triggers(table)
         && !table.has_policies()
+        && !volatile::checks_observe_changes(table)
         && !views::is_through_view(statement)
         && tree::columns(statement.node()).iter().all(|column| column.varattno >= 0)
         && pushdown::is_static(statement)
@@ -145,13 +169,14 @@ fn has_querying_policies(query: Ref<Query>) -> bool {
 }
 
 /// See [`WritePlan::reads_late`]. The coordinator evaluates subqueries in RETURNING after the write if nodes cannot.
-fn reads_late(statement: Ref<Query>, follows_writes: bool) -> bool {
+fn reads_late(statement: Ref<Query>, has_writable_ctes: bool, is_unbatched: bool) -> bool {
     let reads_distributed = || {
         tree::all_entries(statement).any(|entry| entry != tree::target(statement) && fragment::is_distributed(entry))
     };
     let returns_subquery =
         child!(statement.returningList).is_some_and(|returned| tree::has(returned, NodeTag::T_SubLink));
-    follows_writes && (reads_distributed() || pushdown::calls_user_code(statement.node()))
+    (has_writable_ctes || is_unbatched) && reads_distributed()
+        || has_writable_ctes && pushdown::calls_user_code(statement.node())
         || returns_subquery && reads_distributed() && !locality::non_local(statement).is_empty()
 }
 

@@ -6,7 +6,7 @@ use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::Shippability;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::write::fragment;
-use crate::cluster::write::{distribution_key, pushdown, tree};
+use crate::cluster::write::{distribution_key, pushdown, tree, volatile};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, items};
@@ -29,6 +29,7 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
     };
     let shipped = pushdown::shipped_part(statement, &[]).node();
     if hoisting.classify(shipped, &|node| node.tag() != NodeTag::T_SubLink) != Shippability::Portable
+        || volatile::observes_changes(shipped)
         || pushdown::returns_pseudo_type(statement)
     {
         return Ok(None);

@@ -2,7 +2,7 @@
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::node::{NodeRef, Ref, child};
-use pgrx::pg_sys::{self, CmdType, MergeAction, Oid, Query};
+use pgrx::pg_sys::{self, CmdType, MergeAction, Query};
 use std::ptr::null_mut;
 
 guarded! {
@@ -82,14 +82,23 @@ pub fn is_returning_input(node: NodeRef) -> bool {
 
 /// Whether a SET list of the statement named a column before the rewriter ran.
 pub fn is_assigned(query: Ref<Query>, column: i16) -> bool {
-    let Some(entry) = query.entry(query.resultRelation) else { return false };
+    names_column(query, column)[1]
+}
+
+/// The same for SET lists and the column lists of INSERT.
+pub fn is_supplied(query: Ref<Query>, column: i16) -> bool {
+    names_column(query, column).contains(&true)
+}
+
+/// Whether a column is among the inserted and among the updated ones.
+fn names_column(query: Ref<Query>, column: i16) -> [bool; 2] {
+    let Some(entry) = query.entry(query.resultRelation) else { return [false; 2] };
     // SAFETY: a result relation has permission information, which is only read.
     unsafe {
-        #[cfg(feature = "pg15")]
-        let columns = entry.updatedCols;
         #[cfg(not(feature = "pg15"))]
-        let columns = (*pg_sys::getRTEPermissionInfo(query.rteperminfos, entry.raw())).updatedCols;
-        pg_sys::bms_is_member(i32::from(column) - pg_sys::FirstLowInvalidHeapAttributeNumber, columns)
+        let entry = &*pg_sys::getRTEPermissionInfo(query.rteperminfos, entry.raw());
+        let member = i32::from(column) - pg_sys::FirstLowInvalidHeapAttributeNumber;
+        [entry.insertedCols, entry.updatedCols].map(|columns| pg_sys::bms_is_member(member, columns))
     }
 }
 
@@ -123,21 +132,5 @@ pub fn keep_privilege_check(_from: Ref<Query>, entry: Ref<pg_sys::RangeTblEntry>
             to.rteperminfos = pg_sys::lappend(to.rteperminfos, pg_sys::copyObjectImpl(permissions.cast()));
             (*copy).perminfoindex = (*to.rteperminfos).length.cast_unsigned();
         }
-    }
-}
-
-/// The functions with this name, in all schemas.
-pub fn functions_named(name: &str) -> Vec<Oid> {
-    let Some(name) = std::ffi::CString::new(name).ok().filter(|_| name.len() < pg_sys::NAMEDATALEN as usize) else {
-        return Vec::new();
-    };
-    let (cache, none) = (pg_sys::SysCacheIdentifier::PROCNAMEARGSNSP as i32, pg_sys::Datum::null());
-    // SAFETY: the list is pinned until it is released, and a row of pg_proc starts with its OID.
-    unsafe {
-        let list = pg_sys::SearchSysCacheList(cache, 1, name.as_ptr().into(), none, none);
-        let members = (*list).members.as_slice((*list).n_members as usize).iter();
-        let found = members.map(|member| *pg_sys::heap_tuple_get_struct::<Oid>(&raw mut (**member).tuple)).collect();
-        pg_sys::ReleaseCatCacheList(list);
-        found
     }
 }

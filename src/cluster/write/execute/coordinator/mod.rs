@@ -5,8 +5,10 @@
 //! 3. It computes the new values, once per row, and sends them with each row's location.
 //!
 //! [`decompose`] derives the queries for these steps. Rows whose distribution column changes go through [`row_movement`].
+//! If conditions have VOLATILE functions, each row takes all steps before the next one is selected ([`row_by_row`]).
 
 mod decompose;
+mod row_by_row;
 mod row_locks;
 mod row_movement;
 mod target_scan;
@@ -46,27 +48,18 @@ pub fn run(
     broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
     // FOR UPDATE applies the policies for UPDATE.
     let locks = statement.commandType == CmdType::CMD_UPDATE || tree::target(statement).securityQuals.is_null();
-    let (selected, locations) = select(statement, &steps, dispatcher, subqueries, locks)?;
-    let projection = tree::select(steps.projection.clone(), Some(store_entry(SELECTED, &selected)), Vec::new());
-    let is_unbatched = selected.len() > 1 && volatile::observes_changes(projection.node(), table);
-    if is_unbatched || selected.len() > BATCH_ROWS {
-        dispatcher.scope.open();
-    }
-    let (mover, mut count) = (RowMover::new(steps.fragment, dispatcher), 0);
-    let mut write = |rows: &mut dyn Iterator<Item = Row>| {
-        write_batch(rows, &steps, dispatcher, &mover, returned).map(|rows| count += rows)
+    let (count, expected, locations) = if volatile::observes_changes(steps.selection.node()) {
+        row_by_row::run(statement, &steps, dispatcher, subqueries, locks, returned)?
+    } else {
+        let (selected, locations) = select(statement, &steps, dispatcher, subqueries, locks)?;
+        let moves_rows = statement.commandType == CmdType::CMD_UPDATE && steps.new_keys.iter().any(Option::is_some);
+        let is_observed = dispatcher.after_row.is_some()
+            || steps.projection.iter().any(|entry| volatile::observes_changes(entry.node()))
+            || moves_rows && (volatile::observes_changes(statement.node()) || volatile::checks_observe_changes(table));
+        let write = if is_observed && selected.len() > 1 { write_singly } else { write_batches };
+        (write(&selected, &steps, dispatcher, subqueries, returned)?, selected.len() as u64, locations)
     };
-    let subqueries = subqueries.with(SELECTED, &selected);
-    if is_unbatched {
-        subqueries.with_new_snapshot(|| subqueries.run(projection, |row| write(&mut std::iter::once(row))))?;
-    } else if selected.len() > 0 {
-        let values = RowStore::new(steps.columns.clone());
-        subqueries.with_new_snapshot(|| subqueries.run_into(projection, &values))?;
-        (0..values.len().div_ceil(BATCH_ROWS)).try_for_each(|_| write(&mut values.rows().take(BATCH_ROWS)))?;
-    }
-    count += mover.insert(returned)?;
     // Triggers may have skipped some rows, which are then still in their place.
-    let expected = selected.len() as u64;
     if !locks && count < expected && count + locations.count_unmodified(dispatcher)? < expected {
         return Err(concurrent_update(table.oid(), CONFLICT));
     }
@@ -99,6 +92,54 @@ fn select(
         }
     }
     Err(concurrent_update(dispatcher.target.table.oid(), CONFLICT))
+}
+
+fn projection(selected: &RowStore, steps: &Decomposed) -> Ref<Query> {
+    tree::select(steps.projection.clone(), Some(store_entry(SELECTED, selected)), Vec::new())
+}
+
+/// Computes all new values, and then writes them.
+fn write_batches(
+    selected: &RowStore,
+    steps: &Decomposed,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    returned: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    if selected.len() == 0 {
+        return Ok(0);
+    }
+    if selected.len() > BATCH_ROWS {
+        dispatcher.scope.open();
+    }
+    let (mover, values, mut count) =
+        (RowMover::new(steps.fragment, dispatcher), RowStore::new(steps.columns.clone()), 0);
+    subqueries
+        .with_new_snapshot(|| subqueries.with(SELECTED, selected).run_into(projection(selected, steps), &values))?;
+    for _ in 0..values.len().div_ceil(BATCH_ROWS) {
+        count += write_batch(&mut values.rows().take(BATCH_ROWS), steps, dispatcher, &mover, returned)?;
+    }
+    Ok(count + mover.insert(returned)?)
+}
+
+/// Writes each row before it computes the next one. The statement's snapshot hides these rows from subqueries and STABLE functions.
+fn write_singly(
+    selected: &RowStore,
+    steps: &Decomposed,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    returned: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    dispatcher.scope.open();
+    let mut count = 0;
+    subqueries.with(SELECTED, selected).run(projection(selected, steps), |row| {
+        let _scratch = ScratchContext::enter();
+        let mover = RowMover::new(steps.fragment, dispatcher);
+        count += write_batch(&mut std::iter::once(row), steps, dispatcher, &mover, returned)?;
+        count += mover.insert(returned)?;
+        Ok(())
+    })?;
+    Ok(count)
 }
 
 fn write_batch(

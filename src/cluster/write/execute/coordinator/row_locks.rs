@@ -23,12 +23,11 @@ pub struct RowLocations(BTreeSet<Location>);
 impl RowLocations {
     /// Adds the location of a selected row. False if it is known already, or the row has none.
     pub fn add(&mut self, row: Row) -> bool {
-        let [Some(node), Some(shard), Some(tid)] = [NODE, SHARD, TID].map(|position| row.value(position)) else {
-            return false;
-        };
-        // SAFETY: this column of the selection is the target's ctid.
-        let tid = pgrx::itemptr::item_pointer_get_both(unsafe { *tid.cast_mut_ptr::<ItemPointerData>() });
-        self.0.insert((node.value() as NodeId, shard.value() as u32, tid))
+        location(row).is_some_and(|location| self.0.insert(location))
+    }
+
+    pub fn contains(&self, row: Row) -> bool {
+        location(row).is_some_and(|location| self.0.contains(&location))
     }
 
     /// False if a row has changed. Going on after that saves attempts, but later locks are then out of order and may deadlock.
@@ -50,6 +49,13 @@ impl RowLocations {
         let outside = Dispatcher { scope: &Scope::default(), ..dispatcher };
         batches(&Vec::from_iter(self.0.iter().copied())).map(|batch| count(batch, outside, "")).sum()
     }
+}
+
+fn location(row: Row) -> Option<Location> {
+    let [node, shard, tid] = [NODE, SHARD, TID].map(|position| row.value(position));
+    // SAFETY: this column of the selection is the target's ctid.
+    let tid = pgrx::itemptr::item_pointer_get_both(unsafe { *tid?.cast_mut_ptr::<ItemPointerData>() });
+    Some((node?.value() as NodeId, shard?.value() as u32, tid))
 }
 
 fn batches(sorted: &[Location]) -> impl Iterator<Item = &[Location]> {

@@ -1,4 +1,5 @@
-//! UPDATE of the distribution column: rows are deleted, and inserted into their new shards at the end of the statement.
+//! UPDATE of the distribution column: rows are deleted, and inserted into their new shards at the end of the statement,
+//! or at once if a VOLATILE function could miss them.
 //!
 //! It is refused where that would differ from an update.
 
@@ -62,8 +63,8 @@ impl<'a> RowMover<'a> {
         let (update, target) = (self.update, self.dispatcher.target);
         let insert = tree::insert_into(target.table);
         set!(insert, returningList = children!(update.returningList));
-        let mut inserter =
-            Inserter::new(fragment::insert_sql(target.table, insert, target.map.version)?, self.dispatcher, returned);
+        let sql = fragment::insert_sql(target.table, insert, &fragment::supplied(update), target.map.version)?;
+        let mut inserter = Inserter::new(sql, self.dispatcher, returned);
         // SAFETY: `new_row` has a value for each column of the table.
         self.rows.rows().try_for_each(|row| unsafe { inserter.push(row) })?;
         inserter.finish()

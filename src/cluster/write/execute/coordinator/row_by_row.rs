@@ -1,0 +1,65 @@
+//! Statements whose conditions see the rows written so far, as in `DELETE FROM t WHERE row_count() > 3`.
+//!
+//! Each selected row is locked and written before the conditions are evaluated for the next one. If a row has changed, the remaining
+//! ones are only locked, and the selection starts again without those that are written.
+
+use super::decompose::{ACTION, Decomposed};
+use super::row_locks::RowLocations;
+use super::{CONFLICT, MAX_ATTEMPTS, target_scan, write_singly};
+use crate::cluster::write::dispatch::Dispatcher;
+use crate::cluster::write::errors::concurrent_update;
+use crate::cluster::write::execute::subquery::Subqueries;
+use crate::cluster::write::row_store::RowStore;
+use crate::pg::error::OrochiError;
+use crate::pg::memory::ScratchContext;
+use crate::pg::node::Ref;
+use pgrx::pg_sys::{CmdType, Query};
+
+/// Returns the numbers of modified and of selected rows, and the locations of the latter.
+pub fn run(
+    statement: Ref<Query>,
+    steps: &Decomposed,
+    dispatcher: Dispatcher,
+    subqueries: &Subqueries,
+    locks: bool,
+    returned: Option<&RowStore>,
+) -> Result<(u64, u64, RowLocations), OrochiError> {
+    // Within the scope, a later attempt finds the written rows unchanged and at their old locations.
+    dispatcher.scope.open();
+    let (mut count, mut expected, mut written) = (0, 0, RowLocations::default());
+    for _ in 0..MAX_ATTEMPTS {
+        let (mut matched, mut has_conflict, mut has_inserted) = (RowLocations::default(), false, false);
+        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher)?;
+        subqueries.with(target_scan::NAME, &rows).run(query, |row| {
+            if row.value(ACTION).is_none() {
+                return Ok(());
+            }
+            // UPDATE and DELETE use one match for a row. For MERGE, the row's node reports the second one.
+            let is_done =
+                if matched.add(row) { written.contains(row) } else { statement.commandType != CmdType::CMD_MERGE };
+            if is_done {
+                return Ok(());
+            }
+            let (_scratch, mut own) = (ScratchContext::enter(), RowLocations::default());
+            let exists = own.add(row);
+            has_conflict |= locks && !own.lock(dispatcher, statement.commandType == CmdType::CMD_DELETE, true)?;
+            if !has_conflict {
+                let selected = RowStore::new(steps.selection.outputs().map(Ref::value));
+                selected.push(row);
+                written.add(row);
+                has_inserted |= !exists;
+                expected += 1;
+                count += write_singly(&selected, steps, dispatcher, subqueries, returned)?;
+            }
+            Ok(())
+        })?;
+        if !has_conflict {
+            return Ok((count, expected, written));
+        }
+        // Another attempt could not tell which rows MERGE has inserted.
+        if has_inserted {
+            break;
+        }
+    }
+    Err(concurrent_update(dispatcher.target.table.oid(), CONFLICT))
+}

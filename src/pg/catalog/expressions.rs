@@ -1,0 +1,37 @@
+//! Expressions in the catalog that a statement evaluates although its tree does not show them.
+
+use super::with_row;
+use crate::pg::Rel;
+use crate::pg::compat::pointers;
+use crate::pg::node::{NodeRef, Ref};
+use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
+
+/// The list of a function's default arguments.
+pub fn default_arguments(function: Oid) -> Option<NodeRef> {
+    with_row(SysCacheIdentifier::PROCOID, function, |column| {
+        let text = Some(column(pg_sys::Anum_pg_proc_proargdefaults)).filter(|text| !text.is_null())?;
+        // SAFETY: the column holds a serialized list of expressions.
+        unsafe { NodeRef::new(pg_sys::stringToNode(pg_sys::text_to_cstring(text.cast_mut_ptr()))) }
+    })
+}
+
+/// The CHECK constraints of a domain and of those that it is based on. They belong to the type cache, and must not be edited.
+pub fn domain_checks(domain: Oid) -> Vec<NodeRef> {
+    // SAFETY: the reference is allocated in the current memory context, and pins the constraints until that is reset.
+    unsafe {
+        let pinned = Ref::alloc(pg_sys::DomainConstraintRef::default()).raw();
+        pg_sys::InitDomainConstraintRef(domain, pinned, pg_sys::CurrentMemoryContext, false);
+        let constraints = pointers::<pg_sys::DomainConstraintState>((*pinned).constraints);
+        constraints.into_iter().filter_map(|constraint| NodeRef::new((*constraint).check_expr)).collect()
+    }
+}
+
+pub fn table_checks(table: Rel) -> Vec<NodeRef> {
+    // SAFETY: the table is open, and its descriptor has `num_check` serialized expressions.
+    unsafe {
+        let Some(all) = (*table.desc()).constr.as_ref() else { return Vec::new() };
+        (0..all.num_check.into())
+            .filter_map(|index| NodeRef::new(pg_sys::stringToNode((*all.check.add(index)).ccbin)))
+            .collect()
+    }
+}
