@@ -206,11 +206,11 @@ fn survives_deparsing(query: Ref<Query>) -> bool {
     });
     // The deparser makes column names unique, which `to_json(row)` would show.
     let has_duplicate_names = |entry: Ref<RangeTblEntry>| {
-        let (names, mut unique) =
-            (field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames)), Vec::new());
+        let names = field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames));
         let is_visible =
             entry.rtekind != RTEKind::RTE_RELATION && (entry.rtekind != RTEKind::RTE_JOIN || !entry.alias.is_null());
-        is_visible && names.iter().enumerate().any(|(index, name)| name.intern(&mut unique) != index)
+        is_visible
+            && names.iter().enumerate().any(|(index, name)| names[..index].iter().any(|other| other.equals(*name)))
     };
     query.levels().into_iter().all(|level| {
         level.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES
