@@ -3,7 +3,6 @@
 //! A blob is split into objects of [`PART`] bytes. It is read in blocks whose checksums the reader knows, so the caches can verify
 //! whatever they store.
 
-use orochi_encoding::checksum;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
