@@ -136,7 +136,7 @@ pub unsafe extern "C-unwind" fn process_utility(
 
 pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     analysis::is_active() && analysis::watches(function)
-        || participant::is_active() && notify::prevents_inlining(function)
+        || participant::is_active() && !participant::is_internal() && notify::prevents_inlining(function)
         || gapfill::prevents_inlining(function)
         // SAFETY: the argument is passed on unchanged.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
