@@ -4,11 +4,11 @@ use super::stored::{check_same_dimensions, elements, value_of};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
 use crate::pg::fmgr::frame;
+use crate::pg::pg_sys::FunctionCallInfo;
 use crate::pg::types::varlena;
 use half::f16;
 use orochi_vectors::element::Element;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 
 /// The row count and the element-wise sums.

@@ -7,9 +7,9 @@ use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
+use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType};
 use crate::pg::server::{self, database};
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys::{self, Node, NodeTag, ObjectType};
 use pgrx::{Spi, pg_guard, spi};
 use std::ffi::CStr;
 

@@ -2,11 +2,12 @@
 
 use super::stored::{self, corrupted};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
 use crate::pg::types::varlena;
 use orochi_vectors::element::Element;
 use orochi_vectors::sparse::Sparse;
 use pgrx::callconv::{Arg, ArgAbi};
-use pgrx::pg_sys::Datum;
 use pgrx::prelude::*;
 
 /// A `vector`, `halfvec`, `sparsevec` or `bit` argument of a STRICT function. Each accessor checks the layout.

@@ -3,9 +3,9 @@
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::{self, vacuum};
+use crate::pg::pg_sys::{self, IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
 use orochi_vectors::space::Space;
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
 
 /// Length of the longest bit string that can be indexed. The dense types have lower limits of their own.
 const MAX_BITS: u32 = 64_000;

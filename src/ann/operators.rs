@@ -5,11 +5,11 @@
 
 use super::stored;
 use crate::pg::fmgr::frame;
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
 use crate::pg::types::varlena;
 use half::f16;
 use orochi_vectors::distance::{Op, cosine_similarity, sum};
 use orochi_vectors::element::Element;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
 
 /// # Safety
 /// `info` must be the frame of a STRICT function with two arguments of variable length.

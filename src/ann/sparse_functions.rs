@@ -3,11 +3,12 @@
 use super::arguments::Value;
 use super::functions::{comparisons, norm, normalized, parse_typmod, receive_arguments};
 use super::stored::{check_same_dimensions, checked, sparse_value};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::FunctionCallInfo;
 use orochi_vectors::distance::Op;
 use orochi_vectors::sparse::Sparse;
 use orochi_vectors::sparse_io::{self, SparseBuf};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 

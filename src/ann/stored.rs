@@ -1,12 +1,12 @@
 //! Datums of the vector types. A dense payload is the number of dimensions, two zero bytes and the elements.
 
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Datum;
 use crate::pg::types::varlena;
 use orochi_vectors::element::Element;
 use orochi_vectors::sparse::Sparse;
 use orochi_vectors::text::{self, Fault};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::Datum;
 
 /// Bytes before the elements.
 const HEAD: usize = 4;

@@ -3,9 +3,9 @@
 use super::percentile_sql;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{Ref, items};
+use crate::pg::pg_sys::{self, Aggref};
 use orochi_sketches::SketchKind;
 use orochi_sketches::{digest, distinct};
-use pgrx::pg_sys::{self, Aggref};
 
 /// What it returns.
 pub enum Output {

@@ -2,10 +2,10 @@
 
 use super::percentile_sql::fraction_of;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::FunctionCallInfo;
 use crate::pg::types::wire;
 use orochi_sketches::bytes::{Malformed, from_text, to_text};
 use orochi_sketches::digest::Digest;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 

@@ -7,9 +7,9 @@ mod containers;
 
 use crate::pg::catalog;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::varlena;
 use orochi_sketches::hash::{self, Hash};
-use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::{CStr, c_int};
 
 unsafe extern "C" {

@@ -3,9 +3,9 @@
 use super::digest_sql::read;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
+use crate::pg::pg_sys::FunctionCallInfo;
 use orochi_sketches::digest::{DEFAULT_SIZE, Digest, SIZES};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 
 /// The state of an aggregate: the values, and which percentiles are asked for.

@@ -4,7 +4,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
 use crate::pg::fmgr::frame;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, MemoryContext, Oid};
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, MemoryContext, Oid};
 use std::collections::BinaryHeap;
 use std::ffi::c_int;
 

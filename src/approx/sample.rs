@@ -2,8 +2,8 @@
 
 use super::reservoir;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::FunctionCallInfo;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 
 /// Values that a sample has at most.

@@ -1,8 +1,8 @@
 //! Safe access to the backend's state: transaction status, roles and the server log.
 
 use crate::pg::error::report::Report;
-use crate::pg::server;
-use pgrx::{PgLogLevel, pg_sys};
+use crate::pg::{pg_sys, server};
+use pgrx::PgLogLevel;
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
 

@@ -8,8 +8,8 @@
 use super::backend::{self, Xid};
 use super::event::{Event, Outcome, to_json};
 use super::settings;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::random;
-use pgrx::pg_sys::Oid;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -6,9 +6,9 @@ use crate::pg::access::row_scan;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::varlena;
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, pg_sys, server};
+use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
-use pgrx::{Spi, pg_sys};
 use std::convert::Infallible;
 
 pgrx::extension_sql_file!("schema.sql", name = "audit_log", requires = ["internal_schema"]);

@@ -5,9 +5,9 @@
 
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, child, children, items};
+use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid, TupleDesc};
 use crate::pg::types::exact_text::{ExactArrays, ExactText};
 use crate::pg::{catalog, compat, server};
-use pgrx::pg_sys::{self, Datum, FmgrInfo, Oid, TupleDesc};
 use std::ffi::CStr;
 use std::ptr::null_mut;
 

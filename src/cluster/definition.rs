@@ -8,8 +8,8 @@
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
-use crate::pg::{OpenRel, server};
-use pgrx::{Spi, pg_sys, spi};
+use crate::pg::{OpenRel, pg_sys, server};
+use pgrx::{Spi, spi};
 use std::collections::BTreeMap;
 use std::fmt;
 

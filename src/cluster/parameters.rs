@@ -2,7 +2,7 @@
 
 use super::codec::Encoder;
 use crate::pg::node::{NodeRef, Ref};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 use std::ffi::CString;
 
 /// `$number::type`, which stands for an expression.

@@ -8,7 +8,7 @@
 use super::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, PlannedStmt, RangeTblEntry};
+use crate::pg::pg_sys::{self, PlannedStmt, RangeTblEntry};
 use std::ffi::CStr;
 
 /// What such an alias begins with.

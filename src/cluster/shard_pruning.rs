@@ -3,8 +3,8 @@
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::partition::HashKey;
+use crate::pg::pg_sys::{self, Const, Datum, NodeTag, Oid, OpExpr, ScalarArrayOpExpr, Var};
 use crate::pg::{OpenRel, catalog};
-use pgrx::pg_sys::{self, Const, Datum, NodeTag, Oid, OpExpr, ScalarArrayOpExpr, Var};
 use std::collections::BTreeSet;
 
 /// The support function that hash partitioning uses (access/hash.h).

@@ -14,10 +14,10 @@ use crate::pg::access::sample;
 use crate::pg::compat::table_am::{self, Versioned};
 use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields::keep;
+use crate::pg::pg_sys::*;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys::*;
-use pgrx::{pg_guard, pg_sys};
+use crate::pg::{Rel, compat, pg_sys};
+use pgrx::pg_guard;
 use std::sync::OnceLock;
 
 /// Flags of `tuple_lock` (access/tableam.h).

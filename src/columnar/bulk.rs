@@ -13,15 +13,14 @@ use super::stripe::known_tombstones;
 use super::write::route::{self, Route};
 use super::write::write_buffer;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::Rel;
 use crate::pg::access::in_place;
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrRaise;
 use crate::pg::ffi::infallible;
 use crate::pg::memory::tracked_local;
 use crate::pg::transaction::snapshot::DirtySnapshot;
+use crate::pg::{Rel, pg_sys};
 use hashbrown::HashMap;
-use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 
 /// Spans of which a statement remembers what it knows, some 200 bytes each.

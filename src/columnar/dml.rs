@@ -6,17 +6,16 @@ use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
 use super::write::pressure;
 use super::{bulk, unique_keys};
-use crate::pg::Rel;
 use crate::pg::access::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 use crate::pg::executor::values::PallocTuple;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
+use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use pgrx::prelude::*;
 use std::rc::Rc;
 
 /// After an operation on `handle` found it deleted: true if only the mover was at it, so that the row lives on elsewhere.
 pub fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     match handle {
         Handle::Row { .. } => lookup::in_stripe_now(store, row),
         Handle::LockTuple(at) => !Holders::of(store, row).is_ended_with(at),
@@ -67,7 +66,7 @@ pub fn take(
     cid: pg_sys::CommandId,
     policy: Option<LockWaitPolicy::Type>,
 ) -> Option<Result<Handle, (TM_Result::Type, TM_FailureData)>> {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     match resolved {
         Resolved::Handle(handle) => Some(Ok(handle)),
         Resolved::Free => row_state::make_lock_tuple(store, row).map(Ok),

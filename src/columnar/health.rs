@@ -5,8 +5,7 @@ use super::{holders, storage, surroundings};
 use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, server};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys, server};
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {

@@ -15,8 +15,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::index_expressions::IndexEval;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, check_for_interrupts, compat, pg_sys};
 
 /// What core passes to an index build.
 pub struct Build {
@@ -215,7 +214,7 @@ fn stripe_rows(
 fn row_store(store: &Store, sink: &mut Sink, horizon: Horizon, range: KeyRange) -> Result<(), OrochiError> {
     let mut items = store.scan(range, Snap::any());
     while let Some(mut stored) = items.next_any() {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let Item::Row { row, part: 0 } = stored.item else { continue };
         if let Some(alive) = indexable(store, &mut stored, row, horizon) {
             // SAFETY: the slot is one of ours, of the table's row type.
@@ -243,7 +242,7 @@ fn blocks(store: &Store, sink: &mut Sink, first: u32, count: u32) -> Result<(), 
     let end = first.saturating_add(count).min(MAX_BLOCKS).min(metapage::next_block(store.table()));
     let mut rows = BlockRows::default();
     for block in first..end {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         rows.load(store, block, Snap::any())?;
         for index in 0..rows.len() {
             let Some(row) = rows.number(index) else { break };
@@ -278,7 +277,7 @@ pub unsafe fn validate(
     let mut known = Known { sort: unsafe { (*state).tuplesort }, head: None, done: false };
     let mut rows = BlockRows::default();
     for block in 0..metapage::next_block(table) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         rows.load(&store, block, snapshot).or_raise();
         for position in 0..rows.len() {
             let Some(row) = rows.number(position) else { break };

@@ -8,8 +8,8 @@ use super::store::key::{Item, Key, KeyRange};
 use super::store::{span_lock, tid};
 use crate::pg::access::leaves::Leaves;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 

@@ -8,11 +8,11 @@ use super::am;
 use super::store::{activity, metapage};
 use crate::pg::compat::int_list;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::transaction::horizon::{precedes, tell_standbys};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -7,11 +7,10 @@ use super::store::bulk_tombstone::Successor;
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, tid};
 use super::write::write_buffer;
-use crate::pg::Rel;
 use crate::pg::access::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 use crate::pg::transaction::snapshot::{DirtySnapshot, Snap};
+use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use crate::workers::mover_xids;
-use pgrx::pg_sys;
 use pgrx::prelude::*;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -38,7 +37,7 @@ pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::
     let store = Store::open_for_write(table);
     let mut walk = Walk { store: &store, request, row: wanted, found: wanted, traversed: false };
     loop {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if let Break((result, failure)) = walk.step() {
             let ctid = if result == TM_Result::TM_Ok { tid::to_tid(walk.found) } else { failure.ctid };
             return (result, TM_FailureData { traversed: walk.traversed, ctid, ..failure }, walk.found);
@@ -177,7 +176,7 @@ fn follow(store: &Store, failure: &mut TM_FailureData, request: LockRequest) -> 
     let mut at = failure.ctid;
     let mut prior = failure.xmax;
     loop {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if heap::moved_partitions(&at) {
             ereport!(
                 ERROR,

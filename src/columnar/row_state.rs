@@ -8,8 +8,8 @@ use super::store::{Probe, Store, Stored, row, tid, tombstones};
 use super::stripe::known_tombstones;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::heap;
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Snap};
-use pgrx::pg_sys;
 
 /// The storage tuple that stands for a row in locks, updates and deletions.
 #[derive(Clone, Copy)]

@@ -1,6 +1,7 @@
 //! SQL surface of columnar tables.
 
 use super::am;
+use crate::pg::pg_sys;
 use pgrx::prelude::*;
 
 /// Handler of the table access method `columnar`.

@@ -2,8 +2,8 @@
 
 use super::{am, options, rewrites, storage};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::*;
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::*;
 
 /// Refuses to publish columnar tables: their changes are not decoded.
 ///

@@ -8,8 +8,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::executor::values;
 use crate::pg::storage::prewarm;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 use std::rc::Rc;
 
 /// Bytes of a fork as the rest of PostgreSQL should see it: the main fork has virtual blocks.
@@ -156,7 +155,7 @@ pub unsafe fn rewrite(old: Rel, new: Rel, index: pg_sys::Relation) -> f64 {
     let (slot, whole) = (slot::OwnSlot::new(&store), slot::OwnSlot::new(&store));
     let mut rows = 0.0;
     let mut take = || {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         // SAFETY: the slot holds a row; both tables have the same row type.
         unsafe {
             complete(slot.raw(), whole.raw());

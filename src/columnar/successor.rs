@@ -5,8 +5,7 @@ use super::store::{Store, metapage, slot};
 use super::write::{insert, write_buffer};
 use crate::pg::error::OrRaise;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
 
 /// Calls `take` with the columns of each living row of a table that is locked against everybody else, until it returns false.
 pub fn for_each_row(table: Rel, mut take: impl FnMut(&[pg_sys::Datum], &[bool]) -> bool) {
@@ -17,7 +16,7 @@ pub fn for_each_row(table: Rel, mut take: impl FnMut(&[pg_sys::Datum], &[bool]) 
     // SAFETY: the slot is one of ours, of the table's row type, whose arrays have a member for each column.
     unsafe {
         while cursor.next(&store, &mut Sequential, true, slot.raw()).or_raise() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             pg_sys::slot_getallattrs(slot.raw());
             let columns = (*(*slot.raw()).tts_tupleDescriptor).natts as usize;
             let values = std::slice::from_raw_parts((*slot.raw()).tts_values, columns);

@@ -4,10 +4,9 @@ use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
 use super::{bulk, reindex, rewrites};
-use crate::pg::compat;
 use crate::pg::memory::exhaustion;
+use crate::pg::{compat, pg_sys};
 use crate::workers;
-use pgrx::pg_sys;
 
 /// Registers the callbacks of this process.
 pub fn register() {

@@ -10,9 +10,9 @@ use super::store::key::RowNumber;
 use super::store::tid;
 use crate::pg::access::heap;
 use crate::pg::ffi::unguarded;
+use crate::pg::pg_sys::{self, IndexScanDesc, IndexUniqueCheck, ScanDirection};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, IndexScanDesc, IndexUniqueCheck, ScanDirection};
 use std::cell::Cell;
 
 thread_local! {

@@ -13,9 +13,8 @@ use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::horizon::{self, Horizon, newer};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, Rel, compat};
+use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 use orochi_encoding::Selection;
-use pgrx::pg_sys;
 
 /// How often VACUUM of a table tells standbys of single transactions.
 const TELL_SINGLY: u32 = 16;
@@ -57,7 +56,7 @@ impl Judge {
         for described in super::stripe::list(&store, Snap::latest())? {
             let stripe = super::stripe::open_described(&store, described)?;
             for vector in 0..stripe.footer().vector_count() {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 let (rows, deleted) = (stripe.read_rows(&store, vector)?, stripe.deleted_of(&store, vector as u32)?);
                 let there = Selection::first(rows.len()).and_not(&deleted);
                 for row in there.iter().filter_map(|index| rows.get(index)) {
@@ -151,7 +150,7 @@ fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, held: Opt
     let mut kept = 0;
     let mut items = store.scan(KeyRange::rows(RowNumber(0), last), Snap::any());
     while let Some(mut stored) = items.next_any() {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if let Item::Row { row, part: 0 } = stored.item
             && stored.pinned.view().has_deleter()
             && stored.pinned.vacuum_state(horizon) == pg_sys::HTSV_Result::HEAPTUPLE_RECENTLY_DEAD

@@ -7,9 +7,9 @@ use super::batch_node::Batch;
 use super::batch_source::Source;
 use super::custom_node;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{AppendState, NodeTag, PlanState};
 use orochi_kernels::batch::Kind;
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{AppendState, NodeTag, PlanState};
 
 /// The node, if it is an Append whose nodes can be read one after the other.
 ///

@@ -2,9 +2,9 @@
 
 use super::custom_node::{self, Methods};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, Plan, PlanState, PlannedStmt};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
-use pgrx::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, Plan, PlanState, PlannedStmt};
 use std::rc::Rc;
 use std::sync::OnceLock;
 

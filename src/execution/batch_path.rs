@@ -6,8 +6,8 @@ use super::subquery_scan;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
 use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 /// Core's part, whose costs are those of the rows one by one, then ours.
 #[repr(C)]

@@ -11,10 +11,10 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::memory::reserve;
 use crate::pg::memory::stack;
+use crate::pg::pg_sys::{self, PlanState};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use orochi_kernels::page_faults;
-use pgrx::pg_sys::{self, PlanState};
 use std::rc::Rc;
 
 /// Bytes of collected rows beyond which a batch is not filled up.

@@ -1,14 +1,15 @@
 //! Code shared by Orochi's custom scan nodes.
 
+use crate::pg::check_for_interrupts;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ContextOwned;
-use pgrx::pg_guard;
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScanState, ExecReScan, PlanState, ScanState, TupleTableSlot, UpdateChangedParamSet,
 };
+use pgrx::pg_guard;
 
 /// A constant for PostgreSQL.
 pub struct Methods<T>(pub T);
@@ -234,7 +235,7 @@ unsafe extern "C-unwind" fn computed_row_again(node: *mut CustomScanState, next:
         let context = (*scan).ps.ps_ExprContext;
         let projection = (*scan).ps.ps_ProjInfo;
         loop {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
             let slot = pg_guard_ffi_boundary(|| next(scan));
             if u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0 {

@@ -6,7 +6,7 @@ use super::batch_node;
 use super::batch_path::can_project;
 use crate::execution::settings;
 use crate::pg::compat::{list, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 use std::ffi::CString;
 
 /// What is said where nothing kept ours from being taken.

@@ -1,8 +1,8 @@
 //! Estimates the rank of a value in a column from its statistics.
 
 use crate::pg::catalog::statistic;
+use crate::pg::pg_sys::*;
 use orochi_encoding::first_integer;
-use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 
 /// The spread of a column's integers.

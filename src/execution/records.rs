@@ -3,11 +3,11 @@
 use super::expression::Gatherer;
 use super::record_block;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Datum;
 use crate::pg::storage::temp_file::TempFile;
 use orochi_encoding::Decimal;
 use orochi_kernels::aggregate::{Reader, put};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
-use pgrx::pg_sys::Datum;
 
 /// Records one after the other, no more than a batch has rows.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use super::custom_node;
 use super::expression::kind_of;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, items};
-use pgrx::pg_sys::{self, NodeTag, Path, PlanState};
+use crate::pg::pg_sys::{self, NodeTag, Path, PlanState};
 
 /// The zero-based column of relation `relation` that an expression is.
 fn column(expression: NodeRef, relation: pg_sys::Index) -> Option<usize> {

@@ -11,9 +11,9 @@ use crate::hypertable::now;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{Strategy, call, constant, orochi_function_name};
 use crate::pg::node::{NodeRef, Planner, Ref, bigint, case_when, child, children, list_of};
+use crate::pg::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, Node, NodeTag, Query, Var};
 use crate::pg::types::time_zone::Zone;
 use pgrx::datum::Interval;
-use pgrx::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, Node, NodeTag, Query, Var};
 
 const DATE_BIN: [u32; 2] =
     [pg_sys::F_DATE_BIN_INTERVAL_TIMESTAMP_TIMESTAMP, pg_sys::F_DATE_BIN_INTERVAL_TIMESTAMPTZ_TIMESTAMPTZ];

@@ -1,8 +1,8 @@
 //! The aggregates `first` and `last`: the value of the row with the earliest, or the latest, time.
 
 use super::first_last_state;
+use crate::pg::pg_sys::FunctionCallInfo;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 use std::cmp::Ordering;
 

@@ -3,7 +3,7 @@
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::fmgr::frame;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, MemoryContext, Oid};
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, MemoryContext, Oid};
 use std::cmp::Ordering;
 use std::ffi::{c_char, c_int};
 

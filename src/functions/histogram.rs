@@ -2,8 +2,8 @@
 
 use super::histogram_state;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::FunctionCallInfo;
 use pgrx::datum::Internal;
-use pgrx::pg_sys::FunctionCallInfo;
 use pgrx::prelude::*;
 
 /// Ranges that a histogram has at most.

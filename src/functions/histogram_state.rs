@@ -5,9 +5,9 @@
 
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame;
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
 use pgrx::IntoDatum;
 use pgrx::array::RawArray;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
 use std::ptr::NonNull;
 
 /// The counts in an array: it has one dimension, and no NULL, which would take no room among them.

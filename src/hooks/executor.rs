@@ -9,8 +9,8 @@ use crate::hypertable::guard;
 use crate::pg::compat;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
     // SAFETY: core's arguments.

@@ -10,9 +10,9 @@ mod query_counters;
 mod session;
 mod utility;
 
+use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
 use crate::pg::storage::prewarm;
-use pgrx::pg_sys::*;
 use std::sync::OnceLock;
 
 /// The hooks that were there before.

@@ -5,9 +5,9 @@ use crate::columnar::am;
 use crate::columnar::stripe::summaries;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::pg_sys::*;
 use crate::{cluster, execution, functions, planner};
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 pub unsafe extern "C-unwind" fn set_rel_pathlist(
     root: *mut PlannerInfo,

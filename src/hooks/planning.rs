@@ -11,9 +11,9 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::*;
 use crate::planner::cte_inlining;
 use crate::planner::{self, one_partition};
-use pgrx::pg_sys::*;
 
 pub unsafe extern "C-unwind" fn plan(
     query: *mut Query,

@@ -6,10 +6,10 @@ use crate::cluster::connection::serializable;
 use crate::cluster::{fence, map, snapshot};
 use crate::functions::gapfill;
 use crate::pg::memory::reserve;
+use crate::pg::pg_sys::*;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::timestamps;
 use crate::pg::statement::{self, analysis};
-use pgrx::pg_sys::*;
 use std::ffi::{CStr, c_char};
 
 pub unsafe extern "C-unwind" fn post_parse_analyze(

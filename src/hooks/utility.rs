@@ -19,10 +19,10 @@ use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
 use crate::{ann, pipelines, workers};
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 #[pg_guard]
 extern "C-unwind" fn flush_current() {

@@ -11,9 +11,9 @@ use crate::cluster::connection::participant;
 use crate::cluster::tables::{here, others};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, Given};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, Rel, partition, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use serde_json::json;
 

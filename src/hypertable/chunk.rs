@@ -14,10 +14,10 @@ use crate::pg::catalog::privileges;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::frozen_partitions::FrozenPartitions;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::{OpenRel, Rel};
 use crate::workers;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// The process that makes a chunk.

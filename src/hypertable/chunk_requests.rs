@@ -1,9 +1,9 @@
 //! Pending chunk requests. One worker creates all requested chunks of a hypertable as a batch, which is faster than one
 //! at a time.
 
+use crate::pg::pg_sys;
 use crate::pg::server::process;
 use crate::pg::server::shmem::Area;
-use pgrx::pg_sys;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 /// Sessions that can say what they want. The others get their chunks one by one.

@@ -7,11 +7,11 @@ use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, compat, partition, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// What a call of these functions names. Nothing of it stays locked: two sessions with a weak lock would wait for each other for the stronger one.

@@ -9,7 +9,7 @@ use crate::cluster::placement;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::partition::Routing;
-use crate::pg::server;
+use crate::pg::{check_for_interrupts, server};
 
 /// Executes a COPY that fills a hypertable, and returns the number of rows. `None` if it is left to PostgreSQL: so are all errors about rights and
 /// options.
@@ -38,7 +38,7 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     input.in_context(|input| {
         let mut has_more = true;
         while has_more && load.read(input) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             // SAFETY: a value of the time column.
             let looks_ahead = load.value(gate.column()).is_some_and(|time| unsafe { gate.looks_ahead(time) });
             match queue.as_mut().filter(|_| looks_ahead) {
@@ -59,7 +59,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
     load.forget_batches(input);
     let mut lines = Vec::new();
     let has_more = loop {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         load.put_off(queue);
         lines.push(input.place().0);
         // SAFETY: a value of the time column.
@@ -72,7 +72,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
     };
     input.at_line(lines[0], |_| gate.provide_foreseen());
     for line in lines {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         load.take_up(queue);
         input.at_line(line, |input| gate.store(load, input));
     }

@@ -2,10 +2,9 @@
 //! since 2000 (UTC).
 
 use super::definition::PROVIDER;
-use crate::pg::OpenRel;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys};
 
 /// What the label begins with.
 const CREATED: &str = "created_at=";

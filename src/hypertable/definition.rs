@@ -16,8 +16,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, Found, HashKey};
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, pg_sys};
 use std::fmt;
 
 pub use crate::pg::catalog::label::HYPERTABLE as PROVIDER;

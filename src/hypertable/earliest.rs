@@ -7,10 +7,10 @@
 use super::interval::{Interval, Unit};
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
-use pgrx::FromDatum;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Datum, GetCurrentStatementStartTimestamp, GetCurrentTransactionStartTimestamp, Node, NodeTag, Oid,
 };
+use pgrx::FromDatum;
 
 const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 60 * MINUTE;

@@ -3,7 +3,7 @@
 use super::interval::Unit;
 use super::span::Span;
 use crate::calendar;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// Types that a time column may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,8 +4,9 @@ use super::interval::{Interval, Unit};
 use super::key::Kind;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::Given;
+use crate::pg::pg_sys;
 use pgrx::datum::Interval as SqlInterval;
-use pgrx::{FromDatum, Spi, pg_sys};
+use pgrx::{FromDatum, Spi};
 
 /// Microseconds of an hour.
 pub const HOUR: i64 = 3_600_000_000;

@@ -5,8 +5,8 @@ use super::key::Kind;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::select;
 use crate::pg::fmgr::frame::Given;
+use crate::pg::pg_sys;
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys;
 use std::ffi::CString;
 
 /// The tick of a moment; `None` if nothing was given.

@@ -7,7 +7,7 @@ use super::key::Kind;
 use super::span::Place;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{OpenRel, Rel, pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;

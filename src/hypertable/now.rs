@@ -10,7 +10,7 @@ use super::key::Kind;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Whether a query reads a partitioned table. Asked for every query, and raises nothing.
 ///

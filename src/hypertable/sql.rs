@@ -14,10 +14,10 @@ use crate::pg::fmgr::frame::Frame;
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{OpenRel, Rel, pg_sys, server};
+use pgrx::FromDatum;
 use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
-use pgrx::{FromDatum, pg_sys};
 use std::ffi::CString;
 
 /// The number and kind of the column that is to be the time column.

@@ -19,8 +19,7 @@ mod scheduler;
 pub mod settings;
 mod sql;
 
-use crate::pg::server;
-use pgrx::pg_sys;
+use crate::pg::{pg_sys, server};
 
 /// Registers the scheduler, and what health() says of jobs. Once, in `_PG_init`.
 pub fn init() {

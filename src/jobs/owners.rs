@@ -4,9 +4,9 @@ use super::as_keeper;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, NodeTag};
 use crate::pg::server::database;
 use crate::workers;
-use pgrx::pg_sys::{self, NodeTag};
 use pgrx::prelude::*;
 
 /// Whether [`before`] and [`after`] have something to do with a kind of statement.

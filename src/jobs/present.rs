@@ -4,8 +4,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 
 /// The call of the function, by the name that it has in the catalog: the label in which its owner names it may have any text.

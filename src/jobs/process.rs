@@ -1,6 +1,7 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
 use super::as_keeper;
+use crate::pg::pg_sys;
 use crate::pg::server::{self, top_level, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;

@@ -3,7 +3,7 @@
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 

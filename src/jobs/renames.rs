@@ -6,10 +6,10 @@ use crate::pg::OpenRel;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid};
 use crate::pg::server::database;
 use crate::workers;
 use pgrx::PgMemoryContexts;
-use pgrx::pg_sys::{self, Node, NodeTag, ObjectType, Oid};
 use pgrx::prelude::*;
 
 /// Functions that are named somewhere: OID, and the name that is written there.

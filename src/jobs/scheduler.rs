@@ -1,7 +1,7 @@
 //! Finds the jobs that are due, and starts their processes.
 
 use super::process;
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::prelude::*;
 use std::cell::Cell;

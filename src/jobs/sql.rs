@@ -4,6 +4,7 @@ use super::as_keeper;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::pg_sys;
 use crate::pg::server::{self, top_level};
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::workers;

@@ -5,10 +5,10 @@
 
 use super::setting_enums::{Addressing, Checksum, Encryption, Provider};
 use crate::pg::compat::workers::setting_memory;
+use crate::pg::pg_sys;
 use crate::pg::server::process;
 use orochi_objects::config::{Authentication, BucketConfig, CacheConfig};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
-use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering};

@@ -4,9 +4,8 @@ use super::fault::Fault;
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use orochi_objects::self_test::WRITE_STEP;
-use pgrx::pg_sys;
 
 const CHECK: &str = "object store";
 

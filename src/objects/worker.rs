@@ -1,6 +1,7 @@
 //! The object store background worker.
 
 use super::settings;
+use crate::pg::pg_sys;
 use crate::pg::server::process;
 use crate::pg::server::worker::{self, Failure};
 use crate::workers::services;

@@ -7,7 +7,7 @@ use crate::pg::executor::select;
 use crate::pg::partition::repartition::inherit_foreign_key;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::stand_in::StandIn;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
 

@@ -3,8 +3,8 @@
 use super::rights::ours;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, ddl};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, compat, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
 /// Gives a partition, which has its indexes, the replica identity of its table: without one the changes of its rows could not be published.

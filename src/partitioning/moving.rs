@@ -8,8 +8,8 @@ use crate::columnar::successor::{self, Successor};
 use crate::pg::access::heap_rewrite::{Row, Source, Target};
 use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::{OpenRel, Rel, compat, server};
-use pgrx::pg_sys::{self, Datum, Oid};
 use std::collections::BTreeMap;
 
 /// The partitions of a table that is being filled. Each takes a range of numbers.

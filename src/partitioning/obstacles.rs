@@ -5,7 +5,7 @@ use super::convert::one;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// What a table is to become, and by which column, in the words of its users.

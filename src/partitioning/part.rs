@@ -4,8 +4,8 @@ use super::identity;
 use crate::columnar;
 use crate::pg::catalog::privileges;
 use crate::pg::partition::{attach as pg_attach, ddl};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, qualified_name, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 use std::ffi::{CStr, CString};
 

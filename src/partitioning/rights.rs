@@ -8,8 +8,8 @@ use super::parts;
 use crate::pg::catalog::privileges;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use crate::pg::{OpenRel, partition, server};
-use pgrx::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use pgrx::{Spi, pg_guard, spi};
 
 /// Whether a statement may change rights on partitioned tables, or add partitions to them. Raises nothing.

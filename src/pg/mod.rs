@@ -26,6 +26,18 @@ pub mod transaction;
 pub mod types;
 
 pub use access::relation::{OpenRel, Rel, qualified_name};
+pub use ffi::pg_sys;
+
+/// PostgreSQL's `CHECK_FOR_INTERRUPTS()`. Unlike pgrx's macro, it does not inline an error guard.
+#[inline]
+pub fn check_for_interrupts() {
+    // SAFETY: the flag is an integer that signal handlers set, and the guard turns the ERROR of a cancellation into a panic.
+    unsafe {
+        if (&raw const pg_sys::InterruptPending).read_volatile() != 0 {
+            pg_sys::ProcessInterrupts();
+        }
+    }
+}
 
 /// True while a Rust panic (which carries a PostgreSQL ERROR) unwinds. A guard's `Drop` must then leave its
 /// resource to transaction abort, because releasing it could raise a second error.

@@ -7,7 +7,7 @@ use super::write::Target;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::{catalog, server};
+use crate::pg::{catalog, pg_sys, server};
 use orochi_formats::options::{Format, OptionError, Options, SourceType};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;

@@ -6,9 +6,9 @@ use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
 use super::{dead_letters, write};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::{self, worker};
 use orochi_formats::Fields;
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// Upserts hold row locks, and build version chains that cannot be pruned before they commit.

@@ -25,9 +25,8 @@ mod supervisor;
 mod transform;
 mod write;
 
-use crate::pg::server;
 use crate::pg::types::encoding::{character_lengths, is_known, to_utf8};
-use pgrx::pg_sys;
+use crate::pg::{pg_sys, server};
 
 /// Registers the encoding conversions, the supervisor and the health check. Called from `_PG_init`.
 pub fn init() {

@@ -4,7 +4,7 @@ use super::source::{Checkpoint, Seek};
 use super::{catalog, sql};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use orochi_formats::options::SourceType;
 use pgrx::prelude::*;
 use serde_json::json;

@@ -4,7 +4,7 @@
 
 use super::settings;
 use super::source::Trouble;
-use pgrx::pg_sys::Oid;
+use crate::pg::pg_sys::Oid;
 use std::fs::{self, File};
 use std::io;
 use std::sync::OnceLock;

@@ -5,11 +5,11 @@ use crate::audit;
 use crate::jobs::owners::{Change, change};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys;
 use crate::pg::server::identity::role_name;
 use crate::pg::server::{self, database};
 use crate::workers;
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys;
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 

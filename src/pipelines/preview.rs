@@ -7,8 +7,8 @@ use super::transform::{self, Mapping, Transformed};
 use super::{sql, write};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{check_for_interrupts, server};
 use orochi_formats::options::SourceType;
 use pgrx::prelude::*;
 use std::sync::Once;
@@ -89,7 +89,7 @@ impl Preview<'_> {
         let _threads = is_kafka.then(ClientThreads::guard);
         let mut deadline = Instant::now() + FIRST_TIMEOUT;
         while !self.is_full() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let polled = source.poll(&self.checkpoints);
             let may_wait = (is_kafka || source.pause().is_zero()) && Instant::now() < deadline;
             match polled {

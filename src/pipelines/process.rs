@@ -8,6 +8,7 @@ use super::replay::replay;
 use super::source::Trouble;
 use super::stream::{READING, Stream, WRITING};
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
+use crate::pg::pg_sys;
 use crate::pg::server::{self, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;

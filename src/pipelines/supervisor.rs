@@ -3,7 +3,7 @@
 use super::{as_superuser, owners, process};
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;

@@ -9,10 +9,10 @@ use crate::pg::access::relation::OpenRel;
 use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, child, items};
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, CTEMaterialize, CmdType, CommonTableExpr, NodeTag, PlannedStmt, Query, RTEKind, RangeTblEntry, Var,
 };
+use pgrx::pg_guard;
 use std::ffi::CStr;
 
 /// Planning again takes about this many cost units per range table entry, times a safety factor.

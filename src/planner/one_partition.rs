@@ -5,7 +5,7 @@
 
 use crate::pg::catalog::label;
 use crate::pg::compat::{self, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Whether [`count_one`] has to be called for a plan, asked for every one. Raises nothing.
 ///

@@ -3,11 +3,11 @@
 use super::reports;
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
-use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, check_for_interrupts};
 use serde_json::{Value, json};
 
 const TIERS: [&str; 4] = ["hot", "warm", "cold", "frozen"];
@@ -64,7 +64,7 @@ pub fn by_tier() -> Vec<Value> {
         let leaves = table["leaves"].as_array().into_iter().flatten().filter_map(Value::as_u64);
         // A subtransaction for each, so that thousands of chunks do not fill the lock table.
         let chunks = leaves.map(|oid| {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             subtransaction::look(|| Chunk::measure(Oid::from(oid as u32))).ok().flatten()
         });
         let Some(chunks) = chunks.collect::<Option<Vec<_>>>() else {

@@ -5,8 +5,8 @@
 
 use super::{as_keeper, tables_of};
 use crate::pg::error::done;
-use crate::pg::server;
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 
 const OBSERVE: &str = "

@@ -14,10 +14,10 @@ use crate::objects::ask::Objects;
 use crate::objects::{blob, fault::Fault, fault::FaultExt, settings as objects};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::horizon;
 use crate::pg::{OpenRel, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use std::time::Duration;
 

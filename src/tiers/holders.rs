@@ -13,6 +13,7 @@ use crate::objects::settings;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::executor::select;
+use crate::pg::pg_sys;
 use crate::pg::server::{self, random};
 use crate::workers::EXTENSION;
 use pgrx::prelude::*;

@@ -19,9 +19,8 @@ mod verify;
 use crate::execution::fetches;
 use crate::pg::compat::custom_scan;
 use crate::pg::error::OrochiError;
-use crate::pg::server;
-use crate::pg::{OpenRel, partition};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, partition, server};
 
 /// Registers the job that deletes objects, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {

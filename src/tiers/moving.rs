@@ -12,11 +12,11 @@ use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::OpenRel;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::shmem;
 use crate::pg::server::{self, random};
 use crate::pg::types::regclass::RegClass;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use serde_json::json;
 

@@ -4,11 +4,11 @@
 //! moment ago. So the worker of another database on the server publishes the list for it.
 
 use super::holders::{self, Renewal};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::database::{self, Database};
 use crate::workers::jobs::JobContext;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -7,9 +7,9 @@ use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::executor::select;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// Where the stripes of a table are.

@@ -10,10 +10,10 @@ use crate::objects::{fault::Fault, fault::FaultExt, settings};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 const OK: &str = "ok";

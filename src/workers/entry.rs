@@ -2,6 +2,8 @@
 
 use pgrx::prelude::*;
 
+use crate::pg::pg_sys;
+
 /// The launcher's process.
 // SAFETY: the name is unique to this library.
 #[pg_guard]

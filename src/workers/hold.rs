@@ -6,10 +6,9 @@
 use super::registry::{self, Registry};
 use super::slot::View;
 use super::{EXTENSION, WorkerError, clock};
-use crate::pg::server;
 use crate::pg::server::shmem;
+use crate::pg::{pg_sys, server};
 use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
-use pgrx::pg_sys;
 use std::time::{Duration, Instant};
 
 /// A worker that does not end by itself within this time is terminated.

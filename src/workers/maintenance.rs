@@ -6,9 +6,9 @@ use super::registry::{self, LAUNCHER, Registry};
 use super::slot::Slot;
 use super::watcher::Watcher;
 use super::{Argument, EXTENSION, clock, needs};
+use crate::pg::pg_sys;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{self, database};
-use pgrx::pg_sys;
 use std::ffi::CString;
 use std::time::{Duration, Instant};
 

@@ -31,9 +31,9 @@ pub use crate::pg::server::utility::may_claim as may_need_database_alone;
 pub use clock::now;
 pub use hold::hold_for_statement;
 
+use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server::{self, shmem};
 use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
-use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
 use slot::View;
 use std::ffi::CStr;

@@ -3,8 +3,8 @@
 //! A backend that finds a row deleted by an in-progress transaction must know whether a user is deleting it or the
 //! mover is moving it. The mover publishes each transaction ID before its first deletion.
 
+use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::shmem::Area;
-use pgrx::pg_sys::TransactionId;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// One mover transaction per database at a time, and as many databases as there are worker slots.

@@ -4,9 +4,10 @@ use super::registry::{self, LAUNCHER};
 use super::slot::{State, View};
 use super::{clock, jobs, maintenance, services, watcher};
 use crate::monitor::health::PRELOAD_HINT;
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server::{self, database};
 use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
-use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
 
 /// A time of the registry, if there is one.

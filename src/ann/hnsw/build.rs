@@ -9,19 +9,19 @@ use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::{Tid, key_of, space_of, tid_of};
 use crate::ann::search::Include;
-use crate::pg::Rel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::index::build_scan::parallel::{Participant, worker_main};
 use crate::pg::index::build_scan::{self, Build, report_done, report_phase, report_total};
 use crate::pg::index::index_pages::{append, log_all, write_initial};
+use crate::pg::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
 use crate::pg::sort::maintenance_memory;
 use crate::pg::storage::temp_file::TempFile;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::hnsw::codec::Codec;
 use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
 use orochi_vectors::hnsw::memory::{Memory, Shape};
 use orochi_vectors::hnsw::placement::{Placement, place};
 use orochi_vectors::space::is_sparse;
-use pgrx::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use std::ffi::{CStr, c_char};
 
@@ -167,7 +167,7 @@ fn build_in_memory(build: &Build, pages: &Pages, shape: Shape, spool: &mut TempF
         let (header, rows) = memory.split_at_mut(size_of::<Shape>());
         header.copy_from_slice(bytemuck::bytes_of(&shape));
         for row in rows.chunks_exact_mut(shape.row_bytes).take(shape.rows) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             spool.read(row).or_raise();
         }
     };
@@ -206,7 +206,7 @@ fn link_rows(participant: &Participant) {
     // SAFETY: the leader has loaded the memory before any participant starts, and unmaps it after all have returned.
     let graph = unsafe { attach(participant.shared(), &pages) };
     while let Some(done) = graph.link_next_row(width) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if participant.is_leader() {
             report_done(done);
         }
@@ -217,7 +217,7 @@ fn write_graph(pages: &Pages, graph: &Memory) {
     report_phase(WRITING);
     let (layout, per_page) = (&pages.layout, pages.layout.nodes_per_page as usize);
     let poll = || {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
     };
     let Placement { order, positions } = place(graph, per_page, poll);
     let stored = |id: Id| positions[id as usize];

@@ -4,8 +4,8 @@ use super::options::CHOICES;
 use super::{build, insert, scan, vacuum};
 use crate::ann::search;
 use crate::pg::index::reloptions;
+use crate::pg::pg_sys::{Datum, bytea};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, bytea};
 use pgrx::prelude::*;
 
 #[pg_extern(sql = false)]

@@ -8,11 +8,11 @@ use crate::ann::search::Include;
 use crate::pg::Rel;
 use crate::pg::index::index_pages::WriterLock;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
 use crate::pg::types::varlena;
 use orochi_vectors::hnsw::codec::dimensions_of;
 use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
 use orochi_vectors::hnsw::linking;
-use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
 use std::slice::from_raw_parts;
 
 /// The detoasted payload of a value, which must have the dimensions of the index.

@@ -2,9 +2,9 @@
 
 use super::layout::{Header, LINK_COUNT, Layout, Meta, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::index_pages::{Patch, extend, patch_pages, prefetch, read};
+use crate::pg::{Rel, check_for_interrupts};
 use bytemuck::bytes_of;
 use orochi_vectors::hnsw::codec::Codec;
 use orochi_vectors::hnsw::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
@@ -174,7 +174,7 @@ impl Graph for Pages {
     }
 
     fn read_links(&self, id: Id, out: &mut Vec<Id>) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         out.clear();
         self.read_node(id, |node| out.extend_from_slice(self.layout.links(node)));
     }

@@ -6,11 +6,11 @@ use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::vector_bytes;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
-use crate::pg::Rel;
+use crate::pg::pg_sys::Datum;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::hnsw::codec::Query;
 use orochi_vectors::hnsw::graph::{Beam, Found, Graph, Id, NONE, descend};
 use orochi_vectors::hnsw::node_set::NodeSet;
-use pgrx::pg_sys::Datum;
 use std::collections::BinaryHeap;
 
 /// Rounds grow with the number of candidates so far, up to this size.
@@ -126,7 +126,7 @@ impl Scan {
         let capacity = (settings::scan_memory() / size_of::<Found>()).max(self.nodes / MAX_PASSES);
         let (mut nearest, mut has_more) = (BinaryHeap::new(), false);
         for ids in self.pages.node_pages() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let is_wanted = |id, node: &[u8]| (!self.taken.contains(id) && Header::of(node).has_row()).then_some(id);
             self.pages.read_codes(&self.pages.read_page(ids, is_wanted), |id, code| {
                 nearest.push(Found::new(self.query.distance(code), id));
@@ -141,7 +141,7 @@ impl Scan {
     /// Appends the rows of a node and its twins that pass the filter.
     fn take(&mut self, mut id: Id, filter: &mut Filter, payload: &mut [u8], out: &mut Vec<Candidate>) {
         while id != NONE && self.taken.insert(id) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let header = self.pages.read_node(id, |node| {
                 payload.copy_from_slice(&node[self.pages.layout.payload.clone()]);
                 Header::of(node)

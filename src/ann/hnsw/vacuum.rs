@@ -14,9 +14,9 @@ use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
 use crate::pg::index::index_pages::wait_for_writers;
 use crate::pg::index::vacuum::{self, Removed};
+use crate::pg::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
 use orochi_vectors::hnsw::node_set::NodeSet;
-use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 
 /// `ambulkdelete`.
 #[pgrx::pg_guard]

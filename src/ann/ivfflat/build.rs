@@ -4,16 +4,16 @@
 
 use super::lists::Lists;
 use super::loader::Loader;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::build_scan::parallel::{self, Participant};
 use crate::pg::index::build_scan::{self, Build};
 use crate::pg::index::index_pages::{append, log_all, write_initial};
 use crate::pg::index::reloptions::{self, Choice};
+use crate::pg::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::ivfflat::centroids::Centroids;
 use orochi_vectors::ivfflat::kmeans::Sample;
 use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
-use pgrx::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
 use std::ffi::c_char;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -111,7 +111,7 @@ fn create_lists(build: &Build, memory: usize) -> usize {
         );
     }
     let centroids = sample.cluster(wanted, || {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
     });
     lists.format(&centroids, |page| append(build.index, page));
     rows
@@ -127,7 +127,7 @@ fn load_rows(participant: &Participant) {
     let mut loader = Loader::new(&lists, memory, shared.expected_rows);
     // SAFETY: the scan yields rows of this index.
     participant.scan(|row| unsafe {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let Some(vector) = lists.vector_of(row) else { return };
         let list = centroids.nearest(&vector);
         lists.encode(row, &vector, centroids.get(list), loader.add(list));

@@ -8,8 +8,8 @@ use crate::pg::Rel;
 use crate::pg::index::build_scan::Row;
 use crate::pg::index::reloptions;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation, bytea};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation, bytea};
 use pgrx::prelude::*;
 
 #[pg_extern(sql = false)]

@@ -4,11 +4,11 @@ use super::layout::{self, Layout, NO_PAGE, TID_BYTES};
 use crate::ann::indexed::{refuse_pages, space_of, tid_of};
 use crate::ann::search::Include;
 use crate::ann::stored::element_bytes;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::{CONTENT, patch, read};
 use crate::pg::server::random;
+use crate::pg::{Rel, check_for_interrupts};
 use bytemuck::{bytes_of, pod_read_unaligned};
 use orochi_vectors::ivfflat::centroids::Centroids;
 use orochi_vectors::ivfflat::codec::{Codec, is_quantizable};
@@ -169,7 +169,7 @@ impl Lists {
 
     fn for_each_centroid(&self, mut visit: impl FnMut(u32, &[u8])) {
         for first in (0..self.count()).step_by(self.lists_per_page()) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             read(self.index, self.locate(first).0, |page| {
                 for (list, slot) in (first..self.count()).zip(page.chunks_exact(self.directory_stride())) {
                     visit(list, &slot[Head::BYTES..][..self.space.bytes()]);

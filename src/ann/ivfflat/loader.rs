@@ -2,6 +2,7 @@
 
 use super::layout::{self, NO_PAGE};
 use super::lists::{Head, Lists};
+use crate::pg::check_for_interrupts;
 use crate::pg::index::index_pages::{CONTENT, append, read, with_extension_lock, write};
 
 /// A larger buffer would not speed up builds or scans.
@@ -37,7 +38,7 @@ impl<'a> Loader<'a> {
         self.order.sort_unstable();
         let size = self.lists.layout.entry_bytes();
         for run in self.order.chunk_by(|a, b| a.0 == b.0) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let entries = run.iter().map(|(_, position)| &self.entries[*position as usize * size..][..size]);
             // Unlike other heavyweight locks, this one also excludes the other processes of a parallel build.
             with_extension_lock(self.lists.index, || write_run(self.lists, run[0].0, entries));

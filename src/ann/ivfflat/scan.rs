@@ -5,10 +5,10 @@ use super::lists::Lists;
 use crate::ann::indexed::wanted;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::ann::stored::element_bytes;
-use crate::pg::Rel;
 use crate::pg::index::index_pages::{prefetch, read};
+use crate::pg::pg_sys::Datum;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::ivfflat::codec::Probe;
-use pgrx::pg_sys::Datum;
 
 pub struct ListSearch {
     lists: Lists,
@@ -60,7 +60,7 @@ impl Search for ListSearch {
 
 fn scan_all(lists: &Lists, mut block: u32, probe: &Probe, out: &mut Vec<Candidate>) {
     while block != NO_PAGE {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         block = read(lists.index, block, |page| {
             let (layout, next) = (&lists.layout, layout::next_page(page));
             prefetch(lists.index, next, layout.header_and_keys());
@@ -77,7 +77,7 @@ fn scan_all(lists: &Lists, mut block: u32, probe: &Probe, out: &mut Vec<Candidat
 fn scan_filtered(lists: &Lists, mut block: u32, probe: &Probe, filter: &mut Filter, out: &mut Vec<Candidate>) {
     let (mut keys, mut passed) = (Vec::new(), Vec::new());
     while block != NO_PAGE {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         keys.clear();
         let next = read(lists.index, block, |page| {
             lists.layout.slots(page).for_each(|slot| keys.extend_from_slice(lists.layout.key(page, slot)));

@@ -6,7 +6,7 @@ use crate::ann::indexed::{Tid, is_gone};
 use crate::pg::Rel;
 use crate::pg::index::index_pages::{change, read};
 use crate::pg::index::vacuum::{self, Removed};
-use pgrx::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
+use crate::pg::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 use std::ffi::c_void;
 
 /// `ambulkdelete`.

@@ -6,7 +6,7 @@
 use super::Search;
 use crate::ann::indexed::vector_bytes;
 use crate::pg::index::path::{Demand, OrderedPath};
-use pgrx::pg_sys::{BLCKSZ, Cost, IndexPath, PlannerInfo, Selectivity};
+use crate::pg::pg_sys::{BLCKSZ, Cost, IndexPath, PlannerInfo, Selectivity};
 
 /// The cost of a path that must not be chosen.
 const PROHIBITIVE: f64 = f64::MAX / 1e10;

@@ -15,8 +15,8 @@ pub use cost::{Effort, Work};
 pub use ranking::Candidate;
 pub use settings::Mode;
 
+use crate::pg::pg_sys::{Datum, IndexAmRoutine};
 use crate::pg::{Rel, index};
-use pgrx::pg_sys::{Datum, IndexAmRoutine};
 use pgrx::{AllocatedByRust, PgBox};
 
 /// A resumable search of one index for one query vector.

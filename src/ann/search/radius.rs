@@ -2,7 +2,7 @@
 
 use crate::pg::index::scan_node::{Expression, ScanNode};
 use crate::pg::node::{NodeRef, children};
-use pgrx::pg_sys::{self, OpExpr};
+use crate::pg::pg_sys::{self, OpExpr};
 
 /// Relative allowance for the rounding of the qual's own arithmetic.
 const TOLERANCE: f64 = 1e-12;

@@ -6,8 +6,8 @@ use super::{Filter, Search};
 use crate::ann::indexed::Tid;
 use crate::pg::index::recheck::Recheck;
 use crate::pg::index::scan_node::ScanNode;
-use crate::pg::{Rel, index};
-use pgrx::pg_sys::{Datum, IndexScanDesc, Relation, ScanDirection, ScanKey};
+use crate::pg::pg_sys::{Datum, IndexScanDesc, Relation, ScanDirection, ScanKey};
+use crate::pg::{Rel, check_for_interrupts, index};
 
 /// The state of a scan from its first `amrescan` on.
 struct Scan<S> {
@@ -22,12 +22,12 @@ struct Scan<S> {
 
 impl<S: Search> Source for (&mut S, &mut Filter, &mut Recheck) {
     fn advance(&mut self, out: &mut Vec<Candidate>) -> bool {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         self.0.advance(self.1, out)
     }
 
     fn distance(&mut self, tid: Tid) -> Option<f64> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         self.2.distance(tid.into())
     }
 }

@@ -8,9 +8,9 @@ use crate::pg::compat;
 use crate::pg::error::OrRaise;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::stack;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::varlena;
 use orochi_sketches::hash::Hash;
-use pgrx::pg_sys::{self, Datum, Oid};
 use std::ptr::null_mut;
 
 guarded! {

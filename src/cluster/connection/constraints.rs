@@ -6,8 +6,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::memory::ContextOwned;
-use crate::pg::qualified_name;
-use pgrx::pg_sys;
+use crate::pg::{pg_sys, qualified_name};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 

@@ -3,13 +3,12 @@
 use super::link::Link;
 use super::protocol::{Message, Origin, Session, Setting};
 use super::{notices, participant};
-use crate::pg::compat;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
 use crate::pg::server::replication;
 use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
-use pgrx::pg_sys;
+use crate::pg::{compat, pg_sys};
 use std::ffi::CStr;
 use std::rc::Rc;
 

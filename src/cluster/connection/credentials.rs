@@ -4,9 +4,10 @@
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::random;
 use crate::pg::server::{self, authentication, database};
-use pgrx::{PgSqlErrorCode, Spi, pg_sys, spi};
+use pgrx::{PgSqlErrorCode, Spi, spi};
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString};

@@ -1,6 +1,6 @@
 //! Mirrors the session's transaction and savepoints on a participant.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]

@@ -7,6 +7,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::pg_sys;
 use pgrx::prelude::*;
 use std::ffi::CString;
 

@@ -2,9 +2,10 @@
 
 use crate::cluster::fence;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process;
 use crate::pg::server::replication::{self, Lsn};
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

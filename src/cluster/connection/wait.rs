@@ -4,7 +4,7 @@ use super::link::Link;
 use crate::cluster::waits;
 use crate::pg::client::libpq::Progress;
 use crate::pg::server::process;
-use pgrx::pg_sys;
+use crate::pg::{check_for_interrupts, pg_sys};
 use std::ffi::{c_int, c_long};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ impl Patience {
             super::notices::deliver();
             // Most answers come at once, and a wait on the latch takes longer to set up.
             if events == libc::POLLIN && poll(socket, events, SHORT_MS) {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 return Ok(());
             }
         }
@@ -101,7 +101,7 @@ fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
         happened
     };
     waits::check();
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     happened as u32 & ready != 0
 }
 
@@ -117,7 +117,7 @@ pub fn blocking(link: &Link, patience: Patience, call: impl FnOnce() -> bool + S
             outcome => return outcome == Ok(true),
         }
         if matches!(patience, Patience::Session(_)) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
         }
     }
     false

@@ -6,7 +6,7 @@
 
 use crate::pg::compat::{int_list, list_of_ints};
 use crate::pg::node::{NodeRef, list_of};
-use pgrx::pg_sys::{CoerceToDomain, FieldStore, List, NodeTag, Param, ParamKind, SubscriptingRef, TargetEntry};
+use crate::pg::pg_sys::{CoerceToDomain, FieldStore, List, NodeTag, Param, ParamKind, SubscriptingRef, TargetEntry};
 use std::ptr::null_mut;
 
 /// The low bits of a multi-column parameter number the subquery's output; the high bits number the subquery.

@@ -4,8 +4,8 @@ use super::{normalize, verify};
 use crate::pg::compat::list;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, list_of};
+use crate::pg::pg_sys::{self, NodeTag, RTEKind, RangeTblEntry, Var};
 use crate::pg::server;
-use pgrx::pg_sys::{self, NodeTag, RTEKind, RangeTblEntry, Var};
 use std::ffi::{CStr, CString};
 
 /// The name of a table in a join, by its range table index.

@@ -15,8 +15,8 @@ mod verify;
 
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
+use crate::pg::pg_sys::{self, CmdType, MergeAction, Query};
 use crate::pg::{catalog, server};
-use pgrx::pg_sys::{self, CmdType, MergeAction, Query};
 use std::ffi::CStr;
 
 /// The SQL of a statement. [`operators::unshippable`] must have found nothing in it.

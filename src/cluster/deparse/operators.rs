@@ -5,9 +5,9 @@
 //! [`unshippable`] finds the forms that cannot be expanded.
 
 use crate::pg::node::{NodeRef, bool_expr, case_when, comparison, list_of, null_test};
-use pgrx::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
-use pgrx::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
+use crate::pg::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
+use crate::pg::pg_sys::{
     self, ArrayCoerceExpr, BoolExpr, CaseExpr, CaseWhen, JoinExpr, NodeTag, Oid, OpExpr, RowCompareExpr, SubLink,
 };
 

@@ -3,7 +3,7 @@
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
 use crate::pg::node::{Ref, field, items};
-use pgrx::pg_sys::{self, Query, RTEKind};
+use crate::pg::pg_sys::{self, Query, RTEKind};
 use std::ffi::CString;
 
 /// Encloses the number of an alias. SQL cannot contain it.

@@ -4,9 +4,9 @@ use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_c
 use crate::pg::compat::{pointers, workers::Port};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
+use crate::pg::pg_sys::panic::ErrorReport;
+use crate::pg::pg_sys::{self, XactEvent};
 use crate::pg::server::{self, process};
-use pgrx::pg_sys::panic::ErrorReport;
-use pgrx::pg_sys::{self, XactEvent};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::{CStr, c_int, c_void};
 use std::sync::OnceLock;

@@ -8,7 +8,7 @@ use super::{Membership, Session, label};
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::map;
 use crate::monitor::health::{self, HealthRow, Status};
-use crate::pg::server;
+use crate::pg::{check_for_interrupts, server};
 use pgrx::spi::quote_literal;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +145,7 @@ fn parse(values: Vec<Option<String>>) -> Option<(String, Object)> {
 
 /// One row for each node that deviates from the most common definition. The lowest node ID breaks a tie.
 fn differences(name: &str, nodes: &[(String, &Inventory)]) -> Vec<HealthRow> {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     let holders = Vec::from_iter(nodes.iter().filter_map(|(node, inventory)| Some((node, inventory.get(name)?))));
     if holders.len() == nodes.len() && holders.windows(2).all(|pair| pair[0].1.definition == pair[1].1.definition) {
         return Vec::new();

@@ -2,6 +2,7 @@
 //!
 //! They are independent of the session's transaction and connection budget, so a failure never aborts the caller.
 
+use crate::pg::check_for_interrupts;
 use crate::pg::client::libpq::{Connection, Progress, Status};
 use crate::pg::server::process::ExternalFile;
 use std::ffi::{CStr, CString};
@@ -108,7 +109,7 @@ pub fn wait<'a>(probes: impl IntoIterator<Item = &'a mut Probe>, timeout: Durati
         let mut events = Vec::from_iter(pending.iter().filter_map(|probe| probe.awaited_event()));
         // SAFETY: the array is passed with its length. After an error, no event is set.
         unsafe { libc::poll(events.as_mut_ptr(), events.len() as libc::nfds_t, INTERRUPT_INTERVAL_MS) };
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         pending.iter_mut().zip(events).filter(|(_, event)| event.revents != 0).for_each(|(probe, _)| probe.advance());
     }
 }

@@ -12,10 +12,10 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::{self, ddl};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, Rel, compat, server};
-use pgrx::pg_sys::{self, Datum, Oid};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 

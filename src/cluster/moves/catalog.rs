@@ -5,9 +5,9 @@ use crate::cluster::map::moves::Move;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{select, values};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, partition, server};
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys::{self, Oid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -11,9 +11,9 @@ use crate::objects::{ask::Objects, fault::Fault, fault::FaultExt, settings};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::Snap;
 use pgrx::Spi;
-use pgrx::pg_sys::{ItemPointerData, Oid};
 
 /// Stripes store values in binary by column number. This is NULL if a column's values are not in them, or may contain this server's OIDs.
 const LAYOUT: &str = "SELECT CASE WHEN bool_and(coalesce(NOT a.atthasmissing AND t.typname !~ '^_?(reg|aclitem)' AND (t.oid < 16384 OR t.typtype = 'b' AND t.typelem = 0), false))

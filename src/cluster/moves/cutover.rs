@@ -10,7 +10,6 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
 use crate::cluster::tables::AllNodes;
-use crate::pg::OpenRel;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -18,7 +17,8 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::server::{self, process, worker};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::subtransaction;
-use pgrx::{PgSqlErrorCode, Spi, pg_sys};
+use crate::pg::{OpenRel, pg_sys};
+use pgrx::{PgSqlErrorCode, Spi};
 use std::time::{Duration, Instant};
 
 /// After a round of replay that was this short, the one in the cutover will be, too.

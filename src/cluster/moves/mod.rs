@@ -26,7 +26,8 @@ use super::raft::state::moves::Change;
 use super::raft::state::{Command, Outcome};
 use super::raft::{client, membership};
 use crate::pg::error::OrochiError;
-use pgrx::{PgSqlErrorCode, pg_sys};
+use crate::pg::pg_sys;
+use pgrx::PgSqlErrorCode;
 use std::time::Duration;
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,9 +4,9 @@ use super::capture::Change;
 use super::{catalog, staging};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, server};
 use pgrx::Spi;
-use pgrx::pg_sys::{self, Oid};
 
 /// The conditions by which the best B-tree index finds the rows of `t` that may equal `c.image`.
 const INDEX_CONDITIONS: &str = "SELECT string_agg(format(CASE WHEN a.attnotnull THEN '%1$s' ELSE '(%1$s OR t.%2$I IS NULL AND (c.image).%2$I IS NULL)' END,

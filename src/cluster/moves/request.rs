@@ -9,7 +9,7 @@ use crate::cluster::tables::here;
 use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -10,10 +10,10 @@ use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::identity::role_name;
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, Rel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::quote_identifier;
 use std::ffi::CString;
 

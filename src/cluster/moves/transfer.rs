@@ -11,9 +11,9 @@ use crate::pg::access::row_scan;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
+use crate::pg::pg_sys::{self, ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use crate::pg::{OpenRel, Rel, partition, server};
-use pgrx::pg_sys::{self, ItemPointerData, Oid};
 use std::collections::BTreeMap;
 
 const COPY_BATCH_BYTES: usize = 64 << 10;

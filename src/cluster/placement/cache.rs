@@ -2,10 +2,10 @@
 
 use crate::cluster::definition::{self, Distribution, PROVIDER};
 use crate::pg::access::{heap, row_scan};
+use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::transaction::horizon::precedes;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, partition, server};
-use pgrx::pg_sys::{self, Oid, TransactionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -15,12 +15,12 @@ use super::map::{self, ClusterMap};
 use super::{part, snapshot};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, field, items};
+use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, compat};
 use cache::Table;
-use pgrx::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use pgrx::{PgSqlErrorCode, pg_guard};
 
 pub const RESUME_HINT: &str =

@@ -5,9 +5,10 @@ use super::link;
 use super::types::Address;
 use crate::audit::{self, Event, Events};
 use crate::cluster::fence::peers::{Peer, Peers};
+use crate::pg::check_for_interrupts;
 use crate::pg::client::remote::Remote;
+use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server::{self, database};
-use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
 use std::time::{Duration, Instant};
 
@@ -47,7 +48,7 @@ fn collect(events: &mut Events, is_wanted: impl Fn(&Peer) -> bool) -> Vec<(Peer,
         let (address, port) = (Address::from(&peer), peer.port.to_string());
         let parameters = link::parameters(&address, &port, &identity.database, &identity.user);
         let connection = Remote::connect(&parameters, Instant::now() + CONNECT_TIMEOUT, || {
-            check_for_interrupts!();
+            check_for_interrupts();
         });
         let rows = connection.and_then(|remote| {
             remote.query(c"SELECT orochi_internal.audit_events(false)", &[], Instant::now() + QUERY_TIMEOUT)

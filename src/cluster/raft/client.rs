@@ -3,6 +3,7 @@
 use super::directory::Directory;
 use super::message::{LIMIT, Message, Reply, Request, Status};
 use super::state::{Command, Outcome};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use pgrx::PgSqlErrorCode;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,7 +24,7 @@ fn not_done(what: &str, detail: String) -> OrochiError {
 
 /// Waits a moment, and ends with an error if the session is interrupted.
 fn pause(until: Instant) -> io::Result<()> {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     if Instant::now() < until { Ok(()) } else { Err(ErrorKind::TimedOut.into()) }
 }
 

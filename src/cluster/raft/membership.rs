@@ -15,6 +15,7 @@ use super::upgrade::{self, Support};
 use super::worker;
 use crate::cluster::connection::credentials;
 use crate::cluster::{definition, map, map::NodeId, map::Version};
+use crate::pg::check_for_interrupts;
 use crate::pg::client::remote::{Failure, Remote};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
@@ -88,7 +89,7 @@ pub fn refuse(
 }
 
 fn interrupt() {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
 }
 
 /// Raises an error unless this is a superuser who may change the cluster now.

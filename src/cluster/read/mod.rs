@@ -15,8 +15,8 @@ pub use planner::statistics::describe_key;
 
 use crate::cluster::map;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, PlannerInfo, RelOptInfo};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, PlannerInfo, RelOptInfo};
 use std::ffi::{CStr, c_char};
 
 /// Registers the plan nodes. Once, in `_PG_init`.

@@ -6,8 +6,8 @@ use crate::cluster::part;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards, shard_count};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, field, list_of};
+use crate::pg::pg_sys::{self, AttrNumber, Const, CustomScan, List, Oid, PlanRowMark, Query, TargetEntry, Var};
 use pgrx::IntoDatum;
-use pgrx::pg_sys::{self, AttrNumber, Const, CustomScan, List, Oid, PlanRowMark, Query, TargetEntry, Var};
 use serde::{Deserialize, Serialize};
 
 /// How a node sends a column.

@@ -3,7 +3,7 @@
 use super::Shippability::{self, *};
 use super::objects;
 use crate::pg::catalog::{self, Aggregate, Function};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use std::cell::RefCell;
 use std::collections::HashMap;
 

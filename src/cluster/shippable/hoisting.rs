@@ -7,7 +7,7 @@ use super::{Shippability, functions, is_structure, of_node, types};
 use crate::cluster::deparse::operators;
 use crate::pg::catalog::{self, Function};
 use crate::pg::node::{NodeRef, child, children, items};
-use pgrx::pg_sys::{self, Aggref, CaseExpr, CoalesceExpr, NodeTag, Param, ParamKind};
+use crate::pg::pg_sys::{self, Aggref, CaseExpr, CoalesceExpr, NodeTag, Param, ParamKind};
 
 /// Where the value of a Var or Param comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -15,7 +15,7 @@ pub use types::is_transferable;
 
 use crate::pg::catalog;
 use crate::pg::node::{NodeRef, Ref, items};
-use pgrx::pg_sys::{self, NodeTag, Query, Var};
+use crate::pg::pg_sys::{self, NodeTag, Query, Var};
 
 /// Ordered from the least to the most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

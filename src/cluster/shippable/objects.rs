@@ -5,7 +5,7 @@
 
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::{self, Object};
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 pub fn is_on_all_nodes(object: Object) -> bool {
     if catalog::is_builtin(object.1) {

@@ -3,7 +3,7 @@
 use super::objects;
 use crate::pg::catalog;
 use crate::pg::node::NodeRef;
-use pgrx::pg_sys::{self, Const, Oid};
+use crate::pg::pg_sys::{self, Const, Oid};
 
 /// Whether every node has the type and reads its text as the same value. The text of `money` depends on the server's locale.
 pub fn is_transferable(kind: Oid) -> bool {

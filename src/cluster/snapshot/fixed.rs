@@ -8,8 +8,9 @@ use super::{gate, take};
 use crate::cluster::connection;
 use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::transaction::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 

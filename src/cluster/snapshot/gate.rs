@@ -7,10 +7,11 @@
 use crate::cluster::fence;
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{database, process};
 use crate::workers;
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};

@@ -8,12 +8,12 @@ use crate::cluster::connection::participant;
 use crate::cluster::map;
 use crate::pg::compat::{locks, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, database, process};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use crate::workers;
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, Oid, TransactionId};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 

@@ -5,8 +5,8 @@ use super::named::{self, Kind};
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
 use crate::pg::server;
-use pgrx::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
 use pgrx::{PgSqlErrorCode, Spi};
 
 /// Tables that this node has for itself, with their columns.

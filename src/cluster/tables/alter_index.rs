@@ -3,8 +3,8 @@
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::partition::{self, ddl, stand_in};
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, AlterTableCmd, AlterTableType, Oid};
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Oid};
 use std::collections::HashMap;
 use std::ffi::{CStr, c_char};
 use std::ptr::{null, null_mut};

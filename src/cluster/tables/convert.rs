@@ -13,10 +13,10 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, HashKey};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
 

@@ -4,7 +4,7 @@
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, Node, NodeTag};
+use crate::pg::pg_sys::{self, Node, NodeTag};
 use std::ffi::CStr;
 
 /// Refuses to rename or copy it.

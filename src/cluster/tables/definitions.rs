@@ -8,11 +8,11 @@ use crate::cluster::map::NodeId;
 use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
-use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
-use pgrx::{pg_sys, spi};
+use pgrx::spi;
 
 pub const DEFINITIONS: &str = include_str!("definitions.sql");
 

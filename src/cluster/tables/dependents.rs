@@ -6,11 +6,11 @@ use crate::cluster::map;
 use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
 struct Dependent {

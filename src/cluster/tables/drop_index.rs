@@ -5,11 +5,12 @@
 use super::maintenance::name_of;
 use super::{ddl_propagation, named};
 use crate::cluster::definition;
+use crate::pg::check_for_interrupts;
 use crate::pg::compat::pointers;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, ProcessUtilityContext};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys::{self, ProcessUtilityContext};
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,7 @@ pub unsafe extern "C-unwind" fn concurrently(
             failure.raise_as(format!("could not drop index {name}"));
         }
         process::wait(RETRY_INTERVAL);
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
     }
     true
 }

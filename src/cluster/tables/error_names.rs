@@ -6,8 +6,8 @@
 use crate::cluster::definition::table_of_shard;
 use crate::pg::catalog::constraints;
 use crate::pg::error::reraise;
+use crate::pg::pg_sys::{self, ErrorData};
 use crate::pg::{partition, server};
-use pgrx::pg_sys::{self, ErrorData};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::{CStr, CString, c_char};
 use std::sync::OnceLock;

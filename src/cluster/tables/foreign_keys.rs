@@ -6,7 +6,7 @@
 use crate::pg::OpenRel;
 use crate::pg::catalog::constraints;
 use crate::pg::partition::{self, ddl};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi::quote_identifier;
 
 /// Before version 18, PostgreSQL refuses NOT VALID foreign keys on partitioned tables, and would validate them without a scan.

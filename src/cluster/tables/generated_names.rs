@@ -5,8 +5,8 @@ use super::maintenance::name_of;
 use super::{SYSTEM, partitions, table_ddl};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
-use pgrx::pg_sys::Oid;
 use pgrx::{Spi, spi};
 use std::ffi::CString;
 

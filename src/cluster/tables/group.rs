@@ -6,9 +6,9 @@ use crate::cluster::settings;
 use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, partition};
 use pgrx::PgSqlErrorCode::{ERRCODE_FEATURE_NOT_SUPPORTED, ERRCODE_INVALID_PARAMETER_VALUE};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// The words that `colocate_with` may be instead of a table's name.

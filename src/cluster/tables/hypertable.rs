@@ -20,9 +20,9 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::{self, ddl, stand_in};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, compat, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi::{self, quote_literal};
 

@@ -12,8 +12,8 @@ use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::memory::stack;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry};
 use crate::pg::server;
-use pgrx::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry};
 use std::ffi::{CStr, CString};
 use std::ptr::{null, null_mut};
 

@@ -3,8 +3,8 @@
 use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// What a type consists of, and by which collations. It finds the first part whose hash is not the same on each server: enums and names of objects are stored as numbers

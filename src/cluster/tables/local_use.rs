@@ -5,8 +5,8 @@ use super::{partitions, sequences};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, RangeVar};
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, RangeVar};
 use std::ffi::CStr;
 
 /// # Safety

@@ -11,8 +11,8 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::node::plan_tree;
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use crate::pg::server;
-use pgrx::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::{CStr, c_char};
 

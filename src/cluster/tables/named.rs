@@ -5,7 +5,7 @@ use crate::cluster::definition::Distribution;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::partition;
-use pgrx::pg_sys::{self, NodeTag, Oid, RangeVar};
+use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
 use std::ffi::CStr;
 
 /// The relations that a statement names.

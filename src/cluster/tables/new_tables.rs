@@ -7,11 +7,11 @@ use super::{key, partitions, pending_keys};
 use crate::cluster::definition::Distribution;
 use crate::pg::error::OrRaise;
 use crate::pg::partition;
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
-use pgrx::pg_sys::{self, Node, NodeTag, Oid};
 use pgrx::spi;
 use std::ffi::{CStr, CString};
 

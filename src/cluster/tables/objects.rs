@@ -8,9 +8,9 @@ use crate::cluster::map;
 use crate::cluster::settings;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
 use pgrx::prelude::*;
 use std::ffi::CString;
 

@@ -1,7 +1,7 @@
 //! Table features that a cluster does not support. Each raises an error instead of being dropped silently.
 
 use crate::partitioning::obstacles::{Aim, KINDS, Obstacle, check_all};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.

@@ -4,8 +4,8 @@ use super::{ddl_propagation, named};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
+use crate::pg::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, PlannedStmt, RangeVar};
 use crate::pg::server;
-use pgrx::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, PlannedStmt, RangeVar};
 
 /// Whether a statement can have ONLY. Raises nothing.
 pub fn may_concern(tag: NodeTag) -> bool {

@@ -6,9 +6,9 @@ use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::one;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 

@@ -8,8 +8,8 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::partition::repartition;
+use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use std::ffi::CStr;
 
 /// Whether a relation is a distributed table that is partitioned by range or list.

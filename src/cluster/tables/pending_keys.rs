@@ -12,9 +12,9 @@ use crate::partitioning::convert::{oids, one};
 use crate::partitioning::moving;
 use crate::pg::catalog::constraints;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi::{self, quote_identifier, quote_literal};
 

@@ -10,7 +10,7 @@ use crate::columnar::am;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 use std::rc::Rc;
 

@@ -4,7 +4,7 @@ use crate::pg::OpenRel;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
-use pgrx::pg_sys::{self, NodeTag, Oid};
+use crate::pg::pg_sys::{self, NodeTag, Oid};
 
 /// Refuses expressions that depend on more than the row.
 ///

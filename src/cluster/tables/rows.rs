@@ -6,8 +6,8 @@ use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values::attributes;
 use crate::pg::memory::ScratchContext;
-use crate::pg::{OpenRel, Rel, server};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, Rel, check_for_interrupts, server};
 use pgrx::spi;
 use std::rc::Rc;
 
@@ -65,7 +65,7 @@ fn scan(table: Rel, mut take: impl FnMut(&[pg_sys::Datum], &[bool])) {
         let scan = pg_sys::table_beginscan(table.raw(), snapshot, 0, std::ptr::null_mut());
         let count = (*table.desc()).natts as usize;
         while pg_sys::table_scan_getnextslot(scan, pg_sys::ScanDirection::ForwardScanDirection, slot) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             pg_sys::slot_getallattrs(slot);
             take(
                 std::slice::from_raw_parts((*slot).tts_values, count),

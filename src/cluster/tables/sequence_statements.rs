@@ -10,8 +10,8 @@ use crate::partitioning::convert::one;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use crate::pg::server;
-use pgrx::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use std::ffi::CStr;
 
 /// An effect that is propagated after the coordinator has executed the statement.

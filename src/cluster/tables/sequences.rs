@@ -17,10 +17,10 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::partition::ddl;
+use crate::pg::pg_sys::{self, DependencyType, Oid};
 use crate::pg::server;
 use crate::pg::server::owner_code;
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, DependencyType, Oid};
 use std::ffi::CStr;
 
 pub const PROVIDER: &CStr = c"orochi_sequence";

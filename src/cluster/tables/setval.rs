@@ -1,8 +1,8 @@
 //! Replaces `setval()`, after which a node would return the values of another, with the function in `setval.sql`.
 
 use crate::pg::compat::{list, pointers};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 
-use pgrx::pg_sys::{self, Node, NodeTag, Oid};
 use pgrx::{extension_sql_file, pg_guard};
 use std::ffi::c_void;
 

@@ -5,9 +5,9 @@ use crate::partitioning::part;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 use pgrx::spi;
 

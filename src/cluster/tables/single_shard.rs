@@ -16,9 +16,9 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::partition::ddl;
 use crate::pg::partition::repartition::cached_key;
 use crate::pg::partition::{self, HashKey};
+use crate::pg::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
 use pgrx::prelude::*;
 use pgrx::spi;
 

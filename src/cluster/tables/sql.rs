@@ -8,8 +8,7 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 
 /// Makes a table a distributed one: rows with equal values in the column lie in the same one of its shards. Without a column it has one shard.

@@ -21,8 +21,8 @@ use crate::pg::compat::pointers;
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, NodeTag, Oid};
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
 

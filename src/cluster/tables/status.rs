@@ -4,12 +4,12 @@ use super::ddl_propagation::ask_rows;
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};
-use crate::pg::OpenRel;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{OpenRel, pg_sys};
 use pgrx::prelude::*;
-use pgrx::{pg_sys, spi};
+use pgrx::spi;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 

@@ -8,9 +8,9 @@ use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 
 const AIM: Aim = Aim { table: "a local table", column: "the distribution column" };

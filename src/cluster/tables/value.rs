@@ -4,8 +4,8 @@ use crate::cluster::definition::Distribution;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::partition::{self, HashKey};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Datum, Oid};
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 

@@ -3,8 +3,8 @@
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::pg::error::done;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::prelude::*;
 
 /// What the view `$1` reads, through other views: the name of a relation that this node has for itself, and whether there is one that all nodes have.

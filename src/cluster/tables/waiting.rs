@@ -6,9 +6,9 @@
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Node, NodeTag, Oid};
 use pgrx::prelude::*;
 use pgrx::spi;
 

@@ -4,7 +4,7 @@ use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::commit_guard;
-use crate::pg::{OpenRel, server};
+use crate::pg::{OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 
 /// Opens the table for writing, which a restore point blocks.

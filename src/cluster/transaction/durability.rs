@@ -10,9 +10,9 @@ use crate::cluster::snapshot::orphans;
 use crate::pg::compat::locks;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, TransactionId, XactEvent};
 use crate::pg::server::{self, database, process};
 use crate::pg::transaction::{commit_guard, sequence_wal};
-use pgrx::pg_sys::{self, TransactionId, XactEvent};
 use std::cell::Cell;
 
 /// What the current transaction does for a distributed one that another node coordinates.

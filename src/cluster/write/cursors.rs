@@ -8,8 +8,10 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values::{attributes, fetch_columns};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ContextOwned;
+use crate::pg::pg_sys::{
+    self, CurrentOfExpr, Node, NodeTag, ParamListInfo, PlanState, Query, TargetEntry, TupleTableSlot,
+};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, CurrentOfExpr, Node, NodeTag, ParamListInfo, PlanState, Query, TargetEntry, TupleTableSlot};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::RefCell;
 use std::ffi::{CStr, CString};

@@ -9,8 +9,8 @@ use crate::cluster::map::NodeId;
 use crate::cluster::unseen;
 use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use crate::pg::statement::{self, CheckAs, Deparsed};
-use pgrx::pg_sys::Oid;
 use std::ffi::CString;
 
 /// A fragment for one node.

@@ -8,7 +8,7 @@ use crate::pg::catalog;
 use crate::pg::ffi::externs::datum_image_eq;
 use crate::pg::node::{NodeRef, Ref, children};
 use crate::pg::partition::HashKey;
-use pgrx::pg_sys::{self, Const, NodeTag, OpExpr, Query, TargetEntry, Var};
+use crate::pg::pg_sys::{self, Const, NodeTag, OpExpr, Query, TargetEntry, Var};
 
 /// The nodes with rows that can meet the WHERE clause of a statement whose constants are folded.
 pub fn nodes(statement: Ref<Query>, target: &Target) -> Vec<NodeId> {

@@ -6,9 +6,9 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::{deparse, part};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, children, field};
+use crate::pg::pg_sys::{self, Query, RTEKind, RangeTblEntry};
 use crate::pg::statement::supplied_columns;
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, Query, RTEKind, RangeTblEntry};
 use std::hash::{BuildHasher, RandomState};
 
 /// The fragment for a statement, under this version of the cluster map.

@@ -7,7 +7,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, children, field};
-use pgrx::pg_sys::{self, NodeTag, Oid, OpExpr, Query, RTEKind, RangeTblEntry, Var};
+use crate::pg::pg_sys::{self, NodeTag, Oid, OpExpr, Query, RTEKind, RangeTblEntry, Var};
 
 /// A relation that only the coordinator can read.
 #[derive(Clone, Copy)]

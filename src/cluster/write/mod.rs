@@ -32,7 +32,7 @@ pub use participant::scope::{is_joining, join_statement};
 pub use plan::{may_concern, place, take};
 pub use target::is_alone;
 
-use pgrx::pg_sys::QueryDesc;
+use crate::pg::pg_sys::QueryDesc;
 
 /// Registers the plan nodes. Once, in `_PG_init`.
 pub fn register() {

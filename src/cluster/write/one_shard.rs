@@ -6,8 +6,8 @@
 use super::target::has_triggers;
 use crate::cluster::{part, snapshot};
 use crate::pg::executor::values;
+use crate::pg::pg_sys::*;
 use crate::pg::{OpenRel, Rel, compat, partition};
-use pgrx::pg_sys::*;
 use std::ffi::CStr;
 
 /// Whether a statement has one table, under an alias that names a shard. Raises nothing.

@@ -7,7 +7,7 @@ use crate::cluster::deparse::operators;
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::catalog::{self, Function};
 use crate::pg::node::{NodeRef, Ref, children};
-use pgrx::pg_sys::{NodeTag, Query, Var};
+use crate::pg::pg_sys::{NodeTag, Query, Var};
 
 /// Describes the first part of a tree that is more restricted than `limit`.
 pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {

@@ -8,8 +8,8 @@ use crate::pg::executor::values::{attributes, fetch_columns};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{NodeRef, Ref, list_of};
-use crate::pg::unwinding;
-use pgrx::pg_sys::{self, Const, Datum, PlanState, TupleDesc, TupleTableSlot, Tuplestorestate};
+use crate::pg::pg_sys::{self, Const, Datum, PlanState, TupleDesc, TupleTableSlot, Tuplestorestate};
+use crate::pg::{check_for_interrupts, unwinding};
 use std::cell::RefCell;
 
 /// Invariant: a slot that holds a row. It is valid until its source returns the next one.
@@ -178,7 +178,7 @@ impl RowStore {
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         // SAFETY: a row that comes from the file is allocated in the slot's context, and freed by the slot.
         std::iter::from_fn(|| unsafe {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let previous = pg_sys::MemoryContextSwitchTo((*self.slot).tts_mcxt);
             pg_sys::tuplestore_gettupleslot(self.store, true, false, self.slot);
             pg_sys::MemoryContextSwitchTo(previous);

@@ -10,7 +10,7 @@ use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{CommandId, EState};
+use crate::pg::pg_sys::{CommandId, EState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::CString;

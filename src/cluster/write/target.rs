@@ -5,8 +5,8 @@ use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::shard_pruning::Shards;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
+use crate::pg::pg_sys::{self, Datum, Oid, Trigger};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Datum, Oid, Trigger};
 use std::rc::Rc;
 
 /// An open table and its placement in the current cluster map.

@@ -3,10 +3,10 @@
 use crate::pg::executor::values::attributes;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, Tagged, bool_expr, child, children, field, items, list_of};
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Alias, CmdType, Datum, FromExpr, List, NodeTag, Oid, Query, RTEKind, RangeTblEntry, TargetEntry, Var,
 };
+use crate::pg::{Rel, compat};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::ptr::null_mut;

@@ -5,7 +5,7 @@ use super::transition::{self, Tables};
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, CmdType, EState, MergeAction, ModifyTableState, NodeTag, OnConflictAction, Query, QueryDesc, ResultRelInfo,
 };
 

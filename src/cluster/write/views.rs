@@ -4,8 +4,8 @@ use super::tree::{self, Nil, set};
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
+use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
 use crate::pg::{compat, server};
-use pgrx::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
 
 pgrx::extension_sql!(
     r#"

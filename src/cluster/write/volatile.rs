@@ -12,8 +12,8 @@ use crate::pg::catalog::{self, Aggregate, Function, expressions};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, children, field};
+use crate::pg::pg_sys::{self, NodeTag, Oid};
 use crate::pg::server::function_language;
-use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// The built-in volatile functions that run a query which they are given.
 const QUERYING_BUILTINS: [u32; 6] = [

@@ -6,7 +6,7 @@ use crate::pg::compat::{int_list, list, list_of_ints, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, list_of};
-use pgrx::pg_sys::{List, Node, Query};
+use crate::pg::pg_sys::{List, Node, Query};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {

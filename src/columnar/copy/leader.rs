@@ -12,13 +12,12 @@ use crate::columnar::store::Store;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::Rel;
 use crate::pg::access::heap;
 use crate::pg::copy::{self, CopyInput, Deferred, Link, Task};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
+use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::StripeMeta;
-use pgrx::pg_sys;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -134,7 +133,7 @@ struct Leader {
 impl Leader {
     fn run(&mut self, input: &mut CopyInput, before: u64) {
         while !self.hands.iter().all(|hand| hand.done) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let mut idle = true;
             idle &= !self.hand_out_numbers();
             idle &= !self.collect();
@@ -311,7 +310,7 @@ fn fill(batch: &mut Batch, input: &mut CopyInput, constrained: bool, most: u32) 
     let start = Instant::now();
     input.tidy();
     while batch.rows() < most && !batch.is_full() && start.elapsed() < PATIENCE {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let Some(line) = input.next_line() else { return false };
         // Only errors about a row as a whole show the line's text.
         let pushed = if constrained || line.len() != columns {

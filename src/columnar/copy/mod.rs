@@ -16,8 +16,7 @@ use crate::columnar::settings;
 use crate::pg::copy::{self, CopyInput, RowTarget, Statement};
 use crate::pg::error::OrRaise;
 use crate::pg::server::shmem;
-use crate::pg::{Rel, parallel};
-use pgrx::pg_sys;
+use crate::pg::{Rel, check_for_interrupts, parallel, pg_sys};
 
 /// Executes a COPY that fills a columnar table if workers may help with it, and returns the number of rows. `None` if it is left to
 /// PostgreSQL: so are all errors about rights, tables and options.
@@ -53,7 +52,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
     let mut rows = 0;
     let mut may_share = input.has_lines();
     loop {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if may_share && route::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {
             may_share = false;
             // Workers see nothing that is in this process's memory, and in parallel mode nothing could be flushed.

@@ -8,8 +8,8 @@ use crate::columnar::stripe::blob::BlobWriter;
 use crate::columnar::write::reservation::{self, Interval};
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use orochi_encoding::{StripeMeta, StripeSummary};
-use pgrx::pg_sys;
 
 /// What a message of a worker was about.
 pub enum Event {

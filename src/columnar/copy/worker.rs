@@ -8,9 +8,9 @@ use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
 use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Receiver, Sender};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{Finished, Limits};
-use pgrx::{pg_guard, pg_sys};
+use pgrx::pg_guard;
 
 /// Name under which PostgreSQL finds [`orochi_copy_worker`].
 pub const FUNCTION: &std::ffi::CStr = c"orochi_copy_worker";
@@ -98,7 +98,7 @@ impl Worker {
     /// Puts the lines of a message into stripes.
     fn take(&mut self, lines: &[u8], place: &mut Place, results: &mut Results) {
         for row in batch::rows(lines) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             place.set(row.line, row.text);
             self.converter.convert(row.fields, place, &mut self.target);
             let mut building = self.building.take().unwrap_or_else(|| self.begin(results));

@@ -2,6 +2,7 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, Keep, OpenStripe};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
 
@@ -48,7 +49,7 @@ pub fn check(store: &Store, described: Described, findings: &mut Vec<Finding>) {
             found(Some(column), None, error);
         }
         for vector in 0..directory.entries().len() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             if let Err(error) = read(store, &open, column, vector) {
                 found(Some(column), Some(vector), error);
             }

@@ -2,6 +2,7 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{Keep, OpenStripe};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, MAX_VECTORS_WITHOUT, Selection, Sketch};
 
@@ -14,7 +15,7 @@ pub fn count(store: &Store, stripe: &OpenStripe, column: usize) -> Result<Option
         None if footer.vector_count() > MAX_VECTORS_WITHOUT => return Ok(None),
         None => {
             for vector in 0..footer.vector_count() {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 let found = stripe.vector(store, column, vector, Keep::Nowhere, None, None)?;
                 let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
                 let values = (0..MAX_VECTOR_ROWS).filter_map(|row| found.get(row));

@@ -9,10 +9,9 @@ use super::am;
 use super::store::Store;
 use super::stripe::{self, Described};
 use super::write::write_buffer;
-use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, check_for_interrupts, pg_sys};
 
 /// Opens a columnar table that the user owns.
 fn open_owned(table_name: pg_sys::Oid) -> OpenRel {
@@ -30,7 +29,7 @@ fn for_each_stripe(table_name: pg_sys::Oid, mut each: impl FnMut(&Store, Describ
     let Some(store) = Store::open(table.rel()) else { return };
     let snapshot = LatestMvcc::take();
     for described in stripe::list(&store, snapshot.snap()).or_raise() {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         each(&store, described);
     }
 }

@@ -8,20 +8,20 @@ use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::{self, Described};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Position;
-use pgrx::pg_sys;
 
 /// Hands out each row that the latest snapshot sees; what cannot be read becomes NULL, and a warning.
 pub fn salvage(store: &Store, mut each: impl FnMut(*mut pg_sys::TupleTableSlot)) -> Result<(), OrochiError> {
     let snapshot = LatestMvcc::take();
     let slot = OwnSlot::new(store);
     for described in stripe::list(store, snapshot.snap())? {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         salvage_stripe(store, described, snapshot.snap(), &slot, &mut each);
     }
     let end = metapage::next_block(store.table());
     for (row, at) in row::list(store, KeyRange::blocks(0, end), snapshot.snap()) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let Some(stored) = store.fetch(at, snapshot.snap()) else { continue };
         // SAFETY: the slot is one of ours, of the table's row type.
         match unsafe { row::put(store, row, stored.pinned.view(), slot.raw()) } {

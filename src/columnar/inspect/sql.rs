@@ -5,6 +5,7 @@ use super::{distinct, for_each_stripe, open_owned, salvage};
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys;
 use crate::pg::types::regclass::RegClass;
 use orochi_encoding::ColumnDirectory;
 use pgrx::prelude::*;

@@ -14,10 +14,10 @@ use crate::pg::access::page::on_one_page;
 use crate::pg::access::page_delete;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{DeleteBitmap, StripeMeta};
-use pgrx::pg_sys;
 use std::time::Instant;
 
 /// Rows that are moved however long that takes, so that every step gets somewhere.

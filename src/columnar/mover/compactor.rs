@@ -6,6 +6,7 @@ use super::fill::{fill, parts};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
@@ -13,7 +14,6 @@ use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, Rel};
 use crate::workers::settings;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, pg_guard};
 
 const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };

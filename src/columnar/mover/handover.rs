@@ -8,9 +8,9 @@ use crate::columnar::stripe::{self, Described, blob};
 use crate::columnar::write::write_buffer::writer_error;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::ItemPointerData;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, ByteSource, DeleteBitmap, StripeMeta};
-use pgrx::pg_sys::ItemPointerData;
 use serde::{Deserialize, Serialize};
 
 const TID_BATCH: usize = 100_000;

@@ -12,8 +12,8 @@ use crate::columnar::write::write_buffer;
 use crate::objects::ask::Objects;
 use crate::objects::blob::{PART, parts};
 use crate::objects::fault::{Fault, FaultExt};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, FarRef, StripeMeta, checksum};
 
 /// Bytes that are copied at a time.
@@ -32,7 +32,7 @@ pub fn away(table: Rel, group: u64, frozen: bool) -> Result<Hauled, OrochiError>
     write_buffer::settle(table);
     let (store, mut hauled) = (Store::open_for_write(table), Hauled::default());
     for (described, number) in stripes(&store, &fresh_snapshot(), None)?.iter().zip(0..) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let meta = described.meta;
         if let Some(known) = meta.far {
             if known.frozen != frozen {
@@ -86,7 +86,7 @@ fn verify(store: &Store, copy: StripeMeta, source: &FarRef) -> Result<(), Orochi
     let (open, mut bytes) = (stripe::open(store, copy)?, AlignedBuf::new());
     for column in 0..open.footer().columns().len() {
         for entry in open.directory(store, column)?.entries() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             read(store, &open, entry.offset, entry.stored_len.into(), &mut bytes)?;
             if checksum(bytes.as_slice()) != entry.checksum {
                 return Err(fail(store, &Fault::ChecksumMismatch { key: far::key(source, entry.offset / PART) }));

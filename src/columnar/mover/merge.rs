@@ -10,6 +10,7 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::options::Options;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
@@ -45,7 +46,7 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
     let all = stripes(store, &snapshot, goal)?;
     let start = all.partition_point(|described| described.meta.first_row < from);
     for (i, described) in all.iter().enumerate().skip(start) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let mut passed = Passed::default();
         let tombstones = passed.load(store, described, &snapshot);
         let marked = marked_rows(store, described, &tombstones)?;

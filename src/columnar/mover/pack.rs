@@ -16,7 +16,7 @@ use crate::pg::access::page::Page;
 use crate::pg::access::tuple::OVERHEAD;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::LatestMvcc;
-use pgrx::pg_sys;
+use crate::pg::{check_for_interrupts, pg_sys};
 
 /// Pages of the end that one step looks at.
 const BATCH: u32 = 1024;
@@ -82,7 +82,7 @@ fn move_pages(store: &Store, now: &mut Packing, snapshot: &LatestMvcc) -> Result
     // Somebody else may have cut the file.
     now.tail = now.tail.min(store.relation().physical_blocks());
     while now.tail > stop {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         if !move_page(store, now, &mut known, snapshot)? {
             return Ok(Outcome::Done);
         }
@@ -166,7 +166,7 @@ fn relocate(store: &Store, now: &mut Packing, stored: Stored) -> Result<bool, Or
     let wanted = payload.len() + OVERHEAD;
     let room = &mut now.room[usize::from(wanted < pg_sys::BLCKSZ as usize / 2)];
     while *room < block && free_space::room(store.relation(), *room, wanted) < wanted {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         *room += 1;
     }
     if *room >= block {

@@ -8,11 +8,11 @@ use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::stripe::{self, Described};
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, ItemPointerData};
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use hashbrown::HashMap;
-use pgrx::pg_sys::{self, ItemPointerData};
 
 /// A bulk tombstone, its rows, and those of them that are leaving.
 type Bulk = (ItemPointerData, SpanRows, SpanRows);

@@ -15,11 +15,11 @@ use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::{ordering, write_buffer};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::sort::{RowSorter, SortKey, maintenance_memory};
 use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::{EncodingError, Limits, Position};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -50,7 +50,7 @@ pub fn recluster(store: &Store, done: &mut Clustered, goal: Option<u32>, effort:
     let snapshot = fresh_snapshot();
     let all = stripes(store, &snapshot, goal)?;
     while let Some(group) = next_group(&all, done.below, &options, effort) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let group = &all[group];
         done.below = group.last().map_or(0, |last| last.meta.last_row) + 1;
         if overlap(store, group, &keys)? {

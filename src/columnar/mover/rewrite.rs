@@ -10,10 +10,10 @@ use crate::columnar::stripe::{self, Described, OpenStripe, blob};
 use crate::columnar::write::write_buffer;
 use crate::pg::access::heap::{self, TM_Result};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process::breathe_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use orochi_encoding::{DeleteBitmap, Position, StripeMeta};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// A row: its number, its stripe's place among those that are written anew, and its place there.

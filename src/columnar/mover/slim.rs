@@ -3,8 +3,7 @@
 
 use crate::monitor::counters::{self, Counter};
 use crate::pg::commands::reindex;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, pg_sys};
 
 /// Entries that a page has in a new index: 20 bytes each, nine tenths full.
 const ENTRIES: f64 = 366.0;

@@ -2,11 +2,10 @@
 
 use super::{Effort, begin, compactor, step};
 use crate::columnar::am;
-use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys};
 use pgrx::prelude::*;
 
 /// Begins a compaction of a columnar table: other processes fill stripes if there are processors for them, and the steps that follow in this session look at everything anew. Returns their goal, the virtual

@@ -7,8 +7,8 @@ use crate::columnar::store::{Store, activity, metapage};
 use crate::columnar::stripe;
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
 
 /// Lock tuples removed in one transaction at most.
 const BATCH: usize = 4096;

@@ -7,9 +7,9 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, row, slot, tid};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Position;
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 enum Place {

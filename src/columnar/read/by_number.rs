@@ -7,12 +7,11 @@ use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::{OwnSlot, materialize, set_system, store_tuple, wanted};
 use crate::columnar::store::{Store, tid};
 use crate::columnar::stripe::OpenStripe;
-use crate::pg::Rel;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::values;
 use crate::pg::ffi::externs;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::rc::Rc;
 
 /// Fetches a row under a snapshot into a slot; false, and the slot cleared, if the snapshot does not see it.

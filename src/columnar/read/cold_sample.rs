@@ -7,9 +7,9 @@ use crate::columnar::store::Store;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{MAX_VECTOR_ROWS, checksum};
-use pgrx::pg_sys;
 use std::collections::BTreeMap;
 
 /// PostgreSQL's sample size for each unit of the statistics target.

@@ -15,8 +15,8 @@ use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::{Position, RowBlock, Selection};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 use gap::Gap;
@@ -329,7 +329,7 @@ impl<F: Filter> Cursor<F> {
                 unsafe { (*slot).tts_tableOid = store.table().oid() };
                 return Ok(true);
             }
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             if !self.advance(store, units, forward)? {
                 return Ok(false);
             }
@@ -501,7 +501,7 @@ impl StripeCursor {
         if !(0..count).contains(&self.at) {
             return Ok(false);
         }
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let stripe = self.reader.stripe().clone();
         self.reader.is_prefetched = forward;
         if forward {

@@ -6,12 +6,11 @@ use super::snapshot_stripes::SnapshotStripes;
 use super::{by_number, cursor, last_found, lookup, superseded};
 use crate::columnar::store::{Store, slot, tid};
 use crate::columnar::write::write_buffer;
-use crate::pg::Rel;
 use crate::pg::access::heap;
 use crate::pg::memory::ContextOwned;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::rc::Rc;
 
 /// A scan that fetches more rows leaves alone what sessions share: it would drive out what they need.

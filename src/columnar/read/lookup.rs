@@ -8,10 +8,10 @@ use crate::columnar::stripe::{self, OpenStripe};
 use crate::columnar::write::write_buffer;
 use crate::pg::access::relation::NumberingLock;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys;
 use crate::pg::transaction::horizon::{Horizon, newer};
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
 use orochi_encoding::{Position, StripeMeta};
-use pgrx::pg_sys;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 

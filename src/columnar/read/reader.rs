@@ -10,10 +10,10 @@ use crate::columnar::stripe::column_scan::ColumnScan;
 use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys;
 use access::{Access, spare};
 use held::Held;
 use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// So many rows are worth looking at all of a vector.

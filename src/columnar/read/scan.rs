@@ -10,13 +10,12 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, slot, tid};
 use crate::columnar::stripe::{far, known_tombstones};
 use crate::columnar::write::write_buffer;
-use crate::pg::Rel;
 use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use pgrx::pg_sys;
+use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use parts::{next_part, part_column, part_rows, with_part_reader};
@@ -416,7 +415,7 @@ pub unsafe fn next_in_range(scan: pg_sys::TableScanDesc, forward: bool, slot: *m
             state.current = current.clamp(-1, state.block.len() as i64);
             return false;
         };
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         state.block.load(store, next, state.snapshot).or_raise();
         state.current = if forward { -1 } else { state.block.len() as i64 };
         state.sample_block = Some(next);

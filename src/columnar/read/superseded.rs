@@ -5,12 +5,11 @@
 
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::{Probe, Store, Stored};
-use crate::pg::Rel;
 use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::cell::RefCell;
 
 /// Versions that are remembered at most, of 32 bytes each; beyond that all are forgotten.

@@ -1,9 +1,9 @@
 //! Records the transaction's activity on columnar tables for end-of-transaction processing.
 
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process;
 use crate::workers::mover_xids::{self, MoverXidGuard};
-use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 
 thread_local! {

@@ -8,8 +8,7 @@ use crate::pg::access::page::Page;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, shmem::Area};
 use crate::pg::storage::recent_pages;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: u32 = 0x4f52_4f43;
@@ -198,7 +197,7 @@ fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
 /// the server crashed, and whose records had not reached the disk.
 fn has_tuples(heap: Rel) -> bool {
     (0..heap.physical_blocks()).any(|block| {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let locked = Locked::new(Page::read(heap, block), pg_sys::BUFFER_LOCK_SHARE);
         // SAFETY: the page is pinned and share-locked while its header is read.
         unsafe {

@@ -4,8 +4,8 @@ use super::key::KeyRange;
 use super::{Store, Stored, metapage};
 use crate::pg::access::keyscan::contains;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
 
 /// Tuples of some short ranges of keys, visible or not. The index is asked for a range when the one before it has been read.
 pub struct Probe<'a, const RANGES: usize> {

@@ -7,6 +7,7 @@ use super::key::{Item, KeyRange};
 use super::{Store, tid};
 use crate::pg::access::page::Page;
 use crate::pg::access::relation::FileId;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::{Snap, SnapIdentity};
 use std::cell::RefCell;
@@ -36,7 +37,7 @@ pub fn verify(store: &Store, snapshot: Snap) {
 }
 
 fn is_indexed(store: &Store, snapshot: Snap, block: u32) -> bool {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     let items = Page::read(store.relation(), block).items();
     (1..=items)
         .filter_map(|offset| store.fetch(tid::place(block, offset), snapshot))

@@ -13,8 +13,7 @@ use crate::pg::executor::values;
 use crate::pg::ffi::externs;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, pg_sys};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
 
@@ -445,6 +444,7 @@ impl Items<'_> {
 mod tests {
     use super::*;
     use crate::columnar::store::key::block_start;
+    use crate::pg::pg_sys;
     use pgrx::prelude::*;
 
     /// Leaves say what an index scan says, also of keys that are there several times, and of ranges that end within a leaf.

@@ -7,8 +7,8 @@ use crate::pg::access::heap;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::{complete, tuple_from_image};
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
 
 /// Longest part of a row image.
 const PART: usize = 8_000;

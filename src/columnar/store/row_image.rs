@@ -2,8 +2,8 @@
 
 use crate::pg::access::tuple::IMAGE_SKIP;
 use crate::pg::executor::values;
+use crate::pg::pg_sys;
 use orochi_encoding::{Physical, next_value};
-use pgrx::pg_sys;
 use std::ops::Range;
 
 /// A column of a row.

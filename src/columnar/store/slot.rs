@@ -5,7 +5,7 @@ use crate::pg::executor::owned_values::OwnedValues;
 use crate::pg::executor::values;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::tracked_local;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use pgrx::prelude::*;
 use std::cell::Cell;
 use std::rc::Rc;

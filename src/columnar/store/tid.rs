@@ -2,7 +2,7 @@
 
 use super::key::RowNumber;
 pub use crate::pg::access::page::block;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// The TID of a row number.
 #[inline]

@@ -7,11 +7,11 @@ use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::access::heap;
 use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
 use orochi_simd::kernel;
-use pgrx::pg_sys;
 
 /// Bytes of one piece.
 pub const PIECE: usize = MAX_PAYLOAD;

@@ -6,9 +6,9 @@ use super::{Keep, OpenStripe};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::process::is_parallel_worker;
 use orochi_encoding::{Encoding, Method, Physical, Vector};
-use pgrx::pg_sys;
 use std::cell::Cell;
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
 //! How PostgreSQL's types are stored in stripes.
 
 use crate::pg::executor::values;
+use crate::pg::pg_sys;
 use orochi_encoding::{ColumnType, Order, Physical};
-use pgrx::pg_sys;
 
 /// The stored type of each column of a row descriptor.
 ///

@@ -15,8 +15,8 @@ use crate::objects::blob::{BlobId, Block, Downloads};
 use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use orochi_encoding::{AlignedBuf, FarRef, VectorEntry};
-use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 

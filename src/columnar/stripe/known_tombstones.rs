@@ -10,11 +10,11 @@ use crate::columnar::store::key::{ROWS_PER_BLOCK, RowNumber};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
+use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::shmem::Area;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{compat, server};
 use orochi_encoding::StripeMeta;
-use pgrx::pg_sys::TransactionId;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

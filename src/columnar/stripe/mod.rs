@@ -20,6 +20,7 @@ use super::store::{Store, Stored, metapage, tid};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys;
 use crate::pg::server::process::breathe_at;
 use crate::pg::storage::recent_pages;
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
@@ -31,7 +32,6 @@ use orochi_encoding::{
     Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
     Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
 };
-use pgrx::pg_sys;
 use pieces::Pieces;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;

@@ -3,10 +3,10 @@
 use super::blob;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, Stored, tid};
+use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::BlobRef;
 use pgrx::itemptr::item_pointer_get_both;
-use pgrx::pg_sys;
 use std::cell::{Cell, RefCell};
 
 /// Streams of more pieces are looked up in the index instead.

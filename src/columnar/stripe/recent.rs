@@ -4,8 +4,8 @@
 use super::cache::Located;
 use super::{Described, OpenStripe};
 use crate::pg::access::relation::FileId;
+use crate::pg::pg_sys;
 use orochi_encoding::DeleteBitmap;
-use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

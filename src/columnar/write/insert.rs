@@ -7,11 +7,10 @@ use crate::columnar::store::row::{self, First};
 use crate::columnar::store::slot::{self, System};
 use crate::columnar::store::{Store, numbers, tid};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::Rel;
 use crate::pg::access::{heap, speculative};
 use crate::pg::executor::values::PallocTuple;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Inserts the rows in some slots and sets the slots' TIDs.
 ///

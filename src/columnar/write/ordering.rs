@@ -9,9 +9,8 @@ use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values;
 use crate::pg::sort::SortKey;
-use crate::pg::{OpenRel, Rel, compat};
+use crate::pg::{OpenRel, Rel, compat, pg_sys};
 use orochi_encoding::has_equality_hash;
-use pgrx::pg_sys;
 use std::ffi::CStr;
 use std::fmt;
 

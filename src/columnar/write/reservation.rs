@@ -4,8 +4,8 @@ use crate::columnar::store::key::{ROWS_PER_BLOCK, block_start};
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe;
 use crate::pg::access::relation::NumberingLock;
+use crate::pg::pg_sys;
 use orochi_encoding::StripeMeta;
-use pgrx::pg_sys;
 
 /// Virtual blocks that have numbers for as many rows.
 pub fn whole_stripe(row_limit: u32) -> u32 {

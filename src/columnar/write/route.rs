@@ -5,9 +5,8 @@ use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::pg::access::relation::FileId;
 use crate::pg::ffi::infallible;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{OpenRel, Rel, pg_sys};
 use hashbrown::HashMap;
-use pgrx::pg_sys;
 use std::cell::RefCell;
 
 /// What one statement has written to one table.

@@ -1,8 +1,8 @@
 //! Converts a slot's datums to values for the stripe writer.
 
 use crate::pg::executor::values;
+use crate::pg::pg_sys;
 use orochi_encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
-use pgrx::pg_sys;
 
 /// Values and NULL flags of a row, dropped columns included.
 pub type Row<'a> = (&'a [pg_sys::Datum], &'a [bool]);

@@ -4,12 +4,11 @@ use super::ordering;
 use super::row_values::{Row, RowValues};
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
-use crate::pg::Rel;
 use crate::pg::server::process::{breathe, breathe_at};
 use crate::pg::sort::memory_sort::MemorySorter;
 use crate::pg::sort::ranks::OutOfMemory;
+use crate::pg::{Rel, pg_sys};
 use orochi_encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
-use pgrx::pg_sys;
 
 /// Collects rows of a table into a stripe.
 pub struct StripeBuilder {

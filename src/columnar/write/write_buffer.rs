@@ -19,9 +19,8 @@ use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
 use crate::pg::memory::tracked_local;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{OpenRel, Rel, pg_sys};
 use orochi_encoding::{EncodingError, Finished, Limits};
-use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -6,7 +6,7 @@
 
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Has the conditions of a relation hash their subqueries where that costs less.
 ///

@@ -13,10 +13,10 @@ use crate::execution::expression::{Compiler, Gatherer, Input, Program, Root, is_
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, CustomScanState, TableScanDesc, TupleDesc};
 use nearest::{DistanceCall, Pruner, SharedSearch};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, column_of};
-use pgrx::pg_sys::{self, CustomScanState, TableScanDesc, TupleDesc};
 use std::rc::Rc;
 
 /// What a scan needs to make batches.

@@ -2,7 +2,7 @@
 
 use super::estimate::Estimate;
 use crate::objects::settings;
-use pgrx::pg_sys::BLCKSZ;
+use crate::pg::pg_sys::BLCKSZ;
 
 /// A scan prefetches, so it waits for about one of this many stripes.
 const STRIPES_PER_WAIT: f64 = 8.0;

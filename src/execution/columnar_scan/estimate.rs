@@ -7,8 +7,8 @@ use crate::columnar::stripe::{self, OpenStripe, summaries};
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::*;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys::*;
 use std::result::Result;
 
 /// Stripes that are looked at.

@@ -3,8 +3,8 @@
 use super::node;
 use crate::columnar::stripe::far::usage::Usage;
 use crate::execution::explain_fallback;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::ffi::CString;
 use std::sync::atomic::{AtomicU64, Ordering};
 

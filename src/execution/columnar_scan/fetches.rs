@@ -5,8 +5,8 @@ use crate::columnar::store::slot;
 use crate::columnar::stripe::far::usage;
 use crate::columnar::{am, unique_keys};
 use crate::pg::node::named_columns::mark_columns;
+use crate::pg::pg_sys::*;
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::*;
 use std::rc::Rc;
 
 /// Tells the slot of an index or bitmap scan which columns the node looks at, so that no others are decoded, and keeps it from reading ahead blocks that

@@ -9,8 +9,8 @@ use crate::execution::batch_node::{Keys, kind_of_node};
 use crate::execution::subquery_scan::Passthrough;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
+use crate::pg::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
 use orochi_encoding::{Order, Test};
-use pgrx::pg_sys::{self, CustomScanState, PlanState, TargetEntry};
 
 /// Calls `found` with each scan that a column of a node's output comes from as it is, and what the column is there: through joins and Appends, as long as nothing else comes
 /// out if rows are left out that nobody above has a use for. If what is left out depends on the column's value alone, `keys`, also through groups and build sides.

@@ -5,8 +5,8 @@ use super::zone_filter::Counts;
 use crate::columnar::read::scan;
 use crate::execution::shared_state::Piece;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::ffi::c_void;
 
 /// What comes first in shared memory.

@@ -13,9 +13,9 @@ use crate::pg::access::heap;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::node::named_columns::wanted_columns;
+use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::cell::Cell;
 
 /// Makes the plan of a path.

@@ -6,8 +6,8 @@ use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, *};
 use orochi_encoding::{ColumnType, Order, Physical, Test, Zone, equality_hash, order_keys};
-use pgrx::pg_sys::{self, *};
 use std::ffi::c_void;
 use std::result::Result;
 

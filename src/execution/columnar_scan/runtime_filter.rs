@@ -9,10 +9,10 @@ use super::lineage;
 use super::node;
 use crate::execution::batch_node::Keys;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::PlanState;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, MAX_ROWS};
 use orochi_kernels::join::SharedKeys;
-use pgrx::pg_sys::PlanState;
 use std::rc::Rc;
 
 /// A column of a scan with the keys that it is compared with.

@@ -1,8 +1,9 @@
 //! Vectorized `date_bin`.
 
 use orochi_kernels::batch::{Column, Operand, bounds, multiples_below};
-use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
+
+use crate::pg::pg_sys::{self, Oid};
 
 /// Microseconds of a day, as `interval` counts it.
 const DAY: i64 = 86_400_000_000;

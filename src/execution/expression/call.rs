@@ -7,10 +7,10 @@ use super::native::{Native, Way};
 use super::regex::RegexCall;
 use super::steps::Steps;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, MemoryContext, Oid};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Bytes, Column, Kind, Operand, Values};
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, MemoryContext, Oid};
 use std::rc::Rc;
 
 /// A function with what it takes to call it.

@@ -9,8 +9,8 @@ use super::{Node, Op, Program, Root, kind_of};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
+use crate::pg::pg_sys::{self, NodeTag, Oid};
 use orochi_kernels::batch::{Comparison, Kind};
-use pgrx::pg_sys::{self, NodeTag, Oid};
 
 /// Adds expressions to a program.
 pub struct Compiler {

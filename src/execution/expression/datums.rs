@@ -4,9 +4,9 @@ use super::decimal_list::DecimalList;
 use crate::columnar::stripe::columns;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
-use pgrx::pg_sys::{self, Datum, Oid};
 use std::rc::Rc;
 
 /// How values of a type are held in columns. `None` for pseudo-types and C strings, which no column of a table has.

@@ -2,9 +2,9 @@
 
 use super::steps::{DAY, SECOND, Steps};
 use crate::calendar::date;
+use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Decimals, Operand, Values, double_word};
-use pgrx::pg_sys::{self, Oid};
 use std::ops::Range;
 use std::rc::Rc;
 

@@ -4,10 +4,10 @@ use super::native::Way;
 use super::row_by_row::RowByRow;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, Oid};
 use hashbrown::HashSet;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::batch::{Column, Values, content};
-use pgrx::pg_sys::{self, Oid};
 
 /// The array and what was found in it.
 pub struct Membership {

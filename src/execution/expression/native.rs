@@ -4,13 +4,13 @@ use super::like::Pattern;
 use super::substring::{substrings, unfilled};
 use crate::columnar::stripe::columns;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
+use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::{Order, Selection};
 use orochi_kernels::batch::{
     Bytes, Column, Comparison, Exact, FloatOp, IntegerOp, Operand, Values, combine_decimals, compare_bytes,
     compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words, double, double_word,
     equal_bytes, float_arithmetic, float4, integer_arithmetic, unpadded,
 };
-use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
 
 /// What a function does, as far as it is known here. All are strict.

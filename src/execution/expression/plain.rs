@@ -2,9 +2,9 @@
 
 use super::datums::too_large;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use orochi_encoding::{AlignedBuf, EncodingError, Selection};
 use orochi_kernels::batch::{Bytes, Column, Memory, Values};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// What a row has that nobody asks for: an empty value, with its header.

@@ -6,9 +6,10 @@ use super::datums::Gatherer;
 use super::native::characters_are_known;
 use super::substring::TEXT;
 use crate::pg::catalog::collation::equal_by_bytes;
+use crate::pg::check_for_interrupts;
+use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
-use pgrx::pg_sys::{self, Oid};
 use regex_automata::Input;
 use regex_automata::meta::{Cache, Regex};
 use std::rc::Rc;
@@ -66,7 +67,7 @@ impl RegexCall {
         let Compiled { regex, cache, requires_ascii } = self.compile(constant(1)?)?;
         let contents = bytes.contents();
         let text = |row| {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             contents.get(bytes.entry(row))
         };
         if rows.iter().map(text).any(|text| text.len() > MAX_TEXT || (*requires_ascii && !text.is_ascii())) {

@@ -4,10 +4,10 @@ use super::Input;
 use super::datums::{Datums, Gatherer};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded;
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, Datum, ExprContext, ExprState, TupleTableSlot};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, Datum, ExprContext, ExprState, TupleTableSlot};
 
 /// An expression and where its Vars find their values.
 pub struct RowByRow {

@@ -2,9 +2,9 @@
 //! is treated as a step function, so PostgreSQL's function is called a few times per step instead of per row.
 
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
 use orochi_kernels::batch::{bounds, multiples_below};
-use pgrx::pg_sys::{self, Oid};
 
 /// The result for all arguments of an interval, ends included.
 #[derive(Debug, Clone, Copy)]
@@ -291,6 +291,7 @@ impl Steps {
 #[allow(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 mod tests {
     use super::*;
+    use crate::pg::pg_sys;
     use pgrx::prelude::*;
 
     #[pg_test]

@@ -3,8 +3,8 @@
 use super::{Common, SharedState, size};
 use crate::execution::custom_node::state;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{CustomScanState, ParallelContext, Size, shm_toc};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{CustomScanState, ParallelContext, Size, shm_toc};
 use std::ffi::c_void;
 
 /// What such a node knows.

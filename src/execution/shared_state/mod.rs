@@ -10,10 +10,10 @@ pub use member::{Member, estimate, initialize, initialize_worker, reinitialize, 
 
 use crate::pg::error::OrochiError;
 use crate::pg::parallel::barrier::Barrier;
+use crate::pg::pg_sys::{self, SharedFileSet, dsa_area, dsa_pointer, dsm_handle, dsm_segment};
 use crate::pg::storage::shared_files::SharedFiles;
 use crate::pg::storage::temp_file::TempFile;
 use orochi_kernels::shared_block::Block;
-use pgrx::pg_sys::{self, SharedFileSet, dsa_area, dsa_pointer, dsm_handle, dsm_segment};
 use std::ffi::CString;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 

@@ -5,13 +5,13 @@ use crate::approx::hashing::{self, Hasher, Method};
 use crate::execution::expression::Datums;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{Ref, items};
+use crate::pg::pg_sys::{Aggref, Datum};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::Sketch;
 use orochi_kernels::batch::{Column, Values};
 use orochi_sketches::SketchKind;
 use orochi_sketches::hash;
 use pgrx::IntoDatum;
-use pgrx::pg_sys::{Aggref, Datum};
 use std::rc::Rc;
 
 pub struct Approximate {

@@ -7,10 +7,10 @@ use crate::execution::batch_path::can_project;
 use crate::execution::expression::{Compiler, Gatherer, Input, Program, Root, kind_of};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Datum};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::KeyValue;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
-use pgrx::pg_sys::{self, Datum};
 use std::ops::Range;
 use std::rc::Rc;
 

@@ -13,9 +13,9 @@ use crate::execution::expression::{Compiler, kind_of};
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, *};
 use orochi_kernels::aggregate::{Equality, Function, Groups, Order};
 use orochi_kernels::batch::Kind;
-use pgrx::pg_sys::{self, *};
 use std::result::Result;
 
 /// How many processes take part in a parallel plan, more or less.

@@ -7,7 +7,7 @@
 use super::grouping_sets::as_below;
 use crate::pg::compat::{list, pointers};
 use crate::pg::ffi::externs::check_functional_grouping;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Whether all of `others` depend on what the query is grouped by.
 ///

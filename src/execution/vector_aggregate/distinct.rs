@@ -7,10 +7,10 @@ use super::spill::Spill;
 use super::state::{State, short, trouble};
 use crate::execution::expression::Program;
 use crate::pg::error::OrochiError;
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Equality, Groups, Members};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
-use pgrx::pg_sys;
 
 impl State {
     /// A table of nothing but keys.
@@ -101,7 +101,7 @@ impl State {
         let all = distinct.groups.len();
         let mut scratch = Box::new([0; MAX_ROWS]);
         for start in (0..all).step_by(MAX_ROWS) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let end = (start + MAX_ROWS).min(all);
             let columns = distinct.key_columns(start..end)?;
             let rows = Selection::first(end - start);

@@ -3,8 +3,8 @@
 use super::node;
 use crate::execution::explain_fallback;
 use crate::pg::compat::{explains_tables, pointers};
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::ffi::{CStr, CString};
 
 #[pg_guard]

@@ -5,8 +5,8 @@ use super::grouping_sets::CONSTANT_KEY;
 use super::plan::VOLATILE_KEY;
 use crate::execution::explain_fallback::DEARER;
 use crate::pg::compat::pointers;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::ffi::c_void;
 
 /// Why it is there; `None` if it does something else.

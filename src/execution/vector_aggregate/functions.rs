@@ -6,9 +6,9 @@ use crate::execution::expression::kind_of;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, Aggref, Oid};
 use orochi_kernels::aggregate::{Equality, Function, Order};
 use orochi_kernels::batch::Kind;
-use pgrx::pg_sys::{self, Aggref, Oid};
 use std::ffi::CStr;
 
 /// `AGGKIND_NORMAL` of catalog/pg_aggregate.h.

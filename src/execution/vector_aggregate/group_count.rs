@@ -4,7 +4,7 @@
 use crate::execution::expression::{interval_length, is_date_bin};
 use crate::execution::ranks::span;
 use crate::pg::compat::{list, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 use std::ffi::CStr;
 
 const SECOND: f64 = 1e6;

@@ -9,11 +9,11 @@ use super::state::{State, short};
 use crate::execution::records::{self, Records};
 use crate::pg::compat::{self, int_list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, List, Node, NodeTag, PlannerInfo, SortGroupClause};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::KeyValue;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, List, Node, NodeTag, PlannerInfo, SortGroupClause};
 use std::ffi::c_void;
 
 /// How the number of a set is held.

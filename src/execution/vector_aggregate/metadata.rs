@@ -8,11 +8,11 @@ use crate::execution::columnar_scan::summary::{Known, Summary};
 use crate::execution::columnar_scan::zone_filter::SharedFilter;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, CustomScanState, PlanState, Var};
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{Order, Selection};
 use orochi_kernels::aggregate::{self, Function, Members, Reader};
 use orochi_kernels::batch::{Column, Kind, Values};
-use pgrx::pg_sys::{self, CustomScanState, PlanState, Var};
 
 /// What was asked of the stripes: for each aggregate the column, if it has one.
 pub struct Asked {

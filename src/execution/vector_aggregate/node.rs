@@ -11,12 +11,13 @@ use crate::execution::batch_source::Source;
 use crate::execution::custom_node::{self, Methods};
 use crate::execution::shared_state::{self, SharedState};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::*;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::MAX_ROWS;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::result::Result;
 
 custom_node::computing_node!(c"VectorAggregate", State, &BATCH_NODE);
@@ -202,7 +203,7 @@ unsafe fn read_child(node: *mut CustomScanState, state: &mut State) -> Result<()
             && at == phase::READ
             && let Some(batch) = source.next()?
         {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             MemoryContextReset(memory);
             let old = MemoryContextSwitchTo(memory);
             let added = state.add(&batch, &mut scratch);

@@ -4,9 +4,9 @@ use super::plan::Mode;
 use super::server::copied;
 use super::spread;
 use super::state::{Call, State};
+use crate::pg::pg_sys::{self, Datum, Oid, TupleTableSlot};
 use orochi_kernels::aggregate::{KeyValue, Outcome};
 use orochi_kernels::batch::float4_word;
-use pgrx::pg_sys::{self, Datum, Oid, TupleTableSlot};
 
 /// Puts a group into a slot, values in the current memory context.
 ///

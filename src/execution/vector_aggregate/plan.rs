@@ -7,10 +7,10 @@
 use super::functions::{equality_of, function_of};
 use crate::execution::expression::kind_of;
 use crate::pg::compat::pointers;
+use crate::pg::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag, TargetEntry};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag, TargetEntry};
 use std::ffi::c_void;
 
 /// setrefs.c finds the columns of a custom node by `equal()`, which would give two calls of `random()` one value.

@@ -14,8 +14,8 @@ use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::result::Result;
 
 /// Makes the plan of a path.

@@ -1,8 +1,9 @@
 //! Callbacks from the aggregation kernels into PostgreSQL.
 
+use crate::pg::check_for_interrupts;
 use crate::pg::executor::values::pointed_bytes;
+use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid};
 use orochi_kernels::aggregate;
-use pgrx::pg_sys::{self, Datum, FmgrInfo, Oid};
 use std::cmp::Ordering;
 
 /// PostgreSQL's functions.
@@ -43,13 +44,13 @@ impl aggregate::Server for Server {
     }
 
     fn check_for_interrupts(&mut self) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
     }
 
     fn order(&mut self, aggregate: usize, a: &[u8], b: &[u8]) -> Ordering {
         let Some(Some((function, collation))) = self.comparisons.get_mut(aggregate) else { return a.cmp(b) };
         // Of long texts a few thousand take their time.
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         // SAFETY: both are values of the aggregate's argument.
         let order = unsafe { pg_sys::FunctionCall2Coll(&mut **function, *collation, pointer(a), pointer(b)) };
         (order.value() as i32).cmp(&0)

@@ -2,7 +2,7 @@
 
 use super::plan::Mode;
 use crate::pg::compat::{int_list, list_of_ints, pointers};
-use pgrx::pg_sys::List;
+use crate::pg::pg_sys::List;
 
 /// The numbers that describe an aggregation.
 #[derive(Debug, Default)]

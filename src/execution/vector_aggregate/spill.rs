@@ -7,13 +7,14 @@ use super::together::GROUPS;
 use crate::execution::records::{self, Records};
 use crate::execution::spread::{self, BITS, Spread};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::{fetch_columns, pointed_bytes};
+use crate::pg::pg_sys::{self, Datum};
 use crate::pg::storage::temp_file::TempFile;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::aggregate::{Aggregate, Groups, KeyValue, Reader, put};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, content};
-use pgrx::pg_sys::{self, Datum};
 
 /// So often groups are spread: beyond that memory has to do.
 const MAX_LEVEL: u32 = 8;
@@ -88,7 +89,7 @@ impl State {
         let before = *bytes;
         for group in 0..self.groups.len() {
             if group % MAX_ROWS == 0 {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
             }
             self.save(group, record);
             let hash = self.groups.key_hash(group) >> (*level * bits);
@@ -168,7 +169,7 @@ impl State {
         file.rewind()?;
         let mut records = Records::default();
         loop {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let more = records.read(&mut file)?;
             self.merge(&records)?;
             // SAFETY: the caller's promise.

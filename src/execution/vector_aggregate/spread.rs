@@ -2,9 +2,9 @@
 
 use super::server::copied;
 use crate::pg::executor::values::pointed_bytes;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use orochi_encoding::NumericParts;
 use orochi_kernels::aggregate::Spread;
-use pgrx::pg_sys::{self, Datum, Oid};
 
 /// Bits of a numeric's header that only NaN and infinities have.
 const SPECIAL: u16 = 0xc000;

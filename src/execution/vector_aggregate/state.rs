@@ -9,12 +9,12 @@ use crate::execution::batch_node::Batch;
 use crate::execution::expression::{Input, Program, Root};
 use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{
     Aggregate, Equality, Function, Groups, Members, OutOfMemory, Trouble, Waiting, add_all,
 };
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
-use pgrx::pg_sys::Oid;
 use std::rc::Rc;
 
 /// An aggregate of the query.

@@ -9,10 +9,11 @@ use super::state::{State, short};
 use crate::execution::records::{Records, broken};
 use crate::execution::shared_state::{Member, SharedState};
 use crate::execution::spread::FILES;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{MemoryContext, MemoryContextSwitchTo, dsa_area};
 use orochi_kernels::aggregate::{KeyValue, OutOfMemory, Reader};
 use orochi_kernels::batch::Kind;
-use pgrx::pg_sys::{MemoryContext, MemoryContextSwitchTo, dsa_area};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// How far the processes have come.
@@ -184,7 +185,7 @@ impl State {
                     Ok(())
                 })?;
                 if records.is_full() {
-                    pgrx::check_for_interrupts!();
+                    check_for_interrupts();
                     self.merge(&records)?;
                     // SAFETY: the caller's promise.
                     unsafe { self.spill_if_large(memory)? };

@@ -3,10 +3,11 @@
 use super::state::{State, short};
 use crate::execution::batch_node::Batch;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, MemoryContext};
 use orochi_kernels::batch::Column;
 use orochi_kernels::join::{Marks, Stored};
-use pgrx::pg_sys::{self, MemoryContext};
 use std::rc::Rc;
 
 /// Contexts that a node works in.
@@ -57,7 +58,7 @@ impl State {
         // SAFETY: the caller's promise.
         unsafe {
             while let Some(batch) = self.build.source.next()? {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 self.take_build(&batch, contexts)?;
             }
         }
@@ -100,7 +101,7 @@ impl State {
     /// Makes the table searchable.
     pub fn finish_build(&mut self) -> Result<(), OrochiError> {
         let pause = || {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
         };
         self.table.finish(pause).map_err(short)?;
         self.seal_columns()?;

@@ -11,10 +11,10 @@ use crate::execution::vector_aggregate::equality_of;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::node::named_columns::wanted_columns;
+use crate::pg::pg_sys::{self, *};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::join::{Marks, Table};
-use pgrx::pg_sys::{self, *};
 use std::rc::Rc;
 use std::result::Result;
 

@@ -5,7 +5,7 @@ use crate::execution::explain_fallback::DEARER;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::pointers;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Why it is there; `None` if it does something else.
 ///

@@ -6,8 +6,8 @@ use crate::execution::batch_node::Keys;
 use crate::execution::columnar_scan::lineage::column_of;
 use crate::execution::columnar_scan::runtime_filter;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{CustomScanState, Node, PlanState};
 use orochi_kernels::join::{KeyFilter, SharedKeys};
-use pgrx::pg_sys::{CustomScanState, Node, PlanState};
 
 /// What is known of each key.
 pub struct KeyFilters {

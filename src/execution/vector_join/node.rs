@@ -9,8 +9,8 @@ use crate::execution::custom_node::{self, Methods};
 use crate::execution::shared_state;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 use std::result::Result;
 
 custom_node::computing_node!(c"VectorJoin", State, &BATCH_NODE);

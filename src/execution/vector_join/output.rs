@@ -5,9 +5,9 @@ use super::state::{Joined, State};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::{Datums, Input};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, TupleTableSlot};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
-use pgrx::pg_sys::{self, TupleTableSlot};
 use std::rc::Rc;
 
 /// Rows on their way into slots.

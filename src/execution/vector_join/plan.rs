@@ -4,8 +4,8 @@
 //! the build keys and the remaining join quals. `custom_private` holds integers.
 
 use crate::pg::compat::{self, int_list};
+use crate::pg::pg_sys::{self, List, Node, NodeTag, PlaceHolderVar, Var};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, List, Node, NodeTag, PlaceHolderVar, Var};
 use std::ffi::c_void;
 
 /// Which rows a join gives.

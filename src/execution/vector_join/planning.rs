@@ -13,11 +13,11 @@ use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::*;
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 /// Makes the plan of a path.
 pub static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {

@@ -5,6 +5,7 @@ use super::pairs::{Lefts, Pairs, Rights};
 use super::plan::Way;
 use super::state::{Joined, Phase, State};
 use crate::execution::batch_node::Batch;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, MAX_ROWS};
@@ -36,7 +37,7 @@ impl State {
     /// The node must be running, in these contexts.
     pub unsafe fn next_joined(&mut self, contexts: Contexts) -> Result<Option<Joined>, OrochiError> {
         loop {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             match self.phase {
                 Phase::Build => {
                     if let Some(shared) = self.shared {
@@ -115,7 +116,7 @@ impl State {
             return self.single(probing);
         }
         while !probing.paired {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let pairs = self.some_pairs(probing)?;
             if let Some(joined) = pairs.filter(|joined| way.gives_pairs() && !joined.rows.is_empty()) {
                 return Ok(Some(joined));
@@ -192,7 +193,7 @@ impl State {
         let mut matched = Selection::none();
         let mut left = probing.found;
         while !left.is_empty() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let mut pairs = self.in_place(probing, Rights::Some(current.clone()));
             let mut met = left;
             self.meet(&mut met, &mut pairs)?;

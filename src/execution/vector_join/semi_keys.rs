@@ -6,8 +6,8 @@
 use crate::execution::columnar_scan::lineage::column_of;
 use crate::execution::expression::kind_of;
 use crate::pg::compat::pointers;
+use crate::pg::pg_sys::{self, EquivalenceMember, Node, RestrictInfo};
 use orochi_kernels::batch::Kind;
-use pgrx::pg_sys::{self, EquivalenceMember, Node, RestrictInfo};
 use std::rc::Rc;
 
 /// Pairs of a probe column and the build column that stands in for it.

@@ -10,9 +10,9 @@ use crate::execution::spread::{BITS, FILES, Spread};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// So often rows are spread: beyond that they have the same keys, and memory has to do.
@@ -211,7 +211,7 @@ impl State {
         let columns = self.columns.clone();
         self.forget_build();
         for start in (0..rows).step_by(MAX_ROWS) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let chunk: Vec<u32> = (start..rows.min(start + MAX_ROWS as u32)).collect();
             let columns = columns.iter().map(|stored| Rc::new(stored.take(&chunk))).collect();
             let batch = Batch { rows: Selection::first(chunk.len()), len: chunk.len(), columns };
@@ -269,7 +269,7 @@ impl State {
         // SAFETY: the caller's promise.
         unsafe {
             while let Some(batch) = self.probe.source.next()? {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 self.write_probe(&batch, contexts)?;
             }
         }
@@ -364,7 +364,7 @@ impl State {
         let kinds = if build { self.build.source.kinds.clone() } else { self.probe.source.kinds.clone() };
         file.rewind()?;
         while let Some(batch) = self.spill.read(&mut file, &kinds)? {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             // SAFETY: the caller's promise.
             unsafe {
                 match build {

@@ -11,11 +11,11 @@ use crate::execution::batch_source::Source;
 use crate::execution::expression::{Input, Program, Root};
 use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Bitmapset;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Equality, OutOfMemory};
 use orochi_kernels::batch::{Column, Kind};
 use orochi_kernels::join::{Marks, Stored, Table};
-use pgrx::pg_sys::Bitmapset;
 use std::rc::Rc;
 
 /// How the keys of a side come out of its rows.

@@ -8,6 +8,7 @@ use super::build::Contexts;
 use super::state::{Phase, State, short};
 use crate::execution::shared_state::{Member, SharedState};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::join::{Fault, Whole, describe};
@@ -92,7 +93,7 @@ impl State {
             let columns = std::mem::take(self.columns_mut()?);
             whole.copy(&mut self.table, columns, block).map_err(trouble)?;
             while whole.clear(shared.next_part(CLEARED), block).map_err(trouble)? {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
             }
             shared.meet();
             at += 1;
@@ -100,7 +101,7 @@ impl State {
         whole.rank_keys(block).map_err(trouble)?;
         if at == phase::LINK {
             let pause = || {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
             };
             if !whole.link(&self.table, block, pause).map_err(trouble)? {
                 shared.common().noticed.store(true, Ordering::Relaxed);

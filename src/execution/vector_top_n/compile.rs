@@ -14,10 +14,10 @@ use crate::pg;
 use crate::pg::catalog::collation::sorted_by_bytes;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, *};
 use orochi_encoding::Order;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::order::{SortKey, Way};
-use pgrx::pg_sys::{self, *};
 use std::result::Result;
 
 /// # Safety

@@ -3,12 +3,13 @@
 use super::sorter::Sorter;
 use super::state::{Goal, State};
 use crate::execution::expression::Gatherer;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::fetch_columns;
+use crate::pg::pg_sys::{self, MinimalTuple, TupleTableSlot};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
 use orochi_kernels::order::{Key, KeyColumn, SortKey};
-use pgrx::pg_sys::{self, MinimalTuple, TupleTableSlot};
 
 /// Rows in their order.
 pub enum Found {
@@ -91,7 +92,7 @@ impl State {
                 if !same {
                     return Ok(true);
                 }
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
             }
         }
     }

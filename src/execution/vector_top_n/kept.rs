@@ -2,10 +2,11 @@
 
 use super::rows::forget;
 use crate::execution::vector_aggregate::Server;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::MinimalTuple;
 use orochi_encoding::{Selection, Test};
 use orochi_kernels::order::{Best, Entry, Key, KeyColumn, Leaders, SortKey};
-use pgrx::pg_sys::MinimalTuple;
 
 /// Comparisons after which interrupts are served.
 const STEP: usize = 4096;
@@ -172,7 +173,7 @@ impl Kept {
         let order = |a: &Entry<Place>, b: &Entry<Place>| {
             compared += 1;
             if compared.is_multiple_of(STEP) {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
             }
             SortKey::order_rows(keys, &a.keys, &b.keys, server)
         };

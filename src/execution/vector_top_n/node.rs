@@ -6,8 +6,8 @@ use crate::execution::custom_node::{self, Methods};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 custom_node::computing_node!(c"VectorTopN", State);
 

@@ -10,10 +10,10 @@ use crate::execution::columnar_scan::node;
 use crate::execution::columnar_scan::zone_filter::all_can_pass;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{CustomScanState, PlanState};
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Zone;
 use orochi_kernels::order::{SortKey, Way, ranges};
-use pgrx::pg_sys::{CustomScanState, PlanState};
 
 /// Fewer vectors are read in one go.
 const FEW: usize = 16;

@@ -3,7 +3,7 @@
 //! The plan's `custom_scan_tlist` is the child's output; `custom_private` holds numbers.
 
 use crate::pg::compat::{int_list, list_of_ints};
-use pgrx::pg_sys::List;
+use crate::pg::pg_sys::List;
 
 /// A column of the child that rows are sorted by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

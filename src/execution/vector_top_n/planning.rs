@@ -11,10 +11,10 @@ use crate::execution::settings;
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::*;
 use orochi_encoding::Order;
 use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
     CustomName: node::NAME.as_ptr(),

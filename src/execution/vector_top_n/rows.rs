@@ -4,8 +4,8 @@ use crate::execution::batch_node::Batch;
 use crate::execution::expression::Datums;
 use crate::pg::compat;
 use crate::pg::memory::new_context;
+use crate::pg::pg_sys::{self, Datum, MemoryContext, MinimalTuple, TupleDesc};
 use orochi_encoding::Selection;
-use pgrx::pg_sys::{self, Datum, MemoryContext, MinimalTuple, TupleDesc};
 
 /// Tuples in memory of their own.
 pub struct Rows {

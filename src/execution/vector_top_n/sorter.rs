@@ -1,7 +1,7 @@
 //! Falls back to PostgreSQL's tuplesort when the candidates exceed the memory limit.
 
+use crate::pg::pg_sys::{self, MemoryContext, MinimalTuple, TupleDesc, TupleTableSlot};
 use crate::pg::sort::{self, SortKey};
-use pgrx::pg_sys::{self, MemoryContext, MinimalTuple, TupleDesc, TupleTableSlot};
 
 /// Rows in PostgreSQL's sort, which writes what does not fit to temporary files.
 pub struct Sorter {

@@ -12,12 +12,12 @@ use crate::execution::columnar_scan::zone_filter::Owner;
 use crate::execution::vector_aggregate::Server;
 use crate::pg;
 use crate::pg::error::OrochiError;
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::{Selection, Test};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::order::Way;
 use orochi_kernels::order::{Best, Key, KeyColumn, Leaders, SortKey};
-use pgrx::pg_sys;
 
 /// So many rows that are kept here take time to free when the query is cancelled, for each has values of its own.
 const MANY: f64 = 100_000.0;
@@ -198,7 +198,7 @@ impl State {
         // SAFETY: the caller's promise.
         unsafe {
             while let Some(mut batch) = self.source.next_of(&|column| leading.contains(&column))? {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 if leading.len() < places.len() {
                     if let Some(last) = self.kept.last() {
                         let columns = self

@@ -8,7 +8,8 @@ use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{NodeRef, Ref, child, children};
-use pgrx::pg_sys::{FromExpr, FunctionCallInfo, JoinExpr, JoinType, MinMaxOp, Query};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::{FromExpr, FunctionCallInfo, JoinExpr, JoinType, MinMaxOp, Query};
 use pgrx::prelude::*;
 
 /// Expressions for the first and the last time of the range.

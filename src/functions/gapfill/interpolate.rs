@@ -5,9 +5,9 @@ use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::{catalog, compat};
+use crate::pg::pg_sys::{Datum, FunctionCallInfo, Oid};
+use crate::pg::{catalog, compat, pg_sys};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{Datum, FunctionCallInfo, Oid};
 use pgrx::prelude::*;
 
 /// A time and the value at that time.

@@ -2,7 +2,7 @@
 
 use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, build, field, items, list_of};
-use pgrx::pg_sys::{self, FromExpr, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
+use crate::pg::pg_sys::{self, FromExpr, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
 use std::ffi::CStr;
 use std::ptr::null_mut;
 

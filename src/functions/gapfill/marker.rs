@@ -3,8 +3,9 @@
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::build::{self, orochi_function_name};
 use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::{FuncExpr, FunctionCallInfo, Query, Var};
 use pgrx::datum::Internal;
-use pgrx::pg_sys::{FuncExpr, FunctionCallInfo, Query, Var};
 use pgrx::prelude::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

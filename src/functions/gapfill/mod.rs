@@ -24,9 +24,9 @@ use crate::pg::compat::{group_expressions, walk_unguarded};
 use crate::pg::error::OrRaise;
 use crate::pg::memory::{reserve, stack};
 use crate::pg::node::{NodeRef, Ref};
+use crate::pg::pg_sys::{FuncExpr, List, Node, NodeTag, Query, RTEKind, RangeTblEntry, TargetEntry};
 use marker::Marker;
 use pgrx::pg_guard;
-use pgrx::pg_sys::{FuncExpr, List, Node, NodeTag, Query, RTEKind, RangeTblEntry, TargetEntry};
 use std::ffi::c_void;
 use std::ptr::null_mut;
 

@@ -6,9 +6,9 @@ use super::marker::{self, BucketCall, Marker};
 use crate::pg::error::OrochiError;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, children, items, list_of, null_test};
-use pgrx::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
-use pgrx::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
-use pgrx::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
+use crate::pg::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
+use crate::pg::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
+use crate::pg::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
 use std::ptr::null_mut;
 
 /// The number of the only window of `neighbors`.

@@ -2,9 +2,8 @@
 
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::memory;
 use crate::pg::node::NodeRef;
-use pgrx::pg_sys;
+use crate::pg::{memory, pg_sys};
 
 pub struct Buckets {
     pub kind: Kind,

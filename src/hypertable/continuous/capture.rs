@@ -10,9 +10,9 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{self, Frame};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::partition;
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
 use crate::pg::storage::locks::Lock;
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid};
 use pgrx::{PgMemoryContexts, pg_extern, pg_guard};
 use std::rc::Rc;
 

@@ -7,8 +7,8 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Given;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{self, NodeRef, Ref, field, items};
+use crate::pg::pg_sys::{self, Query};
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::{self, Query};
 use std::ffi::CString;
 use std::ptr::null_mut;
 

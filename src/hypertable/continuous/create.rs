@@ -12,8 +12,8 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, items};
+use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
 use crate::pg::{OpenRel, qualified_name, server};
-use pgrx::pg_sys::{self, AttrNumber, Oid, Query};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::{CStr, CString};
 

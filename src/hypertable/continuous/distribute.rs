@@ -9,8 +9,8 @@ use super::{fetch, run, table_ddl, triggers, unsupported};
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
+use crate::pg::pg_sys::{self, AttrNumber, Oid};
 use crate::pg::server::{self, owner_code};
-use pgrx::pg_sys::{self, AttrNumber, Oid};
 
 /// The distribution column of a table.
 pub fn key(table: Oid) -> Option<AttrNumber> {

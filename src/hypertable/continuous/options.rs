@@ -5,7 +5,7 @@ use super::{create, run, state};
 use crate::hypertable::span::Span;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{self, DefElem};
+use crate::pg::pg_sys::{self, DefElem};
 use std::ffi::{CStr, c_char};
 
 const PREFIXES: [&str; 3] = ["timescaledb", "tsdb", "orochi"];

@@ -1,7 +1,7 @@
 //! Typed access to utility statements, and the relations that they name. Nothing is locked.
 
 use crate::pg::node::{NodeRef, Ref, Tagged, children};
-use pgrx::pg_sys::{self, NodeTag, Oid, RangeVar};
+use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
 
 macro_rules! tagged {
     ($($node:ident: $tag:ident,)*) => {$(

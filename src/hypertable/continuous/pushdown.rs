@@ -8,8 +8,8 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog;
 use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::node::{self, NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::pg_sys::{self, AttrNumber, FuncExpr, Oid};
 use pgrx::pg_extern;
-use pgrx::pg_sys::{self, AttrNumber, FuncExpr, Oid};
 
 const DECLARED_ARGUMENTS: usize = 6;
 /// Keeps a call below PostgreSQL's limit of 100 arguments.

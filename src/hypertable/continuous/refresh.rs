@@ -16,9 +16,9 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, check_for_interrupts, server};
 use pgrx::spi::quote_literal;
 use pgrx::{PgSqlErrorCode, pg_extern};
 use std::time::{Duration, Instant};
@@ -249,7 +249,7 @@ fn wait_for_writers(view: RegClass, threshold: i64) {
             .raise();
         }
         std::thread::sleep(POLL_INTERVAL);
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
     }
     capture::wait_for_writers(&aggregate);
 }

@@ -7,7 +7,7 @@ use super::{capture, refresh, run, triggers};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrRaise;
-use pgrx::pg_sys::Oid;
+use crate::pg::pg_sys::Oid;
 use std::rc::Rc;
 
 /// The aggregates that dropping a hypertable's chunks affects.

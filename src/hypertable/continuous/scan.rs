@@ -11,8 +11,8 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::Ref;
 use crate::pg::statement::SetTuplestoreDestReceiverParams;
-use crate::pg::{OpenRel, catalog};
-use pgrx::{FromDatum, PgSqlErrorCode, pg_extern, pg_sys};
+use crate::pg::{OpenRel, catalog, pg_sys};
+use pgrx::{FromDatum, PgSqlErrorCode, pg_extern};
 
 /// More stale ranges than this are merged, since each is planned separately.
 const MAX_QUERIES: usize = 32;

@@ -11,7 +11,7 @@ use crate::pg::catalog::{self, Function};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
-use pgrx::pg_sys::{self, AttrNumber, Oid, Query, Var};
+use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, Var};
 use std::rc::Rc;
 
 pub struct Shape {

@@ -13,10 +13,10 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, NotNull};
 use crate::pg::node::{NodeRef, Ref};
-use crate::pg::server;
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use pgrx::pg_sys::Oid;
+use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 use std::ffi::CString;
 

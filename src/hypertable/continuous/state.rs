@@ -7,10 +7,10 @@ use crate::hypertable::span::Span;
 use crate::pg::access::row_scan;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{OpenRel, catalog, server};
 use pgrx::datum::DatumWithOid;
-use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::{CStr, CString};
 
 pub const COLUMNS: &str = "singleton boolean PRIMARY KEY DEFAULT true, token uuid NOT NULL, threshold bigint, watermark bigint,

@@ -7,9 +7,9 @@ use crate::cluster::tables::here;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, catalog, partition, server};
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, Oid};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::rc::Rc;
 

@@ -8,8 +8,8 @@ use crate::pg::catalog::label;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, items};
+use crate::pg::pg_sys::{self, JoinType, Oid, Query, RTEKind};
 use crate::pg::{partition, server};
-use pgrx::pg_sys::{self, JoinType, Oid, Query, RTEKind};
 
 const MAX_STACK_HEIGHT: usize = 16;
 const APPLY_LATER: &str = "Use it in queries on the continuous aggregate instead.";

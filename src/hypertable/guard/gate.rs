@@ -5,7 +5,7 @@ use crate::hypertable::span::{Place, Span};
 use crate::hypertable::{chunk, chunk_requests};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::Routing;
-use pgrx::pg_sys::Datum;
+use crate::pg::pg_sys::Datum;
 
 /// Chunks that a statement has made one by one, before it looks ahead for further ones.
 const ONE_BY_ONE: i64 = 2;

@@ -5,7 +5,7 @@
 
 use super::node;
 use crate::pg::compat::{self, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 use std::collections::HashMap;
 
 /// What evaluates an expression.

@@ -9,9 +9,9 @@ use crate::pg::catalog::label;
 use crate::pg::compat;
 use crate::pg::error::reraise;
 use crate::pg::partition::topmost;
+use crate::pg::pg_sys::errcodes::PgSqlErrorCode;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::errcodes::PgSqlErrorCode;
-use pgrx::pg_sys::*;
 use std::ffi::{CStr, CString, c_char};
 use std::sync::OnceLock;
 

@@ -5,7 +5,7 @@ use super::triggers;
 use crate::hypertable::definition::Definition;
 use crate::pg::OpenRel;
 use crate::pg::compat::{int_list, list, list_of_ints, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Whether a plan may write to a hypertable. Asked for every plan, and raises nothing.
 ///

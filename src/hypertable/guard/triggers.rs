@@ -4,7 +4,7 @@
 //! returns.
 
 use super::node;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 use std::cell::RefCell;
 use std::collections::HashMap;
 

@@ -2,7 +2,7 @@
 
 use crate::pg::compat::{int_list, pointers};
 use crate::pg::copy::ExecComputeStoredGenerated;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Raises the error that the constraints of the hypertable give for a row. `table` is the one whose columns the row has; null for a row of the plan.
 ///

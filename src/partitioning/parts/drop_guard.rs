@@ -9,9 +9,9 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{self, object_access};
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrochiError, done};
+use crate::pg::pg_sys::{self, ObjectAccessType, ObjectType, Oid};
 use crate::pg::{partition, server};
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, ObjectAccessType, ObjectType, Oid};
 
 struct DroppedPart {
     name: String,

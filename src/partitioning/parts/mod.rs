@@ -8,7 +8,7 @@ mod schema;
 
 use crate::pg::catalog::{self, label};
 use crate::pg::partition;
-use pgrx::pg_sys::{self, Node, NodeTag, Oid};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 
 /// Whether a relation is a hypertable, or a distributed table whose partitions are shards.
 pub fn has_parts(relation: Oid) -> bool {

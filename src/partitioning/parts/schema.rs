@@ -7,9 +7,9 @@ use crate::pg::catalog::{object_access, relations};
 use crate::pg::commands::set_schema;
 use crate::pg::error::done;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use crate::pg::server;
 use pgrx::pg_extern;
-use pgrx::pg_sys::{self, ObjectAccessType, Oid};
 use std::collections::BTreeSet;
 
 fn schema_of(relation: Oid) -> Option<Oid> {

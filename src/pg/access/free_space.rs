@@ -1,8 +1,7 @@
 //! Free space on heap pages.
 
 use super::page::Page;
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 
 /// How long a tuple a page of a heap has room for, in bytes, at least `wanted` or unknown; what is dead to all is taken off the page if that may make
 /// room. `block` must be one of the relation's.

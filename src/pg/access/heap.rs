@@ -1,10 +1,8 @@
 //! Heap operations on storage tuples, with what PostgreSQL reports about them.
 
-use crate::pg::Rel;
-use crate::pg::compat;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 
 pub use pg_sys::{LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 

@@ -6,8 +6,7 @@
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::stand_in;
 use crate::pg::transaction::horizon::{newer, precedes};
-use crate::pg::{OpenRel, Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 
 /// `RewriteState` (access/rewriteheap.h).
 #[repr(C)]
@@ -89,7 +88,7 @@ impl Source {
             let any = &raw mut pg_sys::SnapshotAnyData;
             let scan = pg_sys::heap_beginscan(table.raw(), any, 0, std::ptr::null_mut(), std::ptr::null_mut(), flags);
             loop {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 let tuple = pg_sys::heap_getnext(scan, pg_sys::ScanDirection::ForwardScanDirection);
                 if tuple.is_null() {
                     break;

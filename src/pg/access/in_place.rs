@@ -5,10 +5,9 @@
 
 use super::page::Page;
 use super::tuple::OVERHEAD;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Bytes of the record's data at most: each piece has its place on the page and its length, two bytes each, and its bytes (generic_xlog.c).
 const MOST: usize = 32;

@@ -1,7 +1,6 @@
 //! Range scans over a storage relation's index. They return TIDs; the caller judges visibility.
 
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 
 /// First `chunk_id` under which there may be negative `chunk_seq`.
 pub const SIGNED: u32 = 1 << 30;

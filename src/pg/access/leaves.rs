@@ -11,12 +11,12 @@ pub use insert::insert;
 use super::keyscan::{Key, KeyRange};
 use super::page::Page;
 use super::relation::FileId;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
+use crate::pg::pg_sys::{self, BlockNumber, ItemPointerData};
 use crate::pg::storage::recent_pages;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::search;
-use pgrx::pg_sys::{self, BlockNumber, ItemPointerData};
 use std::cell::RefCell;
 
 /// What a B-tree says of itself in its first block, behind the page header.
@@ -285,7 +285,7 @@ impl Leaves {
             return Ok(None);
         }
         loop {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let page = Locked::new(recent_pages::read(self.index, block));
             page.0.fetch_all_line_pointers();
             match descend(&page, from).ok_or_else(|| self.damaged(block))? {
@@ -298,7 +298,7 @@ impl Leaves {
     /// Adds the places that the entries of the next leaf lead to, in the order of their keys; false if there are no more. What is there may be another tuple by
     /// the time it is looked at, but none that an ordinary snapshot taken before sees.
     pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         // Most looks at a single row find one place or none.
         let room = if places.is_empty() { 0 } else { MOST };
         places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {

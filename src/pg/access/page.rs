@@ -1,11 +1,10 @@
 //! Heap pages and the visibility of their tuples.
 
 use super::tuple::View;
-use crate::pg::Rel;
 use crate::pg::ffi::infallible;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// A pinned page.
 pub struct Page(pg_sys::Buffer);

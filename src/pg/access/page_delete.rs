@@ -6,8 +6,7 @@
 use super::heap;
 use super::page::Page;
 use super::tuple::View;
-use crate::pg::Rel;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// What was said of whoever deleted, updated or locked a tuple.
 const XMAX_BITS: u32 = pg_sys::HEAP_XMAX_COMMITTED

@@ -2,8 +2,7 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use crate::pg::{compat, server};
-use pgrx::pg_sys;
+use crate::pg::{compat, pg_sys, server};
 use std::ffi::{CStr, CString};
 
 /// A relation that somebody keeps open. Copying it does not open it again.

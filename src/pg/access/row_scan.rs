@@ -1,9 +1,9 @@
 //! Reads rows without the executor, so no privileges, policies or hooks apply.
 
 use super::heap;
+use crate::pg::pg_sys::{self, Datum, Oid, TransactionId};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Datum, Oid, TransactionId};
+use crate::pg::{OpenRel, Rel, check_for_interrupts};
 
 /// Passes `each` the values of the rows that a snapshot sees: all of them, or those with these TIDs.
 pub fn for_each_row<E>(
@@ -17,7 +17,7 @@ pub fn for_each_row<E>(
         let slot = pg_sys::table_slot_create(table.raw(), std::ptr::null_mut());
         let count = (*table.desc()).natts as usize;
         let mut visit = || {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             pg_sys::slot_getallattrs(slot);
             each(
                 std::slice::from_raw_parts((*slot).tts_values, count),

@@ -1,7 +1,7 @@
 //! Sampling methods (TABLESAMPLE).
 
-use pgrx::pg_sys;
-use pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 
 /// The block to sample after `current`; methods that do not choose blocks get all of them in order.
 ///

@@ -5,8 +5,7 @@
 //! decoded.
 
 use super::page::Page;
-use crate::pg::Rel;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Makes a tuple count that this transaction has inserted on probation.
 pub fn confirm(table: Rel, place: pg_sys::ItemPointerData) {

@@ -3,9 +3,9 @@
 
 use super::heap;
 use crate::pg::ffi::infallible;
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
 
 /// What pg_index says of an index.
 #[derive(Clone, Copy)]

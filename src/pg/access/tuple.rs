@@ -5,8 +5,7 @@ use super::page::Page;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 use std::marker::PhantomData;
 
 /// Bytes of a storage tuple before its payload: header (24), chunk_id, chunk_seq, varlena header.

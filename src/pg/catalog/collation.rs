@@ -1,7 +1,7 @@
 //! Byte-level properties of collations.
 
 use crate::pg::compat;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 
 /// Whether values of a type are equal under a collation where their bytes are. Where the collation of a text is not known it is for PostgreSQL's functions to
 /// say so.

@@ -3,8 +3,8 @@
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, Node, Oid};
 use crate::pg::{Rel, catalog};
-use pgrx::pg_sys::{self, Node, Oid};
 use std::ffi::{CStr, CString, c_char};
 
 /// A data type that a column can have.

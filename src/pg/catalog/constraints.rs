@@ -3,8 +3,8 @@
 use crate::pg::OpenRel;
 use crate::pg::compat::{oid_list, pointers};
 use crate::pg::partition::stand_in;
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, Oid};
 use std::ffi::{CStr, CString, c_char};
 
 /// OIDs of pg_constraint, and of its index on name and schema.

@@ -1,6 +1,6 @@
 //! Recognizes equality operators.
 
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Whether an operator is the equality by which a type's values are hashed by default.
 ///

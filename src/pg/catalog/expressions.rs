@@ -4,7 +4,7 @@ use super::with_row;
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
-use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 
 /// The list of a function's default arguments.
 pub fn default_arguments(function: Oid) -> Option<NodeRef> {

@@ -1,8 +1,9 @@
 //! Security labels of relations and their columns.
 
-use pgrx::pg_sys;
 use std::ffi::{CStr, CString};
 use std::sync::{Once, OnceLock};
+
+use crate::pg::pg_sys;
 
 /// The provider whose labels say what a hypertable's chunks are like.
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";

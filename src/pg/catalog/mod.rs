@@ -13,7 +13,7 @@ pub mod relations;
 pub mod statistic;
 
 use super::error::OrochiError;
-use pgrx::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
+use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
 use std::ffi::{CStr, CString};
 
 macro_rules! lookups {

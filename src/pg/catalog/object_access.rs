@@ -1,7 +1,7 @@
 //! Temporary listeners on `object_access_hook`. A permanent hook would slow down every query.
 
 use crate::pg::error::error_fields;
-use pgrx::pg_sys::{self, ObjectAccessType, Oid};
+use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::rc::Rc;

@@ -5,8 +5,8 @@
 
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
-use pgrx::pg_sys::Oid;
 
 /// The schemas of the comparison operators used by an object or by its constraints, defaults, indexes, policies, rules and triggers.
 const SCHEMAS: &str = "SELECT string_agg(DISTINCT o.oprnamespace::regnamespace::text, ', ')

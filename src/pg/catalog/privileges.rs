@@ -3,7 +3,7 @@
 use crate::pg::access::heap;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::stand_in::entry;
-use pgrx::pg_sys::{self, HeapTuple, LOCKMODE, Oid};
+use crate::pg::pg_sys::{self, HeapTuple, LOCKMODE, Oid};
 use std::ffi::c_int;
 
 const CACHE: c_int = pg_sys::SysCacheIdentifier::RELOID as c_int;

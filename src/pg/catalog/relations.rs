@@ -4,8 +4,8 @@ use super::Object;
 use crate::pg::access::row_scan::catalog_rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref};
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::{qualified_name, server};
-use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
 use std::ffi::CStr;
 
 const PG_DEPEND: u32 = 2608;

@@ -1,8 +1,8 @@
 //! In-memory `pg_statistic` tuples, and the privilege checks for using them.
 
 use crate::pg::ffi::unguarded;
-use pgrx::pg_sys;
-use pgrx::pg_sys::{Datum, Oid};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::{Datum, Oid};
 
 /// A column's statistics as a row of pg_statistic.
 #[derive(Debug)]

@@ -6,7 +6,7 @@
 use super::row_buffer::KeptRows;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::mem::ManuallyDrop;

@@ -1,6 +1,6 @@
 //! Progress reporting for table rewrites, in `pg_stat_progress_cluster`.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// What is being done, by the numbers that the view has names for.
 #[derive(Clone, Copy)]

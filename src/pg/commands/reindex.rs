@@ -1,9 +1,9 @@
 //! Rebuilds an index when no other session is using it.
 
 use crate::pg::access::relation::OpenRel;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::horizon;
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, Oid};
 
 /// Builds an index anew, which keeps others from writing to its table and from reading it by the index until the transaction ends. False, and nothing
 /// done, if anybody has the index or writes to the table, this session included. Never waits.

@@ -1,7 +1,7 @@
 //! Internal row triggers. Neither psql nor pg_dump shows them, and they fire whatever `session_replication_role` is.
 
 use crate::pg::Rel;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 
 /// Calls `function` after each inserted, updated or deleted row. Waits for the table's writers.
 pub fn create(table: Oid, function: Oid) {

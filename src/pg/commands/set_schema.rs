@@ -2,7 +2,7 @@
 
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
-use pgrx::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use std::ffi::{CStr, CString};
 
 /// Moves a table with its indexes and types. Checks no privileges, and fires no event triggers.

@@ -7,8 +7,8 @@ pub mod triggers;
 
 use crate::pg::compat;
 use crate::pg::partition::family;
+use crate::pg::pg_sys::{self, Oid};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Oid};
 use std::ffi::c_void;
 
 const LOCK: pg_sys::LOCKMODE = pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE;

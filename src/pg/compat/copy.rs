@@ -1,7 +1,6 @@
 //! COPY FROM: the state of a running command, and the range table of its target.
 
-use crate::pg::Rel;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::ffi::{c_char, c_int, c_uint, c_void};
 
 /// The front of `struct CopyFromStateData` (commands/copyfrom_internal.h), up to the line last read.

@@ -1,6 +1,6 @@
 //! Custom scans whose rows come in slots of their own kind.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// Says in which kind of slot a scan node's rows come. To be called when the node is made.
 ///

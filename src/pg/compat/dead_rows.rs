@@ -1,6 +1,6 @@
 //! Dead tuple counts from the cumulative statistics system.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// Rows that have been deleted, updated or rolled back since VACUUM was there, those of this session that it has not reported yet among them.
 ///

@@ -1,7 +1,8 @@
 //! The ExecutorRun hook, which lost an argument in PostgreSQL 18.
 
-use pgrx::pg_sys::{self, QueryDesc, ScanDirection};
 use std::sync::OnceLock;
+
+use crate::pg::pg_sys::{self, QueryDesc, ScanDirection};
 
 /// Gets the query and the function that runs it. Errors pass through unguarded, so it must own nothing.
 pub type Wrapper = unsafe fn(*mut QueryDesc, &dyn Fn());

@@ -1,6 +1,6 @@
 //! Read-only access to the lock manager.
 
-use pgrx::pg_sys::{self, LOCKMODE, LOCKTAG, LockTagType, Oid, TransactionId};
+use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG, LockTagType, Oid, TransactionId};
 
 // Unguarded: a lookup in this process's lock table, which raises nothing.
 unsafe extern "C-unwind" {

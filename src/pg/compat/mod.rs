@@ -18,7 +18,7 @@ pub use nodes::*;
 pub use queries::*;
 
 use super::access::relation::FileId;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 #[cfg(any(feature = "pg15", feature = "pg16"))]
 mod until16;

@@ -1,7 +1,7 @@
 //! Fields of query nodes that only some majors have.
 
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{List, Node, NodeTag, QTW_IGNORE_JOINALIASES, Query, RangeTblEntry};
+use crate::pg::pg_sys::{List, Node, NodeTag, QTW_IGNORE_JOINALIASES, Query, RangeTblEntry};
 use std::ffi::c_void;
 use std::ptr::null_mut;
 

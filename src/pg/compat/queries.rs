@@ -4,11 +4,11 @@ mod modify;
 
 pub use modify::*;
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 #[cfg(feature = "pg15")]
-use pgrx::pg_sys::{expression_tree_mutator, query_tree_mutator};
+use crate::pg::pg_sys::{expression_tree_mutator, query_tree_mutator};
 #[cfg(not(feature = "pg15"))]
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     expression_tree_mutator_impl as expression_tree_mutator, query_tree_mutator_impl as query_tree_mutator,
 };
 use std::ffi::c_void;

@@ -1,8 +1,7 @@
 //! PostgreSQL 17 and 18.
 
-use crate::pg::Rel;
-use pgrx::pg_sys;
-use pgrx::pg_sys::BlockNumber;
+use crate::pg::pg_sys::BlockNumber;
+use crate::pg::{Rel, pg_sys};
 use std::ffi::c_void;
 
 /// Sets the slot operation that tells whether a row was inserted by the current transaction.

@@ -1,7 +1,7 @@
 //! PostgreSQL 18.
 
 use crate::pg::partition::attach::ForeignKey;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::{c_char, c_int};
 
 /// `index_beginscan` without order-by keys and without instrumentation.

@@ -1,7 +1,8 @@
 //! Table access method callbacks whose signatures differ between majors.
 
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
+
+use crate::pg::pg_sys::*;
 
 /// The callbacks in one form.
 pub trait Versioned {

@@ -1,7 +1,6 @@
 //! PostgreSQL 15 and 16.
 
-use crate::pg::Rel;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Slots have no such operation before 17.
 pub fn set_current_xact_test(

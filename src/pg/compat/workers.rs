@@ -1,7 +1,8 @@
 //! Version differences in the background worker and shared memory APIs.
 
-use pgrx::pg_sys;
 use std::ffi::{CStr, c_int};
+
+use crate::pg::pg_sys;
 
 /// `USER_TIMEOUT` of `utils/timeout.h`: the first id that `RegisterTimeout` may give to an extension.
 #[cfg(any(feature = "pg15", feature = "pg16"))]

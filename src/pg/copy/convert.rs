@@ -3,11 +3,11 @@
 use super::place::Place;
 use super::safety::column_name;
 use super::target::RowTarget;
-use crate::pg::Rel;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
+use crate::pg::{Rel, pg_sys};
+use pgrx::PgLogLevel;
 use pgrx::PgSqlErrorCode::ERRCODE_BAD_COPY_FILE_FORMAT;
-use pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
-use pgrx::{PgLogLevel, pg_sys};
 use std::ffi::{CStr, c_char, c_int};
 
 /// Declared without pgrx's guard: one guard stands around all values of a row.

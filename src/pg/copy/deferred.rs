@@ -1,9 +1,10 @@
 //! Defers input errors until it is known whether an earlier line also failed.
 
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::CaughtError;
 use crate::pg::server::worker::Failure;
 use pgrx::PgSqlErrorCode::{self, ERRCODE_DATA_EXCEPTION, ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION};
-use pgrx::pg_sys::panic::CaughtError;
-use pgrx::{PgTryBuilder, pg_sys};
+use pgrx::PgTryBuilder;
 use std::panic::AssertUnwindSafe;
 
 /// The bits of a SQLSTATE that its first two characters have.

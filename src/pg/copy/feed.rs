@@ -2,8 +2,7 @@
 
 use super::{CopyInput, Load, Router, Statement};
 use crate::pg::executor::row_feed::{Blame, Cell, RowBuffer};
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, check_for_interrupts, compat, pg_sys};
 use std::ops::Range;
 
 /// Whether COPY does to a table what INSERT would, and the current user may insert into all its columns.
@@ -81,7 +80,7 @@ impl<'a> Feed<'a> {
             let mut load = Load::begin(table, &parse, statement.command(), !self.has_volatile_defaults);
             let mut router = table.is_partitioned().then(|| router(&load));
             while load.read(&mut input) {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 match &mut router {
                     Some(router) => router.store(&mut load, &mut input),
                     None => load.store_unrouted(&mut input),

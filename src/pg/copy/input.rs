@@ -4,12 +4,11 @@ use super::feed::Feed;
 use super::place::Clipped;
 use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
-use crate::pg::Rel;
 use crate::pg::compat::copy::CopyState;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Blame;
 use crate::pg::memory::new_context;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::ffi::{CStr, c_char, c_int, c_void};
 
 unsafe extern "C-unwind" {

@@ -6,9 +6,9 @@ use crate::pg::compat::copy as compat;
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::Routing;
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary as ffi;
+use crate::pg::pg_sys::{self, CmdType, EState, ModifyTableState, ResultRelInfo, TupleTableSlot};
 use crate::pg::{Rel, unwinding};
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary as ffi;
-use pgrx::pg_sys::{self, CmdType, EState, ModifyTableState, ResultRelInfo, TupleTableSlot};
 
 guarded! {
     /// Computes the stored columns of a row that are generated (executor/nodeModifyTable.h).

@@ -1,7 +1,8 @@
 //! The error context of COPY: input line and column.
 
-use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char, c_int, c_ulonglong, c_void};
+
+use crate::pg::pg_sys;
 
 unsafe extern "C-unwind" {
     /// Adds a line to the context of the report being built (utils/elog.h).

@@ -2,8 +2,7 @@
 
 use crate::pg::executor::values;
 use crate::pg::memory::stack;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, pg_sys};
 use std::ffi::CStr;
 
 /// Whether nothing happens when a row comes into the table but that it is stored and indexed: no triggers, foreign keys, unique keys,

@@ -1,7 +1,7 @@
 //! Shared state of a parallel COPY: the task, a queue in each direction, and each worker's row number allocation.
 
 use crate::pg::parallel::{Inherited, Receiver, Sender, Workers};
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 

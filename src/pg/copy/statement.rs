@@ -1,8 +1,7 @@
 //! The COPY statement: its options and privilege checks.
 
 use super::feed::Feed;
-use crate::pg::{OpenRel, Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, compat, pg_sys};
 use std::ffi::{CStr, c_char};
 
 /// Options that change nothing but how lines are read.

@@ -1,8 +1,7 @@
 //! The target table of a COPY.
 
 use super::statement::ParseState;
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 use std::rc::Rc;
 
 /// A slot for one row of a table at a time, and what the executor needs to check the table's constraints.

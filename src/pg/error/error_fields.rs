@@ -5,9 +5,11 @@
 //! names and positions must come through as well. So [`keep`] stands in PostgreSQL's stack of error context callbacks:
 //! it copies these fields while the first ERROR is being raised, and adds them while the second one is.
 
-use pgrx::{PgLogLevel, pg_sys};
+use pgrx::PgLogLevel;
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+
+use crate::pg::pg_sys;
 
 unsafe extern "C-unwind" {
     /// Adds a line to the context of the report being built (utils/elog.h).

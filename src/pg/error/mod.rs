@@ -4,8 +4,10 @@ pub mod error_fields;
 pub mod report;
 pub mod reraise;
 
-use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
+
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::ErrorReport;
 
 /// What Orochi reports to a user. Each variant has one SQLSTATE.
 #[derive(Debug, thiserror::Error)]

@@ -1,8 +1,10 @@
 //! An error report with all of PostgreSQL's fields, for rethrowing a remote error.
 
-use pgrx::{PgLogLevel, pg_sys};
+use pgrx::PgLogLevel;
 use std::ffi::{CString, c_char, c_int};
 use std::ptr::null_mut;
+
+use crate::pg::pg_sys;
 
 /// What was reported. Fields that are not there are `None`.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 
 use super::error_fields;
 use crate::pg::ffi::unguarded;
+use crate::pg::pg_sys;
 use cee_scape::{SigJmpBufFields, call_with_sigsetjmp};
-use pgrx::pg_sys;
 use std::mem::MaybeUninit;
 
 /// Changes the texts of a report, which are in memory of the current context.

@@ -1,6 +1,6 @@
 //! Evaluating index expressions and predicates outside a query.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// An executor state with one scan slot, for one index.
 pub struct IndexEval {

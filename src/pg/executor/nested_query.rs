@@ -3,9 +3,9 @@
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
+use crate::pg::pg_sys::{self, CachedPlanSource, Datum, DestReceiver, Oid, QueryDesc, TupleTableSlot};
 use crate::pg::statement::{Deparsed, prepared};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, CachedPlanSource, Datum, DestReceiver, Oid, QueryDesc, TupleTableSlot};
 use std::ffi::c_int;
 use std::ptr::null_mut;
 

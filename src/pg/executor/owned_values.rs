@@ -1,8 +1,8 @@
 //! Copies a slot's pass-by-reference values into one allocation.
 
 use super::values::{alignment, attributes, pointed_bytes};
-use pgrx::pg_sys;
-use pgrx::pg_sys::Datum;
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
 
 /// A piece up to this size is kept for the next row.
 const KEPT: usize = 8192;

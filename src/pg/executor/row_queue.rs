@@ -1,6 +1,6 @@
 //! A queue of rows that spills to a temporary file beyond `work_mem`.
 
-use pgrx::pg_sys::{self, TupleTableSlot};
+use crate::pg::pg_sys::{self, TupleTableSlot};
 
 /// First in, first out. It goes with the memory context in which it was made, and its file with the transaction, unless it is ended.
 pub struct RowQueue {

@@ -1,9 +1,8 @@
 //! Rows as bytes: images of heap tuples, and values of slots.
 
-use crate::pg::Rel;
 use crate::pg::access::tuple::IMAGE_SKIP;
 use crate::pg::ffi::externs;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// A heap tuple in memory of PostgreSQL's, freed on drop.
 pub struct PallocTuple(pg_sys::HeapTuple, bool);

@@ -1,6 +1,6 @@
 //! PostgreSQL functions that pgrx has no binding for. The signatures are the same from 15 to 18.
 
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// Declares a function of PostgreSQL and a wrapper that turns an ERROR inside it into a panic.
 macro_rules! guarded {
@@ -18,6 +18,7 @@ macro_rules! guarded {
             /// # Safety
             /// As for the function of the same name in PostgreSQL.
             #[allow(non_snake_case, clippy::too_many_arguments)]
+            #[inline(never)]
             pub unsafe fn $name($($argument: $type),*) $(-> $result)? {
                 // SAFETY: the caller's promise.
                 unsafe { pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary(|| raw::$name($($argument),*)) }

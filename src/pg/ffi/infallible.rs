@@ -2,8 +2,9 @@
 //!
 //! A change of one row calls them some fifty times, and the guard's `sigsetjmp` takes longer than most of them.
 
-use pgrx::pg_sys::{self, Buffer, Relation};
 use std::ffi::{c_int, c_void};
+
+use crate::pg::pg_sys::{self, Buffer, Relation};
 
 unsafe extern "C-unwind" {
     pub fn LockBuffer(buffer: Buffer, mode: c_int);

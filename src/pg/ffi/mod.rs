@@ -1,5 +1,6 @@
-//! Declarations of C functions that pgrx lacks, or that must be called without its guard.
+//! PostgreSQL's C functions: pgrx's bindings, those that it lacks, and those that must be called without its guard.
 
 pub mod externs;
 pub mod infallible;
+pub mod pg_sys;
 pub mod unguarded;

@@ -5,8 +5,9 @@
 //! constraint would be lost. So hooks are plain functions: our own work before and after runs in guarded functions of
 //! its own, and what comes next is called from a frame that owns nothing, over which an ERROR passes as it was raised.
 
-use pgrx::pg_sys;
 use std::ffi::{c_char, c_int};
+
+use crate::pg::pg_sys;
 
 unsafe extern "C-unwind" {
     /// Calls the access method for rows until one passes the node's conditions (executor/executor.h).

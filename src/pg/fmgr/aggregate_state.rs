@@ -1,8 +1,8 @@
 //! Rust values as aggregate transition states, allocated in the aggregate memory context and dropped with it.
 
 use super::frame;
+use crate::pg::pg_sys::{Datum, FunctionCallInfo};
 use pgrx::PgMemoryContexts;
-use pgrx::pg_sys::{Datum, FunctionCallInfo};
 
 /// The state that a function of an aggregate was passed as an argument, if there is one.
 ///

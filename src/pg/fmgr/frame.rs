@@ -1,9 +1,9 @@
 //! Access to `FunctionCallInfo` beyond what pgrx's argument types expose.
 
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
 use pgrx::callconv::{Arg, ArgAbi};
 use pgrx::pg_catalog::pg_proc::PgProc;
-use pgrx::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
 use pgrx::pgrx_sql_entity_graph::metadata::{
     ArgumentError, ReturnsError, ReturnsRef, SqlMappingRef, SqlTranslatable, TypeOrigin,
 };

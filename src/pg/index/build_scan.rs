@@ -4,7 +4,7 @@ pub mod parallel;
 
 use crate::pg::Rel;
 use crate::pg::memory::ScratchContext;
-use pgrx::pg_sys::{self, Datum, IndexBuildResult, IndexInfo, ItemPointerData, Relation};
+use crate::pg::pg_sys::{self, Datum, IndexBuildResult, IndexInfo, ItemPointerData, Relation};
 use std::ffi::c_void;
 use std::slice::from_raw_parts;
 

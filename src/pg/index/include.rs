@@ -7,7 +7,7 @@ use super::scan_node::{Expression, ScanNode, is_repeatable};
 use crate::pg::Rel;
 use crate::pg::executor::values;
 use crate::pg::node::{NodeRef, children};
-use pgrx::pg_sys::{self, Datum};
+use crate::pg::pg_sys::{self, Datum};
 
 /// Space for a variable-length value with its 4-byte header; enough for a UUID as text.
 const VARLENA_BYTES: usize = 43;

@@ -6,9 +6,8 @@ mod recent;
 pub use patch::{Patch, patch, patch_pages};
 pub use recent::prefetch;
 
-use crate::pg::Rel;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Bytes of a page behind its header.
 pub const CONTENT: usize = pg_sys::BLCKSZ as usize - HEADER;

@@ -10,7 +10,7 @@ pub mod scan_node;
 pub mod vacuum;
 
 use super::Rel;
-use pgrx::pg_sys::{self, Datum, IndexScanDesc};
+use crate::pg::pg_sys::{self, Datum, IndexScanDesc};
 use pgrx::{AllocatedByRust, PgBox, PgMemoryContexts};
 
 /// What access methods that only give rows in an order have in common, to be completed.

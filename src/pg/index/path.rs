@@ -1,7 +1,7 @@
 //! What the planner knows about an index path that is ordered by a distance operator.
 
 use crate::pg::OpenRel;
-use pgrx::pg_sys::{self, IndexPath, PlannerInfo};
+use crate::pg::pg_sys::{self, IndexPath, PlannerInfo};
 
 /// How many rows the query is expected to fetch.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -3,8 +3,8 @@
 use super::scan_node::{Expression, ScanNode, is_repeatable};
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, ExprContext, ExprState, IndexScanDesc, ItemPointerData, TupleTableSlot};
 use pgrx::PgMemoryContexts;
-use pgrx::pg_sys::{self, ExprContext, ExprState, IndexScanDesc, ItemPointerData, TupleTableSlot};
 use std::ptr::null_mut;
 
 /// Invariant: the scan is open, has an ORDER BY key, and its memory context holds everything pointed to.

@@ -1,7 +1,7 @@
 //! Integer storage parameters (reloptions) of Orochi's access methods, with defaults and bounds.
 
 use crate::pg::Rel;
-use pgrx::pg_sys::{self, Datum};
+use crate::pg::pg_sys::{self, Datum};
 use std::cell::RefCell;
 use std::ffi::{CStr, c_int};
 

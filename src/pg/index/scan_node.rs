@@ -6,10 +6,10 @@
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, ExprContext, ExprState, IndexScanState, LimitState, NodeTag, PlanState, ScanKey, TupleTableSlot,
 };
+use crate::pg::{Rel, compat};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;

@@ -1,7 +1,7 @@
 //! The VACUUM interface of Orochi's index access methods.
 
+use crate::pg::pg_sys::{self, IndexBulkDeleteResult, IndexVacuumInfo};
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, IndexBulkDeleteResult, IndexVacuumInfo};
 
 /// What was done to an index.
 pub struct Removed {

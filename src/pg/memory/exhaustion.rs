@@ -10,8 +10,9 @@
 //! Other crashes remain crashes, as does a failure in a critical section or during exit.
 
 use crate::pg::ffi::unguarded::{errcode, errdetail, errfinish, errmsg, errstart, geterrcode};
+use crate::pg::pg_sys;
 use crate::pg::server::process;
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use std::ffi::{c_int, c_void};
 use std::hint::black_box;
 use std::ptr::{null, null_mut};

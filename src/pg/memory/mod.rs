@@ -11,7 +11,7 @@ pub use tracked_local::TrackedLocal;
 pub(crate) use tracked_local::tracked_local;
 
 use super::unwinding;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 #[repr(C)]
 struct Bound<T> {

@@ -9,8 +9,9 @@
 use super::exhaustion;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded::{geterrcode, palloc, pfree};
+use crate::pg::pg_sys;
 use orochi_kernels::page_faults::advise_huge_pages;
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::UnsafeCell;
 use std::ffi::c_void;

@@ -4,7 +4,7 @@
 //! a stack overflow ends every session of the server.
 
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// Whether the stack is deeper than `max_stack_depth`. For code that must not raise an error. Main thread only.
 #[inline]

@@ -2,7 +2,7 @@
 
 use super::{NodeRef, Ref, comparison, list_of};
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, CoercionForm, Datum, Expr, FuncExpr, InvalidOid, NodeTag, Oid, SysCacheIdentifier};
+use crate::pg::pg_sys::{self, CoercionForm, Datum, Expr, FuncExpr, InvalidOid, NodeTag, Oid, SysCacheIdentifier};
 use pgrx::{FromDatum, IntoDatum};
 use std::ffi::CStr;
 

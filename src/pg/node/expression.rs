@@ -1,7 +1,7 @@
 //! Properties of expressions, and constructors for their leaves.
 
 use super::{NodeRef, Ref, child, children, list_of};
-use pgrx::pg_sys::{self, BoolExpr, Datum, NodeTag, Oid, RelabelType, TargetEntry};
+use crate::pg::pg_sys::{self, BoolExpr, Datum, NodeTag, Oid, RelabelType, TargetEntry};
 use std::ffi::CString;
 
 /// Methods that pass the node to a function of PostgreSQL.

@@ -14,7 +14,7 @@ pub use typed::{Ref, Relids};
 pub(crate) use typed::{child, children, field, items, relids};
 
 use super::compat::{list, pointers};
-use pgrx::pg_sys::{self, List, Node, NodeTag};
+use crate::pg::pg_sys::{self, List, Node, NodeTag};
 use std::ffi::c_void;
 use std::ptr::NonNull;
 

@@ -2,7 +2,7 @@
 
 use crate::pg::compat;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Which columns of a relation the expressions name. A whole row names all.
 ///

@@ -1,7 +1,7 @@
 //! Finished plan trees, and strings stored in them.
 
 use crate::pg::compat::pointers;
-use pgrx::pg_sys::{self, Append, CustomScan, MergeAppend, Node, NodeTag, Plan, SubqueryScan};
+use crate::pg::pg_sys::{self, Append, CustomScan, MergeAppend, Node, NodeTag, Plan, SubqueryScan};
 use std::ffi::{CStr, CString};
 
 /// The plans right below another one; some may be null.

@@ -2,7 +2,7 @@
 
 use super::{NodeRef, Ref, children, field, items, list_of, relids};
 use crate::pg::compat;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Oid, Path, PathTarget, PlanRowMark, PlannerInfo, Query, RangeTblEntry, RelOptInfo, RestrictInfo,
 };
 use std::ptr::null_mut;

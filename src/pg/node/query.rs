@@ -2,7 +2,7 @@
 
 use super::{NodeRef, Ref, child, field, items};
 use crate::pg::compat;
-use pgrx::pg_sys::{self, Alias, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
+use crate::pg::pg_sys::{self, Alias, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
 use std::ffi::CStr;
 
 impl Ref<List> {

@@ -1,7 +1,7 @@
 //! Typed, read-only handles for the structures of the parser and the planner, and macros that follow their pointers.
 
 use super::{NodeRef, Tagged};
-use pgrx::pg_sys::{self, Bitmapset, List, NodeTag};
+use crate::pg::pg_sys::{self, Bitmapset, List, NodeTag};
 use std::ops::Deref;
 use std::ptr::NonNull;
 

@@ -5,7 +5,7 @@
 //! which work is done.
 
 use crate::pg::ffi::externs::guarded;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::c_int;
 
 /// PostgreSQL's barrier (storage/barrier.h), in shared memory.

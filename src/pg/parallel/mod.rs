@@ -2,9 +2,9 @@
 
 pub mod barrier;
 
+use crate::pg::pg_sys::shm_mq_result::{SHM_MQ_SUCCESS, SHM_MQ_WOULD_BLOCK};
 use crate::pg::server::process;
-use pgrx::pg_sys;
-use pgrx::pg_sys::shm_mq_result::{SHM_MQ_SUCCESS, SHM_MQ_WOULD_BLOCK};
+use crate::pg::{check_for_interrupts, pg_sys};
 use std::ffi::{CStr, c_int};
 use std::time::Duration;
 
@@ -138,7 +138,7 @@ impl Workers {
     /// Raises the error of a worker that has gone too early, if it left one or did not come at all. Others may be at work, so it does not
     /// wait for the end.
     pub fn raise_errors(&self) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         // SAFETY: the context is valid.
         unsafe { pg_sys::WaitForParallelWorkersToAttach(self.0) };
         // A worker announces its error before it goes, so this is for the time that a signal takes.

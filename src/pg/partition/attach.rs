@@ -8,8 +8,8 @@
 pub mod loaded;
 
 use super::ddl;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::cell::Cell;
 use std::ffi::{CString, c_char};

@@ -8,7 +8,7 @@
 use super::owner_guard::{self, OwnerGuard};
 use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::sync::Once;

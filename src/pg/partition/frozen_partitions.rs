@@ -1,8 +1,8 @@
 //! Reuses one partition descriptor while attaching several non-overlapping partitions. PostgreSQL would rebuild it
 //! twice for each.
 
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::sync::Once;
 

@@ -13,8 +13,8 @@ use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
-use pgrx::pg_sys;
-use pgrx::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
 
 /// The front of `struct PartitionKeyData` (utils/partcache.h).
 #[repr(C)]

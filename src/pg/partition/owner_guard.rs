@@ -5,8 +5,8 @@
 //! also folds constants in user-defined expressions, which must not happen as superuser. Two hooks cover every way into such code,
 //! evaluation and inlining, and switch to the owner first. Index builds switch by themselves.
 
+use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use crate::pg::{OpenRel, Rel, compat, server};
-use pgrx::pg_sys::{self, ObjectAccessType, Oid};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 

@@ -6,8 +6,8 @@
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::pg_sys::{self, IndexStmt, Oid};
 use crate::pg::{OpenRel, partition, server};
-use pgrx::pg_sys::{self, IndexStmt, Oid};
 use std::ffi::c_char;
 
 guarded! {

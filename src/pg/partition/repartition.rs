@@ -7,8 +7,8 @@ pub mod cached_key;
 
 use super::CONSTANT_KEY;
 use super::stand_in::{address, change_class, change_row, entry};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, compat};
-use pgrx::pg_sys::{self, Oid};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 

@@ -1,8 +1,8 @@
 //! A stand-in table that takes over another table's files, without copying rows, while that table is converted.
 
 use crate::pg::ffi::externs::guarded;
+use crate::pg::pg_sys::{self, LOCKMODE, Oid};
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::{self, LOCKMODE, Oid};
 use std::ffi::CStr;
 
 guarded! {

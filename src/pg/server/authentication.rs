@@ -2,7 +2,7 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
 
 // common/hmac.h

@@ -5,7 +5,8 @@
 
 use super::worker::{self, Failure};
 use crate::pg::server::{self, database};
-use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_sys};
+use crate::pg::{check_for_interrupts, pg_sys};
+use pgrx::{PgSqlErrorCode, PgTryBuilder};
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -301,7 +302,7 @@ pub fn serve(mut work: impl FnMut(Arguments, &Turns) -> bool) {
     let turns = Turns(unsafe { pg_sys::dsm_segment_address(segment) }.cast());
     let result = worker::attempt(|| {
         while server::transaction(|| work(order.arguments, &turns)) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
         }
     });
     // SAFETY: the segment holds the answer, which nobody reads before this process has ended.

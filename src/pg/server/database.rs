@@ -1,7 +1,8 @@
 //! Databases of the server and the extension in them.
 
-use pgrx::pg_sys;
 use std::ffi::CStr;
+
+use crate::pg::pg_sys;
 
 /// A database as `pg_database` describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! The language that a function is written in.
 
 use pgrx::pg_catalog::pg_proc::{PgProc, ProVolatile};
-use pgrx::pg_sys::Oid;
+
+use crate::pg::pg_sys::Oid;
 
 /// Fixed OIDs of catalog/pg_language_d.h, which has no bindings.
 const INTERNAL_LANGUAGE: Oid = Oid::from_u32(12);

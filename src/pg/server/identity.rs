@@ -1,7 +1,7 @@
 //! The roles of a session, and adopting those of another one as a parallel worker does.
 
 use super::session_settings;
-use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
+use crate::pg::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
 
 /// `current_user`, and the flags that say whether it comes from SECURITY DEFINER or a security-restricted operation.

@@ -1,9 +1,10 @@
 //! Settings that SQL must not change in a backend that serves another node.
 
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, GucSource, GucStringCheckHook, config_string};
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
+
+use crate::pg::pg_sys::{self, GucSource, GucStringCheckHook, config_string};
 
 /// SET SESSION AUTHORIZATION could reach the login role, and another encoding would change how the coordinator's literals are read.
 const LOCKED: [&CStr; 2] = [c"session_authorization", c"client_encoding"];

@@ -2,7 +2,7 @@
 
 use super::shmem::SharedPart;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys::{self, LWLockMode};
+use crate::pg::pg_sys::{self, LWLockMode};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 

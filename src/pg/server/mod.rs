@@ -26,8 +26,8 @@ pub mod worker;
 
 use super::error::OrochiError;
 use super::ffi::infallible;
+use crate::pg::pg_sys;
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucRegistry, GucSetting};
-use pgrx::pg_sys;
 use std::ffi::CStr;
 
 /// True while the postmaster loads `shared_preload_libraries`: the only time at which shared memory, locks and

@@ -1,7 +1,7 @@
 //! Processes of the server: exit callbacks, signals, latches.
 
 use crate::pg::compat::workers;
-use pgrx::pg_sys;
+use crate::pg::{check_for_interrupts, pg_sys};
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_long};
 use std::sync::Mutex;
@@ -75,7 +75,7 @@ fn ask_for_short_slices() {
 
 /// Serves interrupts in a loop that computes for long.
 pub fn breathe() {
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
     if NEXT_YIELD.get().is_some_and(|next| Instant::now() >= next) {
         // SAFETY: a plain system call.
         unsafe { libc::sched_yield() };
@@ -148,7 +148,7 @@ pub fn terminate(pid: i32) -> bool {
 /// cancellation raise, barriers are processed. Ends the process if the postmaster has died.
 pub fn wait(timeout: Duration) {
     sleep(timeout);
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
 }
 
 /// The same between two pieces of work of a background worker: a request to end, which each stop of the server makes, is obeyed without a
@@ -161,7 +161,7 @@ pub fn wait_or_exit(timeout: Duration, code: c_int) {
             pg_sys::proc_exit(code);
         }
     }
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
 }
 
 fn sleep(timeout: Duration) {
@@ -223,7 +223,7 @@ pub fn wait_for_socket(socket: c_int, to_write: bool, timeout: Duration) {
         pg_sys::WaitLatchOrSocket(pg_sys::MyLatch, events as c_int, socket, milliseconds, pg_sys::PG_WAIT_EXTENSION);
         pg_sys::ResetLatch(pg_sys::MyLatch);
     }
-    pgrx::check_for_interrupts!();
+    check_for_interrupts();
 }
 
 /// A file or socket that PostgreSQL does not manage, but counts, so that there is room for its own.

@@ -1,7 +1,7 @@
 //! Random numbers, seeded per process.
 
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::cell::RefCell;
 
 thread_local! {

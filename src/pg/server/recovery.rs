@@ -1,7 +1,7 @@
 //! The state of WAL replay on a standby.
 
 use super::replication::Lsn;
-use pgrx::pg_sys::{self, RecoveryPauseState, TimeLineID};
+use crate::pg::pg_sys::{self, RecoveryPauseState, TimeLineID};
 use std::ptr::null_mut;
 
 pub fn segment_size() -> u64 {

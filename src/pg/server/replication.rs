@@ -2,7 +2,8 @@
 
 use super::worker::in_transaction;
 use crate::pg::compat::pointers;
-use pgrx::{pg_sys, spi};
+use crate::pg::pg_sys;
+use pgrx::spi;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 

@@ -2,7 +2,7 @@
 //! superuser has installed the extension.
 
 use super::database;
-use pgrx::pg_sys::{self, Node, NodeTag, ObjectType};
+use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType};
 use std::ffi::{CStr, c_char};
 
 /// The extension's description before 0.3.0, which older dumps contain.

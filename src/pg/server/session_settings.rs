@@ -1,7 +1,8 @@
 //! The session's settings, serialized as for parallel workers.
 
-use pgrx::pg_sys;
 use std::ffi::CStr;
+
+use crate::pg::pg_sys;
 
 /// The settings that differ from their defaults. Equal bytes mean equal settings.
 pub fn state() -> Vec<u8> {

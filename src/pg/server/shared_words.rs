@@ -2,7 +2,7 @@
 
 use super::lwlock::LwLock;
 use super::shmem::SharedPart;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 

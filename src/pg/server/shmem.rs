@@ -3,10 +3,11 @@
 //! Each belongs to the module that registers it: a value of fixed size made of atomics (see [`Area`]). What must change together is guarded by a lock. All of
 //! it is zero after a start and after a crash restart: nothing here needs to survive.
 
-use pgrx::pg_sys;
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
+
+use crate::pg::pg_sys;
 
 /// One value of type `T` in shared memory, the same in all processes.
 ///

@@ -1,7 +1,8 @@
 //! Process exit for multithreaded background workers.
 
-use pgrx::pg_sys;
 use std::ffi::c_int;
+
+use crate::pg::pg_sys;
 
 /// When this process has left shared memory, it ends at once: what libraries do at exit must not meet threads that still use them. Once, before the
 /// first thread.

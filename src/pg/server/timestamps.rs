@@ -1,8 +1,9 @@
 //! `now()` and `statement_timestamp()`, and adopting those of another session.
 
-use pgrx::pg_sys::{self, QueryDesc, ScanDirection, TimestampTz};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+
+use crate::pg::pg_sys::{self, QueryDesc, ScanDirection, TimestampTz};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Timestamps(TimestampTz, TimestampTz);

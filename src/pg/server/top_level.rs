@@ -3,7 +3,7 @@
 
 use crate::pg::compat::{self, pointers};
 use crate::pg::memory::new_context;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::CStr;
 
 /// Executes a text with one or more statements, each in a transaction of its own. An ERROR leaves the transaction open.

@@ -1,7 +1,8 @@
 //! Utility statements that need a database without background workers.
 
-use pgrx::pg_sys;
 use std::ffi::{CStr, c_char};
+
+use crate::pg::pg_sys;
 
 /// The database that a statement needs for itself: DROP DATABASE, ALTER DATABASE RENAME and SET TABLESPACE their
 /// database, CREATE DATABASE its template, DROP and ALTER EXTENSION `extension` the current one. None for other

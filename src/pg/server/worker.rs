@@ -3,10 +3,11 @@
 use crate::pg::compat::workers::{OWN_SETTINGS, USER_TIMEOUT, set_signal_handler};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::new_context;
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::{CaughtError, ErrorReportWithLevel};
+use pgrx::PgTryBuilder;
 use pgrx::bgworkers::{BackgroundWorkerBuilder, BgWorkerStartTime};
-use pgrx::pg_sys::panic::{CaughtError, ErrorReportWithLevel};
 use pgrx::prelude::*;
-use pgrx::{PgTryBuilder, pg_sys};
 use std::ffi::{CStr, c_int};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

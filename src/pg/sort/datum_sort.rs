@@ -1,8 +1,8 @@
 //! Sorting values of one type by PostgreSQL's own comparison.
 
+use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, Datum};
 use crate::pg::server::process::breathe;
-use pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, Datum};
 use std::ffi::{c_int, c_void};
 
 type Comparator = unsafe extern "C-unwind" fn(Datum, Datum, pg_sys::SortSupport) -> c_int;

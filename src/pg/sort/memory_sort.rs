@@ -5,8 +5,8 @@ use super::SortKey;
 use super::ranks::{Different, Kind, Result, collect, reserve, with_capacity};
 use crate::pg::Rel;
 use crate::pg::executor::values::{attributes, fetch_columns, fetched, plain, pointed_bytes};
+use crate::pg::pg_sys::{self, Datum};
 use crate::pg::server::process::breathe;
-use pgrx::pg_sys::{self, Datum};
 
 /// Rows that are looked at, or compared, in one go.
 const STEP: usize = 4096;

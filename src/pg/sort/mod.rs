@@ -8,7 +8,7 @@ use super::executor::values;
 use super::executor::values::fetch_columns;
 use super::memory::new_context;
 use super::{Rel, unwinding};
-use pgrx::pg_sys;
+use crate::pg::{check_for_interrupts, pg_sys};
 
 /// A column to sort by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ impl RowSorter {
         unsafe {
             pg_sys::tuplesort_performsort(self.state);
             while pg_sys::tuplesort_gettupleslot(self.state, true, false, self.output, std::ptr::null_mut()) {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 fetch_columns(self.output, self.columns + 1);
                 let number = (*(*self.output).tts_values.add(self.columns)).value() as u64;
                 each(number, self.output)?;

@@ -2,8 +2,8 @@
 
 use super::datum_sort::{self, Placed};
 use crate::pg::executor::values::pointed_bytes;
+use crate::pg::pg_sys::{Datum, Oid};
 use hashbrown::HashTable;
-use pgrx::pg_sys::{Datum, Oid};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Memory is short.

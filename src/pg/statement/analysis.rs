@@ -10,10 +10,10 @@
 use super::privileges::{self, CheckAs};
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::tracked_local;
+use crate::pg::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, function_language, identity::CurrentUser};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 

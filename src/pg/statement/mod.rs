@@ -14,7 +14,7 @@ use super::compat;
 use super::error::OrochiError;
 use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
-use pgrx::pg_sys::{self, CachedPlanSource, DestReceiver, Tuplestorestate};
+use crate::pg::pg_sys::{self, CachedPlanSource, DestReceiver, Tuplestorestate};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::{CString, c_char};

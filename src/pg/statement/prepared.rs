@@ -4,8 +4,8 @@ use super::analysis::{self, Setup};
 use super::{Deparsed, to_c};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, CachedPlanSource, Oid};
 use crate::pg::server;
-use pgrx::pg_sys::{self, CachedPlanSource, Oid};
 use std::ffi::{CStr, c_int};
 use std::ptr::null_mut;
 

@@ -8,7 +8,7 @@ use super::supplied_columns;
 use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
-use pgrx::pg_sys::{self, AclMode, NodeTag, Oid, PlannedStmt, Query, RangeTblEntry};
+use crate::pg::pg_sys::{self, AclMode, NodeTag, Oid, PlannedStmt, Query, RangeTblEntry};
 use std::ffi::{CStr, c_int};
 
 #[cfg(not(feature = "pg15"))]

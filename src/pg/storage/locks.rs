@@ -1,8 +1,8 @@
 //! Heavyweight locks, beyond those that opening a relation takes.
 
+use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG, Oid};
 use crate::pg::server::database;
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::{self, LOCKMODE, LOCKTAG, Oid};
 
 /// A lockable object of the current database.
 #[derive(Clone, Copy)]

@@ -6,7 +6,7 @@
 
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
+use crate::pg::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
 use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::OnceLock;

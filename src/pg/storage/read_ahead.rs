@@ -1,7 +1,6 @@
 //! Read-ahead of relation blocks, in reads as large as the server allows.
 
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 
 /// Whether reads are worth asking for before they are needed: the server combines them, and `effective_io_concurrency` of the relation's
 /// tablespace is not 0.

@@ -2,8 +2,8 @@
 //! system calls.
 
 use crate::pg::access::page::Page;
+use crate::pg::pg_sys::{BlockNumber, Buffer};
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{BlockNumber, Buffer};
 use std::cell::Cell;
 
 const PLACES: usize = 256;

@@ -1,7 +1,7 @@
 //! Temporary files shared by the processes of a parallel plan. They are removed when the last process detaches.
 
 use super::temp_file::TempFile;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::ffi::{CStr, c_int};
 
 /// `O_RDONLY` (fcntl.h).

@@ -2,7 +2,7 @@
 //! completes or fails.
 
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 /// A file that is written to its end, then read from its start.
 pub struct TempFile {

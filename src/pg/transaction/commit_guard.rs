@@ -5,8 +5,8 @@
 //!
 //! A fast shutdown would then wait for the standby forever, so it turns into an immediate one after about [`SHUTDOWN_GRACE_SECONDS`].
 
+use crate::pg::pg_sys::{self, SyncCommitLevel};
 use crate::pg::server::replication;
-use pgrx::pg_sys::{self, SyncCommitLevel};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;

@@ -1,7 +1,6 @@
 //! The visibility horizon, and snapshot conflicts on standbys.
 
-use crate::pg::{Rel, compat};
-use pgrx::pg_sys;
+use crate::pg::{Rel, compat, pg_sys};
 
 /// Decides whether what a transaction did is seen by all snapshots of this server.
 #[derive(Clone, Copy)]

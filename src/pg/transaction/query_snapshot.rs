@@ -1,8 +1,9 @@
 //! Snapshots that are saved for later use.
 
-use pgrx::pg_sys::{self, QueryDesc, SnapshotData};
 use std::cell::RefCell;
 use std::ptr::null_mut;
+
+use crate::pg::pg_sys::{self, QueryDesc, SnapshotData};
 
 /// A snapshot that lasts until the transaction ends, or it is [let go](Self::release).
 #[derive(Clone, Copy, PartialEq, Eq)]

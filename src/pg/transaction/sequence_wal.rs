@@ -5,8 +5,8 @@
 
 use crate::pg::OpenRel;
 use crate::pg::compat::locks;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::replication::Lsn;
-use pgrx::pg_sys::{self, Oid};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::ptr::null_mut;

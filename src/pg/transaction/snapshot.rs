@@ -1,7 +1,7 @@
 //! Snapshots, by kind.
 
 use super::horizon::precedes;
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 use std::cell::RefCell;
 
 /// What a snapshot asks for.

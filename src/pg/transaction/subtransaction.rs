@@ -1,9 +1,10 @@
 //! Runs code in a subtransaction and catches its errors.
 
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::CaughtError;
 use crate::pg::server::worker::Failure;
-use pgrx::pg_sys::panic::CaughtError;
+use pgrx::PgTryBuilder;
 use pgrx::prelude::*;
-use pgrx::{PgTryBuilder, pg_sys};
 use std::ffi::c_int;
 use std::panic::AssertUnwindSafe;
 

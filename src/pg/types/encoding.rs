@@ -1,7 +1,6 @@
 //! Conversion between the database encoding and other encodings.
 
-use crate::pg::server;
-use pgrx::pg_sys;
+use crate::pg::{pg_sys, server};
 use std::ffi::{CString, c_int};
 
 fn number(name: &str) -> Option<c_int> {

@@ -1,7 +1,8 @@
 //! Text output of values that round-trips regardless of session settings.
 
-use pgrx::pg_sys;
 use std::ffi::c_int;
+
+use crate::pg::pg_sys;
 
 /// Settings of the session that say how values are written, which are put back on drop.
 pub struct ExactText([c_int; 3]);

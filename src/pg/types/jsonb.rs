@@ -1,8 +1,9 @@
 //! `jsonb` arguments. pgrx's own type parses every value, and panics on one that exceeds the parser's limits.
 
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use pgrx::callconv::{Arg, ArgAbi};
-use pgrx::{IntoDatum, PgSqlErrorCode, pg_sys};
+use pgrx::{IntoDatum, PgSqlErrorCode};
 use std::ffi::CStr;
 
 /// Invariant: a `jsonb` value that lives as long as the call it was passed to.

@@ -1,9 +1,9 @@
 //! The `regclass` type.
 
 use crate::pg::fmgr::frame;
+use crate::pg::pg_sys;
 use pgrx::callconv::{Arg, ArgAbi, BoxRet, FcInfo};
 use pgrx::datum::{Datum, IntoDatum};
-use pgrx::pg_sys;
 
 /// OID of the relation, which anybody can make up. As an argument it is not NULL: `Option<RegClass>` may be.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,8 @@
 //! Time zone conversion, equivalent to `AT TIME ZONE`.
 
 use pgrx::IntoDatum;
-use pgrx::pg_sys::{self, Datum, Oid};
+
+use crate::pg::pg_sys::{self, Datum, Oid};
 
 /// Moments between these are timestamps in every zone.
 const KNOWN: std::ops::RangeInclusive<i64> = -211_810_000_000_000_000..=9_223_371_000_000_000_000;

@@ -1,7 +1,7 @@
 //! Byte access to varlena values.
 
 use crate::pg::fmgr::frame;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
 
 /// Length of the header that all values have which are neither short nor compressed.
 const HEADER: usize = 4;

@@ -1,7 +1,7 @@
 //! Protocol message buffers, as passed to binary receive functions.
 
 use crate::pg::fmgr::frame;
-use pgrx::pg_sys::{self, FunctionCallInfo};
+use crate::pg::pg_sys::{self, FunctionCallInfo};
 
 /// All that is left of the message that a receive function was passed as its first argument; it counts as read.
 ///

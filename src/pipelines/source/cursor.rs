@@ -2,6 +2,7 @@
 
 use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Origin, Seek};
+use crate::pg::check_for_interrupts;
 use crate::pipelines::settings;
 use orochi_formats::Malformed;
 use orochi_formats::blob::Content;
@@ -74,7 +75,7 @@ struct Appender<'a> {
 
 impl Sink for Appender<'_> {
     fn is_full(&self) -> bool {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         self.batch.is_full()
     }
 

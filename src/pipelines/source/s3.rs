@@ -8,6 +8,7 @@ use super::{Batch, Checkpoint, Checkpoints, Context, Found, Seek, Source, Troubl
 use crate::objects::ask::Objects;
 use crate::objects::fault::Fault;
 use crate::objects::settings;
+use crate::pg::check_for_interrupts;
 use crate::pipelines::out_of_memory::Backoff;
 use orochi_formats::blob::{Blob, Content};
 use orochi_formats::options::Format;
@@ -305,7 +306,7 @@ impl Blob for Version {
     }
 
     fn read_exact_at(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         while !buffer.is_empty() {
             let within = offset % self.block_bytes;

@@ -3,10 +3,9 @@
 use super::config::Config;
 use super::epoch::{self, Number, Unit};
 use super::logical_types;
-use crate::pg::catalog;
 use crate::pg::catalog::columns::Type;
+use crate::pg::{catalog, pg_sys};
 use crate::pipelines::message::{LoadError, Scope};
-use pgrx::pg_sys;
 use std::borrow::Cow;
 
 const DATETIME_OVERFLOW: &str = "22008";

@@ -2,14 +2,13 @@
 
 use super::coercion::Coercion;
 use super::config::{Config, Rule};
-use crate::pg::catalog;
 use crate::pg::catalog::columns::Type;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{catalog, pg_sys};
 use crate::pipelines::write::Target;
 use orochi_formats::{Field, Fields, Kind, Selector};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 #[derive(Clone, Copy)]

@@ -3,6 +3,7 @@
 use super::debezium::Change;
 use super::mapping::{Assignment, Formula, Mapping, Metadata, Variable};
 use super::{epoch, logical_types};
+use crate::pg::check_for_interrupts;
 use crate::pg::executor::row_feed::{Cell, Evaluator};
 use crate::pipelines::message::{Input, LoadError, NOT_NULL_VIOLATION};
 use crate::pipelines::write::Changes;
@@ -95,7 +96,7 @@ impl<'m> RowBuilder<'_, 'm> {
     /// Appends the record's row unless the filter drops it. An error may leave an incomplete row.
     pub fn add(&mut self, mut record: Record) -> Result<(), Box<LoadError>> {
         let (mapping, record) = (self.mapping, &mut record);
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         self.evaluator.reset();
         let is_delete = match &mapping.delete_when {
             Some(condition) if !record.is_delete => self.is_true(condition, record)?,

@@ -10,7 +10,7 @@ use crate::pg::copy::{Feed, Statement};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_feed::{self, Selection};
-use crate::pg::server;
+use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 use std::ops::Range;
 

@@ -5,9 +5,9 @@ use crate::pg::catalog::columns::{self, Column};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{OpenRel, Rel, pg_sys, server};
+use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
-use pgrx::{PgSqlErrorCode, pg_sys};
 
 pub struct Target {
     table: OpenRel,

@@ -9,9 +9,9 @@ use crate::columnar::am;
 use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
+use crate::pg::pg_sys::*;
 use crate::planner::joined_subqueries;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 /// A condition that a column of one table equals a column of another.
 struct Equality {

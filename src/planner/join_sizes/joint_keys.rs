@@ -7,7 +7,7 @@
 
 use crate::pg::catalog::statistic::different_values;
 use crate::pg::compat::{list, pointers};
-use pgrx::pg_sys::*;
+use crate::pg::pg_sys::*;
 
 /// Columns that two relations are joined by.
 struct Pair {

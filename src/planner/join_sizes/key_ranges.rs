@@ -12,8 +12,8 @@ use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::*;
 use orochi_encoding::{Order, Test};
-use pgrx::pg_sys::*;
 use std::ops::RangeInclusive;
 use std::result::Result;
 

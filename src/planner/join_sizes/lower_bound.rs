@@ -5,7 +5,7 @@
 
 use crate::execution::batch_path::batch_source;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{JoinType, RelOptInfo};
+use crate::pg::pg_sys::{JoinType, RelOptInfo};
 
 const LARGE_INPUT: f64 = 1000.0;
 /// PostgreSQL expects every row of an anti join to match if the inner side has as many keys, whatever its filters.

@@ -10,8 +10,8 @@ pub mod lower_bound;
 
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
-use pgrx::pg_sys::*;
 
 pub use key_ranges::left_by_join;
 

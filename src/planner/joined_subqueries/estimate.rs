@@ -5,8 +5,8 @@ use super::rewrite::GROUPED;
 use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
 use crate::pg::memory::tracked_local;
+use crate::pg::pg_sys::{self, EquivalenceClass, EquivalenceMember, PlannerInfo, RTEKind, RangeTblEntry, RelOptInfo};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, EquivalenceClass, EquivalenceMember, PlannerInfo, RTEKind, RangeTblEntry, RelOptInfo};
 use std::cell::Cell;
 use std::ffi::CStr;
 

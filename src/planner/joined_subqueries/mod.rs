@@ -17,12 +17,12 @@ pub use safety::{compares, is_exact};
 
 use crate::columnar::am;
 use crate::pg::catalog::label;
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};
 use crate::pg::transaction::subtransaction::attempt;
 use crate::pg::{OpenRel, compat};
 use crate::planner::settings;
 use pgrx::pg_guard;
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
-use pgrx::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};
 use std::ffi::c_char;
 
 /// Whether a query may have subqueries at all; a quick look at its top.

@@ -1,6 +1,6 @@
 //! Constructors for query tree nodes.
 
-use pgrx::pg_sys::{self, Node, NodeTag, RangeTblRef};
+use crate::pg::pg_sys::{self, Node, NodeTag, RangeTblRef};
 
 /// A zeroed node.
 ///

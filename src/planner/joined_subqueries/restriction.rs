@@ -10,11 +10,11 @@ use super::safety::is_count;
 use super::subquery::Correlated;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::memory::stack;
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, CmdType, FromExpr, JoinExpr, JoinType, Node, NodeTag, Param, Query, QuerySource, RTEKind, RangeTblEntry,
     RangeTblRef, SubLink, SubLinkType, Var,
 };
+use pgrx::pg_guard;
 use std::ffi::c_void;
 
 /// The condition that the subquery's keys are among those that the query may ask for; `None` if nothing is known of them.

@@ -7,11 +7,11 @@ use super::safety::is_count;
 use super::subquery::{Correlated, Correlation, reads_as_whole, shares_expressions};
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::node::Ref;
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Aggref, CmdType, CoalesceExpr, FromExpr, JoinExpr, JoinType, List, Node, NodeTag, Query, RTEKind,
     RangeTblEntry, SortGroupClause, SubLink, TargetEntry, Var,
 };
+use pgrx::pg_guard;
 use std::ffi::{CStr, c_void};
 
 /// What the groups of a subquery are called.

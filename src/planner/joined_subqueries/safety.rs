@@ -1,8 +1,8 @@
 //! Decides which expressions can never raise an error, and so are safe to evaluate for extra rows and groups.
 
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, Aggref, Node, NodeTag, Oid, OpExpr, ScalarArrayOpExpr};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Aggref, Node, NodeTag, Oid, OpExpr, ScalarArrayOpExpr};
 use std::ffi::{CStr, c_void};
 
 /// Whether conditions and columns can be evaluated for any row: columns, comparisons, logic and constants.

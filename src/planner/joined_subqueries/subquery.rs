@@ -4,10 +4,10 @@ use super::safety::{cannot_fail, cannot_fail_in_groups};
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Aggref, Node, NodeTag, OpExpr, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType, TargetEntry,
 };
+use pgrx::pg_guard;
 use std::ffi::{CStr, c_void};
 
 /// A condition `key = value`, of whose sides one is of the subquery and one of the query around it.

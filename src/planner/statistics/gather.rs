@@ -3,12 +3,11 @@
 use super::growth::Distinct;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described, Keep, OpenStripe, columns};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// Stripes that are looked at.
@@ -112,7 +111,7 @@ pub fn gather(table: Rel, column: usize) -> Result<Option<Gathered>, OrochiError
     gatherer.gathered.all_rows = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
     let mut parts = Vec::new();
     for described in chosen {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         parts.push(gatherer.stripe(described));
     }
     let mut gathered = gatherer.gathered;

@@ -11,12 +11,12 @@ use crate::pg::catalog::statistic::{self, Scalars, Slot, Subject, Summary};
 use crate::pg::error::OrRaise;
 use crate::pg::executor::values;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
 use crate::pg::sort::ranks::{Different, Kind, Result};
 use crate::pg::{OpenRel, Rel};
 use distribution::{Facts, Sampled, count_distinct, describe};
 use gather::{Gathered, Weighted, gather, widths};
-use pgrx::pg_sys::*;
 use std::rc::Rc;
 
 /// From this share of the rows on, different values are taken to become more as the table grows. ANALYZE does so too.

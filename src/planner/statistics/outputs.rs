@@ -7,8 +7,8 @@ use crate::pg::catalog::statistic::{Scalars, Subject, Summary, different_values,
 use crate::pg::compat::{int_list, pointers};
 use crate::pg::memory::stack;
 use crate::pg::node::Ref;
+use crate::pg::pg_sys::*;
 use crate::planner::join_sizes::left_by_join;
-use pgrx::pg_sys::*;
 use std::ffi::CStr;
 
 /// What is known of an output column.

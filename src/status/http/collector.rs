@@ -4,6 +4,7 @@ use super::collection::CollectionError;
 use super::settings;
 use crate::cluster::fence;
 use crate::monitor::metrics;
+use crate::pg::pg_sys;
 use crate::pg::server::worker::{self, WorkerSpec};
 use crate::pg::server::{self, database};
 use crate::status::{page, reports};

@@ -2,9 +2,10 @@
 
 use super::listener::Listener;
 use super::settings::{self, Config, ConfigError};
+use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, process, threads};
-use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::prelude::*;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};

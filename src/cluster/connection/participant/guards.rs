@@ -5,9 +5,9 @@ use crate::cluster::connection::protocol::{Origin, STATEMENT_PREFIX};
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
 use crate::pg::compat::pointers;
+use crate::pg::pg_sys::{self, Node, NodeTag, PlannedStmt, RangeTblEntry};
 use crate::pg::{OpenRel, server};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Node, NodeTag, PlannedStmt, RangeTblEntry};
 use std::ffi::CStr;
 
 /// Rejects a plan that writes through a part alias. The alias may come from a view, a rule or a function body, so the check cannot be the parser's.

@@ -2,10 +2,10 @@
 
 use crate::cluster::connection::failover;
 use crate::cluster::connection::protocol::Incarnation;
+use crate::pg::pg_sys::{self, TransactionId};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
 use crate::workers;
-use pgrx::pg_sys::{self, TransactionId};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;

@@ -6,10 +6,10 @@
 use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::session_settings;
-use pgrx::pg_sys;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::CString;

@@ -17,8 +17,9 @@ use crate::cluster::raft::{client, link, view, worker};
 use crate::pg::client::remote::Remote;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, database};
+use crate::pg::{check_for_interrupts, pg_sys};
 use crate::workers::{EXTENSION, services};
-use pgrx::{PgSqlErrorCode, pg_sys};
+use pgrx::PgSqlErrorCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -134,7 +135,7 @@ pub fn call<T: DeserializeOwned>(address: &Address, user: &str, request: &Reques
         };
     let exchange = || {
         let interrupt = || {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
         };
         let remote = Remote::connect(
             &link::parameters(address, &port, &database, user),

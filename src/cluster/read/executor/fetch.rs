@@ -11,8 +11,8 @@ use crate::cluster::snapshot::{self, Isolation, Point};
 use crate::cluster::{connection, parameters, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref};
+use crate::pg::pg_sys::{self, Datum, ExprState, PlanState};
 use crate::pg::statement::{CheckAs, Deparsed};
-use pgrx::pg_sys::{self, Datum, ExprState, PlanState};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 

@@ -5,10 +5,11 @@ use super::fetch::Fetcher;
 use super::rows::RowBuffer;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::read::remote_query::LookupKey;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::fetch_columns;
 use crate::pg::memory::{ScratchContext, new_context};
-use pgrx::pg_sys::{self, Datum, MinimalTuple, TupleTableSlot};
+use crate::pg::pg_sys::{self, Datum, MinimalTuple, TupleTableSlot};
 use std::collections::HashMap;
 
 /// Bytes of the hash table for each row.
@@ -69,7 +70,7 @@ impl LookupCache {
             let memory = *self.memory.insert(new_context((*slot).tts_mcxt, c"Orochi lookup cache"));
             let limit = pg_sys::get_hash_memory_limit();
             while size <= limit {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 buffer.next(slot, pg_sys::InvalidOid, true);
                 if u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0 {
                     self.rows = Some(rows);

@@ -11,7 +11,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
 use crate::pg::node::plan_tree::plans_below;
-use pgrx::pg_sys::{self, CustomScan, NodeTag, QueryDesc};
+use crate::pg::pg_sys::{self, CustomScan, NodeTag, QueryDesc};
 
 /// # Safety
 /// `query` must be about to start, with its tables locked.

@@ -5,7 +5,7 @@ use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{self, ExplainState, InstrumentOption, QueryDesc};
+use crate::pg::pg_sys::{self, ExplainState, InstrumentOption, QueryDesc};
 use pgrx::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString};

@@ -9,9 +9,9 @@ use crate::pg::client::libpq::Answer;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::memory::new_context;
+use crate::pg::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
 use crate::pg::{catalog, compat};
 use pgrx::IntoDatum;
-use pgrx::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
 use std::ffi::CStr;
 
 struct Column {

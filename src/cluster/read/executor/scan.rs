@@ -12,7 +12,7 @@ use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
-use pgrx::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot};
+use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot};
 use pgrx::{PgSqlErrorCode, pg_guard};
 
 custom_node::named_node!(c"DistributedScan", State);

@@ -9,7 +9,7 @@ use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::execution::batch_path::batch_cost;
 use crate::execution::vector_aggregate::all_depend;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, field, list_of};
-use pgrx::pg_sys::{self, AggSplit, Cost, NodeTag, Path, PathTarget};
+use crate::pg::pg_sys::{self, AggSplit, Cost, NodeTag, Path, PathTarget};
 use std::rc::Rc;
 
 /// Below this cost, planning a query takes a node longer than executing it.

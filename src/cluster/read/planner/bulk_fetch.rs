@@ -5,7 +5,7 @@ use crate::cluster::read::executor::lookup_cache::ROW_OVERHEAD;
 use crate::cluster::read::remote_query::{BulkFetch, LookupKey};
 use crate::pg::catalog;
 use crate::pg::node::{NodeRef, PlannerRel, children, field};
-use pgrx::pg_sys::{self, NodeTag, OpExpr, Var};
+use crate::pg::pg_sys::{self, NodeTag, OpExpr, Var};
 
 /// The hashable equalities between a column and a parameter, among the conditions that depend on the outer row.
 pub fn keys(rel: PlannerRel, conditions: &[NodeRef], parameters: &[NodeRef]) -> Vec<LookupKey> {

@@ -3,7 +3,7 @@
 use super::select;
 use crate::pg::catalog;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, child, items, relids};
-use pgrx::pg_sys::{self, Aggref, JoinType, NodeTag, Oid};
+use crate::pg::pg_sys::{self, Aggref, JoinType, NodeTag, Oid};
 
 /// Types whose equal values are identical, unlike the numerics 1.0 and 1.00.
 const EXACT: [Oid; 10] = [

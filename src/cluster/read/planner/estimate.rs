@@ -2,7 +2,7 @@
 
 use crate::pg::OpenRel;
 use crate::pg::node::{Planner, PlannerRel, Ref};
-use pgrx::pg_sys::{self, Cost, Path};
+use crate::pg::pg_sys::{self, Cost, Path};
 
 /// Rows of a table that has no shard here and was never analysed.
 const UNKNOWN_ROWS: f64 = 1000.0;

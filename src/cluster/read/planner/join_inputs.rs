@@ -7,7 +7,7 @@ use super::relation::{self, Annotation, Branch, Filter, KeyColumn, KeyGrouping, 
 use super::select;
 use crate::cluster::definition::Distribution;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, children, field, items, relids};
-use pgrx::pg_sys::{self, RTEKind, RelOptKind, Var};
+use crate::pg::pg_sys::{self, RTEKind, RelOptKind, Var};
 use std::rc::Rc;
 
 /// One side of a join, if nodes can compute it.

@@ -11,9 +11,9 @@ use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::cluster::shippable;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, field, items, relids};
+use crate::pg::pg_sys::JoinType::{self, JOIN_ANTI, JOIN_INNER, JOIN_LEFT, JOIN_RIGHT, JOIN_SEMI};
+use crate::pg::pg_sys::{self, Path, RestrictInfo, Var};
 use crate::pg::{catalog, compat};
-use pgrx::pg_sys::JoinType::{self, JOIN_ANTI, JOIN_INNER, JOIN_LEFT, JOIN_RIGHT, JOIN_SEMI};
-use pgrx::pg_sys::{self, Path, RestrictInfo, Var};
 use std::rc::Rc;
 
 /// One way to form a join relation from two others.

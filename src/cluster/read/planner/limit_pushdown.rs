@@ -3,7 +3,7 @@
 use super::predicate_pushdown::Deparser;
 use crate::cluster::shippable;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, bigint, child, items, limit_with_offset};
-use pgrx::pg_sys::{self, NodeTag, RelOptKind};
+use crate::pg::pg_sys::{self, NodeTag, RelOptKind};
 
 /// With SKIP LOCKED, nodes send so many more rows, to replace those that others have locked.
 const SPARE_ROWS: i64 = 1000;

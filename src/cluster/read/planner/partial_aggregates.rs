@@ -18,8 +18,8 @@ use crate::pg::catalog::{self, Aggregate, Function};
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, child, children, field, items, null_test};
+use crate::pg::pg_sys::{self, AggSplit, Aggref, NodeTag, Path, Query, TargetEntry};
 use pgrx::FromDatum;
-use pgrx::pg_sys::{self, AggSplit, Aggref, NodeTag, Path, Query, TargetEntry};
 use std::ptr::null_mut;
 
 const MARKER: &str = "partial aggregation";

@@ -7,7 +7,7 @@ use crate::cluster::snapshot;
 use crate::execution::custom_node::Methods;
 use crate::pg::memory::ContextOwned;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, field, list_of};
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, Cost, CustomPath, CustomPathMethods, CustomScan, List, NodeTag, Path, PathTarget, RestrictInfo,
 };
 use std::ptr::null_mut;

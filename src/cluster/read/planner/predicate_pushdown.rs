@@ -10,7 +10,7 @@ use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::hoisting::{Hoisting, Origin};
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::node::{NodeRef, Planner, Relids};
-use pgrx::pg_sys::{Param, ParamKind, Var};
+use crate::pg::pg_sys::{Param, ParamKind, Var};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 

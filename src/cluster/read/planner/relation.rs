@@ -5,7 +5,7 @@ use crate::pg::OpenRel;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
-use pgrx::pg_sys::{self, Cost, Oid, Var};
+use crate::pg::pg_sys::{self, Cost, Oid, Var};
 use std::rc::Rc;
 
 /// A table or join whose conditions are all shippable.

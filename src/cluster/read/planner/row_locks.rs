@@ -9,7 +9,7 @@ use crate::execution::custom_node;
 use crate::pg::compat::{self, list, pointers};
 use crate::pg::node::plan_tree::plans_below;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, field, items, list_of};
-use pgrx::pg_sys::{self, CustomScan, List, NodeTag, Plan, PlanRowMark, PlannedStmt, RangeTblEntry};
+use crate::pg::pg_sys::{self, CustomScan, List, NodeTag, Plan, PlanRowMark, PlannedStmt, RangeTblEntry};
 use std::ffi::CString;
 
 fn is_lock(mark: &Ref<PlanRowMark>) -> bool {

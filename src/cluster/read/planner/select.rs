@@ -6,10 +6,9 @@ use super::relation::{Branch, Filter, KeyGrouping, ShippedRel, Source};
 use crate::cluster::deparse::expression::{column_name, table_name};
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
-use crate::pg::OpenRel;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, pg_sys};
 
 /// A clause of conditions that all have to hold, with a leading space; empty if there are none.
 pub fn conjunction(keyword: &str, conditions: &[String]) -> String {

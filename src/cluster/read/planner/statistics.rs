@@ -6,7 +6,7 @@ use crate::cluster::map;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::pg::catalog::statistic;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{self, RangeTblEntry};
+use crate::pg::pg_sys::{self, RangeTblEntry};
 
 /// Scales the number of distinct values to the whole table. Returns false for other columns.
 ///

@@ -10,7 +10,7 @@ use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::tables::alter_table;
 use crate::pg::OpenRel;
 use crate::pg::node::{NodeRef, Ref, child, field, items};
-use pgrx::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
+use crate::pg::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
 use std::ffi::{CStr, CString};
 
 /// Connections between nodes use UTF8.

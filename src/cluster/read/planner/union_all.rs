@@ -4,7 +4,7 @@
 
 use super::table_scan;
 use crate::pg::node::{Planner, PlannerRel, Ref, items, list_of};
-use pgrx::pg_sys;
+use crate::pg::pg_sys;
 
 pub fn restore_members(root: Planner, rel: PlannerRel) {
     crate::pg::memory::stack::check_depth();

@@ -8,7 +8,7 @@ use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, FromExpr, JoinExpr, JoinType, Oid, Query, RTEKind, RangeTblEntry, RangeTblRef, SetOperationStmt, SubLink, Var,
 };
 use std::cell::{Cell, RefCell};

@@ -21,9 +21,9 @@ use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
 use crate::pg::{OpenRel, compat, server};
 use locality::{Analysis, Scope};
-use pgrx::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
 use std::collections::HashMap;
 
 /// Replaces the largest queries of a statement that gain from running on the nodes.

@@ -12,7 +12,7 @@ use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::pg::compat;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, bigint, children, field, list_of, relids};
-use pgrx::pg_sys::{self, NodeTag, Query, RangeTblEntry};
+use crate::pg::pg_sys::{self, NodeTag, Query, RangeTblEntry};
 use std::ffi::CStr;
 use std::ptr::null_mut;
 

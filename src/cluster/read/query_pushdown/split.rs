@@ -3,7 +3,7 @@
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, child, items, limit_with_offset, list_of};
-use pgrx::pg_sys::{self, LimitOption, NodeTag, Query, RangeTblEntry, TargetEntry, Var};
+use crate::pg::pg_sys::{self, LimitOption, NodeTag, Query, RangeTblEntry, TargetEntry, Var};
 use std::ptr::null_mut;
 
 pub struct Parts {

@@ -2,7 +2,7 @@
 
 use super::split::needed_rows;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items, list_of};
-use pgrx::pg_sys::{self, Query, RangeTblRef, SetOperationStmt, SortGroupClause, Var};
+use crate::pg::pg_sys::{self, Query, RangeTblRef, SetOperationStmt, SortGroupClause, Var};
 
 /// For `a UNION ALL b ORDER BY ... LIMIT ...`, and for the same on a subquery or view.
 pub fn push_into_branches(query: Ref<Query>, is_wanted: fn(Ref<Query>) -> bool) -> Option<()> {

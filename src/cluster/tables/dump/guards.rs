@@ -10,10 +10,10 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask, is_here};
 use crate::cluster::tables::{maintenance::name_of, named};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
 use crate::pg::server::{self, session_settings};
 use crate::pg::{OpenRel, partition};
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
 use std::cell::Cell;
 use std::ffi::CStr;
 

@@ -11,7 +11,7 @@ pub use restore::is_restored;
 
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
-use pgrx::pg_sys::{self, Node, NodeTag, TimestampTz};
+use crate::pg::pg_sys::{self, Node, NodeTag, TimestampTz};
 use std::cell::Cell;
 use std::ffi::{CStr, c_char};
 

@@ -21,11 +21,11 @@ use crate::partitioning::obstacles::Aim;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::{query_snapshot, subtransaction};
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Oid};
 use pgrx::{Spi, spi};
 use std::collections::BTreeSet;
 

@@ -8,8 +8,8 @@ use crate::cluster::write::target::{self, Target};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
 use crate::pg::memory::new_context;
+use crate::pg::pg_sys::{self, Datum};
 use crate::pg::statement::supplied_columns;
-use pgrx::pg_sys::{self, Datum};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

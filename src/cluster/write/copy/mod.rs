@@ -18,10 +18,10 @@ use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
 use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, CopyStmt, List, PlannedStmt};
 use crate::pg::statement::supplied_columns;
-use crate::pg::{Rel, server};
+use crate::pg::{Rel, check_for_interrupts, server};
 use buffer::{CopyBuffer, CopyError};
-use pgrx::pg_sys::{self, CopyStmt, List, PlannedStmt};
 
 /// Executes a COPY that fills a table which lies on several nodes, and returns the number of rows. `None` if it is PostgreSQL's. `router` says where the rows of this node go.
 pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Result<Option<u64>, OrochiError> {
@@ -125,7 +125,7 @@ unsafe fn stream(
 ) -> u64 {
     let key = target.key.as_ref().map_or(0, |key| usize::from(key.column().unsigned_abs()));
     while load.read(input) {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         match (!is_part).then(|| target.node_of(load.value(key))).filter(|node| *node != target.map.me) {
             // SAFETY: the caller's promise.
             Some(node) => unsafe {
@@ -204,7 +204,7 @@ unsafe fn insert_in_batches(
         (inserter.is_unbatched, inserter.is_ordered) = (is_unbatched, is_ordered);
         triggers.before();
         loop {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             pg_sys::ExecClearTuple(slot);
             pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
             let old = pg_sys::MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);

@@ -8,7 +8,7 @@ use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::{pushdown, tree, views};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, field};
-use pgrx::pg_sys::Query;
+use crate::pg::pg_sys::Query;
 
 pub const MAX_ROWS: usize = 100_000;
 

@@ -10,8 +10,8 @@ use crate::cluster::write::tree::{self, Nil, set};
 use crate::pg::catalog;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{NodeRef, Ref, child, children, list_of};
+use crate::pg::pg_sys::{self, NodeTag, Param, ParamKind, Query, SubLink, SubLinkType};
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys::{self, NodeTag, Param, ParamKind, Query, SubLink, SubLinkType};
 
 pub fn fold(statement: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {
     tree::as_query(Folder(Some(subqueries)).fold(statement.node(), Context::Always))

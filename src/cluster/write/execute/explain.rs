@@ -4,7 +4,7 @@ use super::{constants, modify};
 use crate::cluster::deparse::operators;
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::cluster::write::{fragment, locality, target, tree};
-use pgrx::pg_sys::RTEKind;
+use crate::pg::pg_sys::RTEKind;
 use std::ffi::CStr;
 
 pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {

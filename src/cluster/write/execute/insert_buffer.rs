@@ -4,9 +4,8 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::map::NodeId;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::tree;
-use crate::pg::Rel;
 use crate::pg::memory::new_context;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 

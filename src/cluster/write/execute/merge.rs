@@ -16,7 +16,7 @@ use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::partition::HashKey;
-use pgrx::pg_sys::{self, CmdType, NodeTag, Query, Var};
+use crate::pg::pg_sys::{self, CmdType, NodeTag, Query, Var};
 use std::collections::BTreeMap;
 
 /// `None` for a join.

@@ -23,10 +23,10 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::stack;
 use crate::pg::node::Ref;
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, EState, NodeTag, Plan, PlanState, PlannedStmt, TupleTableSlot,
 };
+use pgrx::pg_guard;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
 

@@ -12,7 +12,7 @@ use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
 use crate::pg::partition::HashKey;
-use pgrx::pg_sys::{CmdType, Query};
+use crate::pg::pg_sys::{CmdType, Query};
 
 /// A relation with fewer estimated rows is always broadcast.
 const SMALL_RELATION_ROWS: f64 = 1000.0;

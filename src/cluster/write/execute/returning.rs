@@ -9,7 +9,7 @@ use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{locality, pushdown, volatile};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
-use pgrx::pg_sys::{NodeTag, Query};
+use crate::pg::pg_sys::{NodeTag, Query};
 use std::cell::OnceCell;
 
 const NAME: &str = "orochi_returned";

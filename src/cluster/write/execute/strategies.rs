@@ -16,7 +16,7 @@ use crate::cluster::write::{cursors, fragment, reference, transition, tree, view
 use crate::cluster::{parameters, part};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, field};
-use pgrx::pg_sys::{self, CmdType, ModifyTableState, PlanState, ScanState};
+use crate::pg::pg_sys::{self, CmdType, ModifyTableState, PlanState, ScanState};
 use std::rc::Rc;
 
 pub fn run(

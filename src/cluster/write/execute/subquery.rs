@@ -4,7 +4,7 @@ use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::tree::{self, set};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, field};
-use pgrx::pg_sys::{self, EState, ParamListInfo, PlannedStmt, Query, QueryEnvironment, RTEKind, RangeTblEntry};
+use crate::pg::pg_sys::{self, EState, ParamListInfo, PlannedStmt, Query, QueryEnvironment, RTEKind, RangeTblEntry};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 

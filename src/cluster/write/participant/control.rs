@@ -12,11 +12,11 @@ use crate::execution::custom_node::{self, Methods};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::Ref;
-use crate::pg::statement::{self, CheckAs, Deparsed};
-use pgrx::pg_guard;
-use pgrx::pg_sys::{
+use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, EState, NodeTag, PlannedStmt, Query, TupleTableSlot,
 };
+use crate::pg::statement::{self, CheckAs, Deparsed};
+use pgrx::pg_guard;
 use serde::{Deserialize, Serialize};
 use std::ffi::{CStr, CString};
 

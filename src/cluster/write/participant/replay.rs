@@ -11,8 +11,8 @@ use crate::cluster::write::reference::row_format::{TextRow, stored_columns};
 use crate::cluster::write::target;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, Datum, ResultRelInfo, Trigger, TupleTableSlot};
+use crate::pg::pg_sys::{self, Datum, ResultRelInfo, Trigger, TupleTableSlot};
+use crate::pg::{OpenRel, Rel, check_for_interrupts};
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
 use std::ptr::null_mut;
@@ -49,7 +49,7 @@ pub fn apply(changes: &Changes) -> Result<(), OrochiError> {
             pg_sys::AfterTriggerBeginQuery();
         }
         for (position, (old, new)) in changes.rows.iter().enumerate() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let _scratch = ScratchContext::enter();
             if let Some(old) = old {
                 pg_sys::CommandCounterIncrement();

@@ -3,8 +3,8 @@
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
 use crate::pg::memory::{ContextOwned, new_context};
+use crate::pg::pg_sys::{self, CommandId, MemoryContext, QueryDesc};
 use crate::pg::statement;
-use pgrx::pg_sys::{self, CommandId, MemoryContext, QueryDesc};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 

@@ -7,7 +7,7 @@ use crate::cluster::write::write_plan::cte_name;
 use crate::pg::memory::stack;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, child, items, list_of};
-use pgrx::pg_sys::{self, CTEMaterialize, CmdType, CommonTableExpr, CteScan, NodeTag, Plan, Query, RTEKind};
+use crate::pg::pg_sys::{self, CTEMaterialize, CmdType, CommonTableExpr, CteScan, NodeTag, Plan, Query, RTEKind};
 use std::ffi::{CStr, CString};
 
 pub fn query_of(cte: Ref<CommonTableExpr>) -> Ref<Query> {

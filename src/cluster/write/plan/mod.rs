@@ -21,8 +21,8 @@ use crate::cluster::snapshot;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::pg_sys::{self, CmdType, List, NodeTag, OnConflictAction, Query, RTEKind};
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, CmdType, List, NodeTag, OnConflictAction, Query, RTEKind};
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
 

@@ -5,8 +5,8 @@ use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{fragment, views};
 use crate::pg::node::{NodeRef, Ref, field, items};
 use crate::pg::partition::HashKey;
+use crate::pg::pg_sys::{self, CmdType, NodeTag, OnConflictAction, Query, RTEKind, TargetEntry};
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, CmdType, NodeTag, OnConflictAction, Query, RTEKind, TargetEntry};
 
 /// A copy without WITH, the checks of policies, and the rows of an INSERT.
 pub fn detach(query: Ref<Query>) -> Ref<Query> {

@@ -8,7 +8,7 @@ use crate::execution::custom_node;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, items};
-use pgrx::pg_sys::{CustomScan, List, ModifyTable, NodeTag, Plan, PlannedStmt};
+use crate::pg::pg_sys::{CustomScan, List, ModifyTable, NodeTag, Plan, PlannedStmt};
 
 /// # Safety
 /// `plan` must be that of a query for which [`super::take`] has returned `writes`.

@@ -11,7 +11,7 @@ use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::partition::HashKey;
-use pgrx::pg_sys::{CmdType, NodeTag, Query};
+use crate::pg::pg_sys::{CmdType, NodeTag, Query};
 
 /// The template and its expressions, if the statement qualifies.
 pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<NodeRef>)>, OrochiError> {

@@ -5,7 +5,7 @@ use crate::cluster::write::{fragment, target, transition, tree};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, child, field};
-use pgrx::pg_sys::{self, CmdType, Query};
+use crate::pg::pg_sys::{self, CmdType, Query};
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
     // SAFETY: reads a variable of this process, and a field of the open table.

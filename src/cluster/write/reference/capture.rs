@@ -16,7 +16,7 @@ use crate::pg::Rel;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{self, Datum, EState, ExprContext, ExprState, ResultRelInfo, SubTransactionId};
+use crate::pg::pg_sys::{self, Datum, EState, ExprContext, ExprState, ResultRelInfo, SubTransactionId};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 use std::rc::{Rc, Weak};

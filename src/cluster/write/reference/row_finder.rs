@@ -4,10 +4,10 @@
 
 use super::row_format::{RowEncoder, TextRow, identity_index};
 use crate::cluster::write::row_store::Row;
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, ItemPointerData, Oid, TupleTableSlot};
+use crate::pg::{Rel, check_for_interrupts};
 use pgrx::PgSqlErrorCode;
-use pgrx::pg_sys::{self, ItemPointerData, Oid, TupleTableSlot};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -68,7 +68,7 @@ impl RowFinder {
                 return tid;
             }
             std::thread::sleep(std::mem::replace(&mut pause, POLL_INTERVAL));
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             self.candidates.clear();
             remaining.clone().for_each(|row| self.candidates.entry(row.clone()).or_default().0 += 1);
             self.scan();
@@ -83,7 +83,7 @@ impl RowFinder {
             let slot = pg_sys::table_slot_create(self.table.raw(), std::ptr::null_mut());
             let scan = pg_sys::table_beginscan(self.table.raw(), snapshot, 0, std::ptr::null_mut());
             while pg_sys::table_scan_getnextslot(scan, pg_sys::ScanDirection::ForwardScanDirection, slot) {
-                pgrx::check_for_interrupts!();
+                check_for_interrupts();
                 let text = Row::new(slot).map(|row| encoder.encode(row)).unwrap_or_default();
                 if let Some((_, tids)) = self.candidates.get_mut(&text).filter(|(needed, tids)| tids.len() < *needed) {
                     tids.push((*slot).tts_tid);

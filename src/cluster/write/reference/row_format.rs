@@ -4,8 +4,8 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::tree;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::{self, FormData_pg_attribute, Oid};
 use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys::{self, FormData_pg_attribute, Oid};
 
 /// A value for each of the [`stored_columns`].
 pub type TextRow = Vec<Option<String>>;

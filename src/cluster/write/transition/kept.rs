@@ -2,12 +2,13 @@
 
 use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
 use crate::cluster::write::target::hides_rows;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::memory::ContextOwned;
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid, ResultRelInfo, TupleTableSlot, Tuplestorestate};
 use crate::pg::types::exact_text::ExactText;
 use crate::pg::{OpenRel, server};
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid, ResultRelInfo, TupleTableSlot, Tuplestorestate};
 use pgrx::prelude::*;
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -121,7 +122,7 @@ unsafe extern "C-unwind" fn copy_tables(call: FunctionCallInfo) -> Datum {
             pg_sys::tuplestore_select_read_pointer(store, pointer);
             pg_sys::tuplestore_rescan(store);
             while pg_sys::tuplestore_gettupleslot(store, true, false, slot) {
-                check_for_interrupts!();
+                check_for_interrupts();
                 copy.push(slot);
             }
             kept.copies.push((letter, store, copy));

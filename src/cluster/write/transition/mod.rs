@@ -13,7 +13,7 @@ use crate::cluster::map::NodeId;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use pgrx::pg_sys::{self, CmdType, EState, ResultRelInfo, TransitionCaptureState, TupleTableSlot};
+use crate::pg::pg_sys::{self, CmdType, EState, ResultRelInfo, TransitionCaptureState, TupleTableSlot};
 use std::ptr::null_mut;
 
 /// The transition tables, by the letters that stand before their rows in what nodes send.

@@ -11,8 +11,8 @@ use crate::pg::access::page;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
-use pgrx::pg_sys;
 
 /// What a scan has come to.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ impl<F: Filter> Cursor<F> {
                 Some(Open::Places(cursor)) if cursor.next < cursor.places.len() => return Ok(Part::Rows),
                 _ => {}
             }
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             if !self.advance(store, units, true)? {
                 return Ok(Part::End);
             }

@@ -1,8 +1,9 @@
 //! Converts the values of a vector to datums.
 
 use orochi_encoding::{Nulls, Vector};
-use pgrx::pg_sys::Datum;
 use std::rc::Rc;
+
+use crate::pg::pg_sys::Datum;
 
 /// How a column of a slot is filled.
 pub enum Access {

@@ -6,8 +6,8 @@ use crate::columnar::stripe::{Keep, shared_cache};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, Datum};
 use orochi_encoding::Position;
-use pgrx::pg_sys::{self, Datum};
 
 impl RowReader {
     /// As [`Self::fill`], for who may want no other row of the vector. Values point into the reader until the next row.

@@ -6,8 +6,8 @@ use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::row_image::Layout;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
 use orochi_encoding::Vector;
-use pgrx::pg_sys;
 use std::rc::Rc;
 
 /// Goes on to the next part of a sequential or parallel scan, of which no row was taken one by one.

@@ -4,7 +4,7 @@ use crate::columnar::store::Store;
 use crate::columnar::stripe::OpenStripe;
 use crate::monitor::counters::{self, Counter};
 use crate::objects::blob::Downloads;
-use pgrx::pg_sys::Oid;
+use crate::pg::pg_sys::Oid;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -8,7 +8,7 @@ use crate::pg::access::heap;
 use crate::pg::access::keyscan::{Key, KeyRange};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys::{self, ItemPointerData};
+use crate::pg::pg_sys::{self, ItemPointerData};
 
 /// BTP_INCOMPLETE_SPLIT
 const SPLITTING: u16 = 1 << 7;

@@ -4,8 +4,8 @@
 //! exclusively, and an error rolls the change back.
 
 use super::lock_tables;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, compat};
-use pgrx::pg_sys::{self, Oid};
 use std::ffi::{CStr, CString, c_char};
 
 /// Disabled triggers, each with its table and its former `tgenabled`, in firing order.

@@ -2,7 +2,7 @@
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::node::{NodeRef, Ref, child};
-use pgrx::pg_sys::{self, CmdType, MergeAction, Query};
+use crate::pg::pg_sys::{self, CmdType, MergeAction, Query};
 use std::ptr::null_mut;
 
 guarded! {

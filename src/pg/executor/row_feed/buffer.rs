@@ -3,7 +3,7 @@
 use super::evaluator::{Content, Value};
 use crate::pg::catalog::columns::Column;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::{self, Datum};
+use crate::pg::pg_sys::{self, Datum};
 use std::cmp::Ordering;
 
 /// Pass-by-reference values are packed into blocks of this size.

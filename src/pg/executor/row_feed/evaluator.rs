@@ -2,8 +2,8 @@
 
 use super::{Expression, shortcuts};
 use crate::pg::catalog::columns::Type;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::unwinding;
-use pgrx::pg_sys::{self, Datum, Oid};
 
 /// A value with its type. It is valid until the evaluator is used again.
 pub struct Value<'a> {

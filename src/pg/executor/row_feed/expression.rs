@@ -5,8 +5,8 @@ use crate::pg::catalog::columns::Type;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, Node, NodeTag};
 use crate::pg::server::function_language;
-use pgrx::pg_sys::{self, Node, NodeTag};
 use std::ffi::{CStr, CString};
 
 /// A planned expression, in the memory context that was current when it was compiled.

@@ -15,9 +15,9 @@ pub use expression::Expression;
 use super::values;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
-use pgrx::pg_sys;
 
 /// Runs `body` in a subtransaction, and frees what it allocates in the current memory context whether or not it fails.
 pub fn isolated<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {

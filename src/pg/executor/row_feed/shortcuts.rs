@@ -1,7 +1,7 @@
 //! Parses the most common notations of numbers and times without the input function, which gets everything else.
 
 use crate::pg::catalog::columns::Type;
-use pgrx::pg_sys::{self, Datum};
+use crate::pg::pg_sys::{self, Datum};
 
 const SECOND: i64 = 1_000_000;
 

@@ -3,8 +3,7 @@
 use super::{Build, Row};
 use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Inherited, Workers};
-use crate::pg::{OpenRel, Rel};
-use pgrx::pg_sys;
+use crate::pg::{OpenRel, Rel, pg_sys};
 use std::ffi::CStr;
 use std::ptr::{null_mut, slice_from_raw_parts_mut};
 use std::sync::atomic::Ordering::Relaxed;

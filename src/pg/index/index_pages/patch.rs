@@ -1,9 +1,8 @@
 //! Small WAL-logged changes. They use generic WAL records, without the page copies and comparison of `GenericXLogFinish`.
 
 use super::{CONTENT, HEADER, Locked, init};
-use crate::pg::Rel;
 use crate::pg::ffi::infallible;
-use pgrx::pg_sys;
+use crate::pg::{Rel, pg_sys};
 
 /// Pending writes to a page, in the format of a generic WAL record: offset, length and bytes of each.
 #[derive(Default)]

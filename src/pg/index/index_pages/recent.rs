@@ -4,9 +4,9 @@
 //! buffer table, and lets the CPU load several pages at once. An entry is only a hint: pinning verifies it.
 
 use super::HEADER;
+use crate::pg::pg_sys::{self, Buffer};
 use crate::pg::{Rel, compat};
 use orochi_simd::prefetch_line;
-use pgrx::pg_sys::{self, Buffer};
 use std::ops::Range;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::Relaxed};
 

@@ -3,8 +3,8 @@
 use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::pg_sys::{self, List, NodeTag, Oid};
 use crate::pg::{OpenRel, partition};
-use pgrx::pg_sys::{self, List, NodeTag, Oid};
 use pgrx::spi;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::{null, null_mut};

@@ -2,8 +2,8 @@
 
 use crate::pg::memory::ContextOwned;
 use crate::pg::partition::{Key, RelationGetPartitionKey};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, server};
-use pgrx::pg_sys::{self, Oid};
 use std::cell::{Cell, RefCell};
 use std::panic::AssertUnwindSafe;
 use std::ptr::null_mut;

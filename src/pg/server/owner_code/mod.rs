@@ -19,7 +19,7 @@ use crate::pg::catalog::object_access::Listener;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::tracked_local;
-use pgrx::pg_sys::{self, NodeTag, Oid};
+use crate::pg::pg_sys::{self, NodeTag, Oid};
 use std::cell::Cell;
 use std::ffi::c_int;
 

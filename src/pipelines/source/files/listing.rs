@@ -3,6 +3,7 @@
 //! `glob` matches names. Its own walk is not used, since it follows symbolic links into cycles.
 
 use super::local::Entry;
+use crate::pg::check_for_interrupts;
 use crate::pipelines::source::Trouble;
 use glob::{MatchOptions, Pattern};
 use std::fs;
@@ -83,7 +84,7 @@ impl Listing {
     fn walk(&mut self, root: PathBuf, steps: &[Step]) {
         let mut pending = vec![(root, steps)];
         while let Some((path, steps)) = pending.pop() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             if let Err(error) = self.visit(&path, steps, &mut pending)
                 && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
             {

@@ -1,6 +1,7 @@
 //! A file on the server: its metadata, and its content as a [`Blob`].
 
 use super::mark::{FileId, SAMPLE_BYTES};
+use crate::pg::check_for_interrupts;
 use orochi_formats::blob::{Blob, Content};
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -102,7 +103,7 @@ impl Blob for OpenFile {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         self.file.read_exact_at(buffer, offset)
     }
 }

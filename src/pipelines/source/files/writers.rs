@@ -5,6 +5,7 @@
 
 use super::local::{Entry, SETTLE_TIME};
 use super::mark::Mark;
+use crate::pg::check_for_interrupts;
 use std::collections::{HashMap, HashSet};
 use std::ffi::{CString, OsStr};
 use std::fs::File;
@@ -68,7 +69,7 @@ impl Writers {
     pub fn update(&mut self) {
         let (mut buffer, mut moved) = ([0; 4096], None);
         while let Some(Ok(length @ 1..)) = self.inotify.as_mut().map(|inotify| inotify.read(&mut buffer)) {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let mut rest = &buffer[..length];
             // Each is a `struct inotify_event`, followed by a name padded with NULs.
             while let Some((header, tail)) = rest.split_first_chunk::<16>() {

@@ -3,6 +3,7 @@
 //! librdkafka blocks all signals in its threads, which never call PostgreSQL.
 
 use super::native::NativeConsumer;
+use crate::pg::check_for_interrupts;
 use crate::pipelines::source::{Context, Trouble};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{CommitMode, Consumer};
@@ -56,7 +57,7 @@ impl Client {
         }
         let leaders = partitions.iter().map(|partition| partition.leader());
         let broker = [metadata.orig_broker_id()].into_iter().chain(leaders).find(|broker| *broker >= 0);
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         Ok(Metadata {
             topic_id: broker.and_then(|broker| self.native.topic_id(&self.c_topic, broker, self.timeout.get())),
             partitions: partitions.iter().map(|partition| (partition.id(), partition.leader() >= 0)).collect(),
@@ -83,7 +84,7 @@ impl Client {
 
     /// The first offset of a partition, and the one after its last.
     pub fn watermarks(&self, partition: i32) -> Result<(i64, i64), Trouble> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let found = self.native.consumer.fetch_watermarks(&self.topic, partition, REQUEST_TIMEOUTS[1]);
         found.map_err(|error| self.explain(&error))
     }
@@ -94,7 +95,7 @@ impl Client {
 
     /// The offset of the first message at or after a time, if there is one.
     pub fn offset_for_time(&self, partition: i32, millis: i64) -> Result<Option<i64>, Trouble> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let query = || {
             let times = self.list([(partition, Offset::Offset(millis.max(0)))])?;
             let found = self.native.consumer.offsets_for_times(times, REQUEST_TIMEOUTS[1])?;

@@ -9,6 +9,7 @@ mod registry;
 
 use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Found, Origin, Seek, Source, Trouble};
+use crate::pg::check_for_interrupts;
 use client::Client;
 use fetch_size::FetchSize;
 use native::{EventData, Record};
@@ -139,7 +140,7 @@ impl Topic {
             Mark { hash, offset, epoch, topic_id, loaded_epoch: None }.to_string()
         });
         while !batch.is_full() {
-            pgrx::check_for_interrupts!();
+            check_for_interrupts();
             let wait = || {
                 let left = deadline.checked_duration_since(Instant::now())?;
                 native.poll(if batch.is_empty() { left } else { LINGER })

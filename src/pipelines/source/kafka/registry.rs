@@ -3,6 +3,7 @@
 //! A message is a zero byte, a big-endian schema ID of four bytes, and the value.
 
 use super::client::read_secret;
+use crate::pg::check_for_interrupts;
 use crate::pipelines::source::Trouble;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use orochi_formats::Malformed;
@@ -133,7 +134,7 @@ impl Registry {
     }
 
     fn get(&self, path: &str) -> Result<Response, Trouble> {
-        pgrx::check_for_interrupts!();
+        check_for_interrupts();
         let url = format!("{}/{path}", self.url);
         let mut request = self.agent.get(&url);
         if let Some(authorization) = &self.authorization {

@@ -8,7 +8,7 @@ use crate::cluster::write::{pushdown, views};
 use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, bool_expr, case_when, child, items, null_test};
-use pgrx::pg_sys::{self, CmdType, JoinType, NodeTag, NullTestType, Query, TargetEntry};
+use crate::pg::pg_sys::{self, CmdType, JoinType, NodeTag, NullTestType, Query, TargetEntry};
 
 // The first columns of both the selection and the projection. The location is null for a row that MERGE inserts.
 pub const SHARD: usize = 0;

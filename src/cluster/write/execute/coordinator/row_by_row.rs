@@ -13,7 +13,7 @@ use crate::cluster::write::row_store::RowStore;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
-use pgrx::pg_sys::{CmdType, Query};
+use crate::pg::pg_sys::{CmdType, Query};
 
 /// Returns the numbers of modified and of selected rows, and the locations of the latter.
 pub fn run(

@@ -7,7 +7,7 @@ use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::scope::Scope;
 use crate::pg::error::OrochiError;
-use pgrx::pg_sys::ItemPointerData;
+use crate::pg::pg_sys::ItemPointerData;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 

@@ -12,8 +12,8 @@ use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{fragment, target, transition};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, children};
+use crate::pg::pg_sys::{self, CmdType, NodeTag, Query};
 use crate::pg::{Rel, compat};
-use pgrx::pg_sys::{self, CmdType, NodeTag, Query};
 
 pub struct RowMover<'a> {
     /// The fragment that would update the rows in place.

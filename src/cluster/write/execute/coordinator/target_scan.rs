@@ -8,7 +8,7 @@ use crate::cluster::write::tree::{self, set};
 use crate::cluster::write::{distribution_key, fragment, pushdown};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, list_of};
-use pgrx::pg_sys::{self, CmdType, FormData_pg_attribute, NodeTag, Oid, Query, Var};
+use crate::pg::pg_sys::{self, CmdType, FormData_pg_attribute, NodeTag, Oid, Query, Var};
 
 pub const NAME: &str = "orochi_target";
 
