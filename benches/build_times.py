@@ -11,10 +11,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-BUDGET_MINUTES = {"edit": 2, "demo": 15, "cold": 60, "warm": 35}
+#: Elapsed time, except that the demo counts CPU time.
+BUDGET_MINUTES = {"crate": 20 / 60, "edit": 2, "demo": 30, "cold": 50, "warm": 25}
 ONE_TEST = ["scripts/test", "server", "tests/timeseries/test_functions.py", "-k", "test_sizes"]
 #: A change to the body of a function that most modules call.
-EDITED, OLD, NEW = ROOT / "src/pg/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
+EXTENSION_EDIT = "src/pg/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
+CRATE_TEST = ["cargo", "test", "--package", "orochi-encoding", "search::"]
+CRATE_EDIT = "crates/encoding/src/search.rs", "step.saturating_mul(4)", "step.saturating_mul(2).saturating_mul(2)"
 
 
 def timed(command: list[str], directory: Path, cache: Path | None = None) -> float:
@@ -39,23 +42,31 @@ def fresh_clone() -> Iterator[Path]:
         yield clone
 
 
-def edit() -> float:
-    """From saving one Rust file to the result of one server test."""
-    timed(ONE_TEST, ROOT)
-    source = EDITED.read_text()
-    if OLD not in source:
-        sys.exit(f"{EDITED} does not contain {OLD!r}")
+def edit(test: list[str], name: str, old: str, new: str) -> float:
+    """From saving one Rust file to the result of one test."""
+    timed(test, ROOT)
+    file = ROOT / name
+    source = file.read_text()
+    if old not in source:
+        sys.exit(f"{file} does not contain {old!r}")
     try:
-        EDITED.write_text(source.replace(OLD, NEW))
-        return timed(ONE_TEST, ROOT)
+        file.write_text(source.replace(old, new))
+        return timed(test, ROOT)
     finally:
-        EDITED.write_text(source)
+        file.write_text(source)
+
+
+def children_cpu_seconds() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 def demo() -> float:
     with fresh_clone() as clone, scratch() as cache:
         try:
-            return timed(["make", "demo"], clone, cache)
+            before = children_cpu_seconds()
+            print(f"make demo took {timed(['make', 'demo'], clone, cache) / 60:.1f} minutes")
+            return children_cpu_seconds() - before
         finally:
             timed(["make", "stop"], clone, cache)
 
@@ -67,8 +78,8 @@ def ci(cache: Path | None) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    default = ",".join(BUDGET_MINUTES) if os.environ.get("OROCHI_SIZE") == "full" else "edit"
-    parser.add_argument("--only", default=default, help=f"some of {','.join(BUDGET_MINUTES)} (default: all at full size, else edit)")
+    default = ",".join(BUDGET_MINUTES) if os.environ.get("OROCHI_SIZE") == "full" else "crate,edit"
+    parser.add_argument("--only", default=default, help=f"some of {','.join(BUDGET_MINUTES)} (default: all at full size, else crate,edit)")
     parser.add_argument("--cache", type=Path, help="an empty directory for the cold run, which is kept (default: a temporary one)")
     options = parser.parse_args()
     names = options.only.split(",")
@@ -79,10 +90,11 @@ def main() -> None:
     with scratch() as empty:
         # Without a cold run, the warm one uses the user's cache.
         cache = (options.cache or empty).resolve() if "cold" in names else None
-        measure = {"edit": edit, "demo": demo, "cold": lambda: ci(cache), "warm": lambda: ci(cache)}
+        measure = {"crate": lambda: edit(CRATE_TEST, *CRATE_EDIT), "edit": lambda: edit(ONE_TEST, *EXTENSION_EDIT),
+                   "demo": demo, "cold": lambda: ci(cache), "warm": lambda: ci(cache)}
         minutes = {name: run() / 60 for name, run in measure.items() if name in names}
     for name, taken in minutes.items():
-        print(f"{name:5} {taken:5.1f} minutes, budget {BUDGET_MINUTES[name]}")
+        print(f"{name:5} {taken:5.2f} minutes, budget {BUDGET_MINUTES[name]:.2f}")
     sys.exit(any(taken > BUDGET_MINUTES[name] for name, taken in minutes.items()))
 
 
