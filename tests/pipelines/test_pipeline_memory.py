@@ -10,6 +10,7 @@ import pytest
 
 from harness import process, settings
 from harness.avro_files import HEADER, block
+from harness.cluster import Cluster
 from harness.pipeline_sources import id_lines, pipe, stop, wait_for_ids, wait_for_status
 from harness.pipelines import create, write
 from harness.session import ok
@@ -106,3 +107,20 @@ def test_failed_allocation_in_a_preview(server, database, db, folder, broker, so
             session.cursor().execute(f"SELECT * FROM orochi.preview_pipeline({pipeline})")
     assert ok(db, "BEGIN; LOCK t; COMMIT; SELECT count(*) FROM t") == [("0",)]
     assert "FATAL:  out of memory" in server.log_text()
+
+
+def test_failed_allocation_in_a_distributed_transaction(installation, copies, folder, monkeypatch):
+    monkeypatch.setenv("RUST_BACKTRACE", "0")
+    cluster = Cluster(installation, size=2)
+    copies.extend(cluster.servers)
+    write(folder / "a", LONG_ARRAY)
+    with closing(cluster.start().connect()) as session:
+        ok(session, "CREATE TABLE t (id int); SELECT orochi.create_distributed_table('t', 'id', 4)")
+        pipeline = create(session, "file", "t", form="avro", path=str(folder))
+        ok(session, "BEGIN; INSERT INTO t SELECT generate_series(1, 100); SAVEPOINT s; DELETE FROM t WHERE id < 50")
+        limit_memory(session.info.backend_pid, 6)
+        with pytest.raises(psycopg2.OperationalError):
+            session.cursor().execute(f"SELECT * FROM orochi.preview_pipeline({pipeline})")
+    assert "FATAL:  out of memory" in cluster.servers[0].log_text()
+    cluster.query("ALTER TABLE t ADD note text; INSERT INTO t SELECT generate_series(1, 10)", node=2)
+    assert cluster.scalar("SELECT count(*) FROM t") == "10"

@@ -7,6 +7,7 @@ use super::{notices, participant};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::exhaustion;
 use crate::pg::pg_sys;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::statement::analysis;
@@ -29,6 +30,7 @@ pub(super) fn register() {
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
     use pg_sys::XactEvent::*;
     match event {
+        _ if exhaustion::is_exiting() => {}
         XACT_EVENT_ABORT if analysis::is_active() => analysis::abort(),
         XACT_EVENT_COMMIT | XACT_EVENT_PREPARE if participant::is_active() => {
             CurrentUser::clear_context();
@@ -45,6 +47,9 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     _argument: *mut c_void,
 ) {
     use pg_sys::SubXactEvent::*;
+    if exhaustion::is_exiting() {
+        return;
+    }
     if [SUBXACT_EVENT_PRE_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && !super::is_unused() {
         end_subtransaction(event == SUBXACT_EVENT_ABORT_SUB);
     }

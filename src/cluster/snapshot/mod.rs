@@ -27,7 +27,7 @@ use super::part;
 use crate::cluster::settings;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::tracked_local;
+use crate::pg::memory::{exhaustion, tracked_local};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use crate::pg::{pg_sys, server};
 use pgrx::{PgSqlErrorCode, pg_guard};
@@ -108,6 +108,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
 extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
     use pg_sys::XactEvent::*;
     match event {
+        _ if exhaustion::is_exiting() => gate::leave(),
         XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE => held::forget(false),
         XACT_EVENT_COMMIT | XACT_EVENT_PREPARE | XACT_EVENT_ABORT => {
             held::forget(true);

@@ -33,6 +33,7 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::exhaustion;
 use crate::pg::{pg_sys, server};
 use durability::Step;
 use pgrx::PgSqlErrorCode;
@@ -77,6 +78,10 @@ pub fn register() {
 
 /// Not guarded: it owns nothing, and what it calls is.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    // Participants roll back when their connections close, and recovery resolves those that have prepared.
+    if exhaustion::is_exiting() {
+        return;
+    }
     let may_be_member = !map::is_absent();
     if may_be_member {
         durability::before_event(event);
