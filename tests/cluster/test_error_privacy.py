@@ -58,7 +58,9 @@ def violations(db, statements):
 
 
 def test_column_privileges(db):
-    for script, found, expected in violations(db, VIOLATIONS):
+    # On any local partitioned table, PostgreSQL fails an assertion if ON CONFLICT assigns only generated columns.
+    statements = [sql for sql in VIOLATIONS if len(db.nodes) > 1 or "SET twice" not in sql]
+    for script, found, expected in violations(db, statements):
         assert found == expected, script
 
 

@@ -17,8 +17,8 @@ CODE = """CREATE ROLE author LOGIN; CREATE SCHEMA lab; GRANT ALL ON SCHEMA lab T
 CREATE FUNCTION spy(place text, n int = 1, who name = NULL) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
 DECLARE mode text := 'unrestricted';
 BEGIN
-    -- GiST holds buffer locks, which a subtransaction's abort would release.
-    IF place = 'subtype_diff' THEN mode := 'restricted'; ELSE
+    -- GiST holds buffer locks, which a subtransaction's abort would release. In 18, an abort within a type cache lookup fails an assertion.
+    IF place = 'subtype_diff' OR place = 'folded domain' AND current_setting('server_version_num') >= '18' THEN mode := 'restricted'; ELSE
         BEGIN PERFORM set_config('role', current_setting('role'), true); EXCEPTION WHEN insufficient_privilege THEN mode := 'restricted'; END;
     END IF;
     PERFORM set_config('cursor_tuple_fraction', '0.5', false);

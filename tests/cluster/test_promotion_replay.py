@@ -138,6 +138,8 @@ def test_damaged_wal_prevents_failover(trio):
     standby.configure({TIMEOUT: "1s"})
     standby.start()
     await_true(witness, "SELECT count(*) > 0 FROM orochi.health() WHERE detail LIKE '%stopped before the end%'")
+    # Otherwise the standby could fetch the intact WAL before the primary's first heartbeat, and rightly take over.
+    configure(standby, {TIMEOUT: "1h"})
     restart_intact(primary)
     await_status(primary, "failover_safe AND epoch = 0")
 

@@ -3,6 +3,7 @@
 use super::bounds;
 use super::layer::{Layer, nested};
 use super::marker::{self, BucketCall, Marker};
+use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, children, items, list_of, null_test};
@@ -26,12 +27,28 @@ pub fn apply(query: Ref<Query>) -> Result<(), OrochiError> {
     if !marker::fills_gaps(query) {
         return Ok(());
     }
+    separate_volatile_keys(query);
     let mut rewrite = Rewrite::new(query)?;
     let targets = list_of(children!(query.targetList).into_iter().map(|target| rewrite.output(target).copy()));
     let rewritten = rewrite.finish(query, targets)?;
     // SAFETY: the planner may modify its query, and the new one has the same result columns.
     unsafe { *query.raw() = rewritten };
     Ok(())
+}
+
+/// From 18 on, keys are columns of a range table entry, in the order of GROUP BY, and equal keys all refer to the first of them.
+fn separate_volatile_keys(query: Ref<Query>) {
+    let Some(keys) = items!(query.rtable, RangeTblEntry).into_iter().find_map(compat::group_expressions) else {
+        return;
+    };
+    for (column, clause) in (1_i16..).zip(items!(query.groupClause, SortGroupClause)) {
+        if keys.member(column.into()).is_some_and(NodeRef::is_volatile)
+            && let Some(key) = query.target_of(clause).and_then(|target| target.value().cast::<pg_sys::Var>())
+        {
+            // SAFETY: the planner may modify its query, and this column holds the key's own expression.
+            unsafe { (*key.raw()).varattno = column };
+        }
+    }
 }
 
 struct Rewrite {
@@ -304,8 +321,7 @@ impl Rewrite {
             })
         };
         let Query { rtable, jointree, .. } = self.filled.reader(filled, c"filled");
-        let mut top =
-            Query { rtable, jointree, targetList: targets, ..crate::pg::compat::without_tables_and_groups(*query) };
+        let mut top = Query { rtable, jointree, targetList: targets, ..compat::without_tables_and_groups(*query) };
         // OFFSET 0 prevents a pull-up, after which grouping sets above would confuse equal columns.
         let mut distinct = Vec::new();
         if !query.has_limit()
