@@ -30,6 +30,7 @@ def numbers(session, sql):
     return [None if value is None else float(value) for value in ok(session, sql)[0]]
 
 
+@pytest.mark.slow(unless="^False-columnar$")
 @STORAGE
 @pytest.mark.parametrize("parallel", [False, True])
 def test_beside_exact(db, method, parallel):
@@ -51,6 +52,7 @@ def test_beside_exact(db, method, parallel):
     assert all(abs(float(a) - float(b)) < 0.01 * spread for (a,), (b,) in zip(exact, found, strict=True)), (exact, found)
 
 
+@pytest.mark.slow
 @STORAGE
 def test_groups_and_stored_sketches(db, method):
     """Sketches of parts are stored, dumped as text, and merged into what the whole gives."""
@@ -67,6 +69,7 @@ def test_groups_and_stored_sketches(db, method):
     assert abs(mean - average) < 1e-6 * average and abs(rank - 0.9) < 0.01
 
 
+@pytest.mark.slow
 def test_samples(db):
     """Each row has the same chance, whoever reads it; NULLs are rows, too."""
     for key, value in PARALLEL.items():
@@ -81,6 +84,7 @@ def test_samples(db):
     assert ok(db, "SELECT reservoir_sample(x, 3) FROM (VALUES ('a'), ('a')) v (x)") == [("{a,a}",)]
 
 
+@pytest.mark.slow
 def test_nothing_to_aggregate(db):
     ok(db, "CREATE TABLE empty (k int, f float8)")
     ok(db, "INSERT INTO empty VALUES (NULL, NULL)")
@@ -91,6 +95,7 @@ def test_nothing_to_aggregate(db):
     assert ok(db, "SELECT approx_median(f) FROM (VALUES ('Infinity'::float8), ('-Infinity'), ('NaN')) v (f)") == [("Infinity",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql, state", [
     ("SELECT approx_percentile(f, 1.5) FROM heap", "22023"),
     ("SELECT approx_percentile(f, NULL::float8) FROM heap", "22023"),

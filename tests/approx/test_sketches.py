@@ -27,6 +27,7 @@ def connection(server, database):
     session.close()
 
 
+@pytest.mark.slow
 def test_distinct_values_have_distinct_hashes(db):
     for value in (PACKED, AMOUNT, INSTANT, f"({PACKED}) * interval '1 microsecond'", f"'0/0'::pg_lsn + ({PACKED})", f"ARRAY[{PACKED}]",
                   f"(1, {PACKED})::pair", "((0, g / 128), (g % 128, 0))::pairs", "(g / 128, g % 128)", f"numrange({AMOUNT}, NULL)",
@@ -75,6 +76,7 @@ def test_few_distinct_values_are_exact(db):
             WHERE approx_percentile_rank(v, d) <> (SELECT count(*) FROM t WHERE x < v) / {rows}::float8"""), value
 
 
+@pytest.mark.slow
 def test_rank_error(db):
     """Skewed, sorted and extreme values, and a frequent value among many others."""
     ok(db, "SELECT setseed(0.5)")
@@ -97,6 +99,7 @@ CALLS = ", ".join([*(f"md5(hyperloglog_agg({value})::text)" for value in HASHED)
 CLAUSES = ("", "WHERE f < 0", "GROUP BY run ORDER BY run", "WHERE g % 3 > 0 GROUP BY many ORDER BY many", "GROUP BY ROLLUP (b) ORDER BY b")
 
 
+@pytest.mark.slow
 def test_vectorized(db):
     ok(db, f"CREATE TABLE h AS {TABLE}; CREATE TABLE v USING columnar AS TABLE h; ALTER TABLE v SET (parallel_workers = 2); ANALYZE h, v")
     expected = {clause: ok(db, f"SELECT {CALLS} FROM h {clause}") for clause in CLAUSES}

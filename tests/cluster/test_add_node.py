@@ -76,6 +76,7 @@ def test_new_nodes_equal_the_first(servers):
     assert ok(session, "SELECT nextval('orders_id_seq') > max(id) FROM orders") == [("t",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolation", ["repeatable read", *settings.size([], ["read committed", "serializable"])])
 def test_under_load(servers, isolation):
     """Writers use prepared statements, and take their locks in both orders."""
@@ -114,6 +115,7 @@ def test_under_load(servers, isolation):
         assert server.query("SELECT count(*) - 1, sum(uses), (SELECT count(DISTINCT id) FROM orders) FROM kinds") == [(str(len(commits)),) * 3]
 
 
+@pytest.mark.slow
 def test_interrupted(servers):
     first, second, _ = servers
     session, blocker = first.connect(), second.connect()
@@ -143,6 +145,7 @@ def test_interrupted(servers):
     assert second.scalar("SELECT count(*) FROM kinds") == "3"
 
 
+@pytest.mark.slow
 def test_node_from_an_older_backup(servers, copies):
     first, second, third = servers
     first.psql("""ALTER TABLE orders ADD kind int DEFAULT 1 REFERENCES kinds ON DELETE CASCADE; INSERT INTO kinds DEFAULT VALUES; CREATE ROLE app""")

@@ -134,6 +134,7 @@ def test_restore_point(cluster):
     assert perform(cluster.connect(user="keeper"), create("a")).error[0] == "42501"
 
 
+@pytest.mark.slow
 def test_health_warns_about_old_points(cluster):
     check = "SELECT status, hint FROM orochi.health() WHERE \"check\" = 'restore points'"
     cluster.query(create("old"))

@@ -13,6 +13,7 @@ ROWS = """SELECT (SELECT count(*) FROM orders), (SELECT sum(total) FROM orders),
     (SELECT string_agg(name, ',' ORDER BY id) FROM shops WHERE id IN (1, 2, 7)), (SELECT count(*) FROM countries)"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_page(cluster, node):
     """Every block, on one of the nodes."""

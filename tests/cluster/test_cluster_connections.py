@@ -121,6 +121,7 @@ def read(session):
         return cursor.fetchone()[0]
 
 
+@pytest.mark.slow
 def test_sessions_wait(cluster):
     """More sessions than connections: all get their answers, none an error, and idle sessions give up what they have."""
     sessions, failures, most, stop = [session_of(cluster) for _ in range(SESSIONS)], [], [0], threading.Event()
@@ -217,6 +218,7 @@ def test_who_keeps_others_waiting(cluster):
         session.close()
 
 
+@pytest.mark.slow
 def test_each_message(interrupted):
     """Connections are cut, and servers killed, at each message between nodes: the transaction is there as a whole, or not at all."""
     print("seed", settings.SEED)

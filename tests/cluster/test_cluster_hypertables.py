@@ -68,6 +68,7 @@ def statement(rng):
     ])
 
 
+@pytest.mark.slow(unless="^heap-1-0$")
 @pytest.mark.parametrize("method, shards, days", [("heap", 6, 3), ("columnar", 4, 2), ("heap", 1, 0)])
 def test_beside_a_plain_table(nodes, method, shards, days):
     """With one shard two nodes have none, and know the hypertable all the same."""
@@ -99,6 +100,7 @@ def test_in_one_transaction(nodes):
     assert on_each(nodes, "SELECT count(*) FROM m") == [("100",)] * 3
 
 
+@pytest.mark.slow
 def test_writers_on_all_nodes(cluster, nodes):
     """Sessions that need the same new chunks at the same time all get them."""
     make(nodes[0])
@@ -118,6 +120,7 @@ def test_writers_on_all_nodes(cluster, nodes):
     assert on_each(nodes, "SELECT chunks FROM orochi.hypertables") == [(str(2 * days),)] * 3
 
 
+@pytest.mark.slow
 def test_changes_reach_all_nodes(nodes):
     """Options, columns, indexes, foreign keys and rights hold for chunks that are there and for those that come."""
     make(nodes[0], days=1)
@@ -138,6 +141,7 @@ def test_changes_reach_all_nodes(nodes):
     assert ok(nodes[1], "SELECT count(*) FROM orochi.shard_status('m') WHERE state = 'active' AND bytes > 0") == [("6",)]
 
 
+@pytest.mark.slow
 def test_old_chunks(nodes):
     """drop_chunks drops them on all nodes or on none, and each node runs the policies for its own."""
     make(nodes[0], days=4)
@@ -171,6 +175,7 @@ def test_refused(nodes, columns, before, state):
     assert not on_each(nodes, "SELECT 1 FROM orochi.hypertables")
 
 
+@pytest.mark.slow
 def test_a_server_alone(server, database):
     """There it is dumped and restored as any partitioned table, and goes on making chunks."""
     with contextlib.closing(server.connect(database)) as session:
@@ -186,6 +191,7 @@ def test_a_server_alone(server, database):
         server.query("DROP DATABASE restored WITH (FORCE)")
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_kills_tiers_and_a_new_node(installation):
     """Nodes are killed while statements make chunks on all of them: each statement counts whole or not at all. Then all chunks become cold."""

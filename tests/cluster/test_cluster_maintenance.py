@@ -52,6 +52,7 @@ def test_index_beside_writers(cluster, node):
     assert perform(node, 'CREATE INDEX CONCURRENTLY IF NOT EXISTS "by V" ON t (k)').notices
 
 
+@pytest.mark.slow
 def test_sessions_of_all_nodes_go_on(cluster, node):
     """While indexes are built, and while new groups of shards change the map."""
     stop = threading.Event()
@@ -77,6 +78,7 @@ def test_sessions_of_all_nodes_go_on(cluster, node):
             worker.result()
 
 
+@pytest.mark.slow(unless="^r$")
 @pytest.mark.parametrize("table", ["t", "one", "r"])
 def test_index_that_fails(cluster, node, table):
     """Wherever the duplicate lies, the index is valid nowhere, and DROP INDEX leaves nothing."""
@@ -117,6 +119,7 @@ def test_index_of_a_hypertable(server, database):
     session.close()
 
 
+@pytest.mark.slow
 def test_maintenance_reaches_all_nodes(cluster, node):
     analyzed = "SELECT string_agg(attname, ' ' ORDER BY attname) FROM pg_stats WHERE schemaname = 'kept' AND tablename = 't'"
     ok(node, 'ANALYZE (VERBOSE 0) t ("V")')
@@ -131,6 +134,7 @@ def test_maintenance_reaches_all_nodes(cluster, node):
         assert [len(set(cluster.query(files, node=number)) - before[number - 1]) for number in NODES] == [renewed] * 3, statement
 
 
+@pytest.mark.slow
 def test_dump(cluster, node):
     """A dump of any node has all rows. Dumps of the nodes' own shards together have each row once."""
     def dump(server, *options, setting="off"):

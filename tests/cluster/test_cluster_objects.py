@@ -52,6 +52,7 @@ def cluster_of_its_own(installation):
         late.destroy()
 
 
+@pytest.mark.slow
 def test_all_kinds(nodes):
     """Whatever node takes the statement, the next one has the same; a node that joins has it all, with tables that use it."""
     cluster, late = nodes
@@ -146,6 +147,7 @@ def connection_to_one(server, database):
     opened.close()
 
 
+@pytest.mark.slow
 def test_other_databases(cluster):
     """They are their server's own, with the extension or without, whatever the distributed database has under the same names."""
     first = cluster.servers[0]

@@ -55,6 +55,7 @@ def three_nodes(installation):
             server.destroy()
 
 
+@pytest.mark.slow
 def test_tpch(nodes):
     """All 22, each from another node. Nation and region are whole on all."""
     assert tpch.generator(), "the TPC-H generator could not be downloaded"
@@ -120,6 +121,7 @@ def compare_all(nodes, source, target, queries):
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.slow
 def test_random_queries(nodes):
     """Random statements on random tables, from the nodes in turn."""
     counts = Counter()

@@ -101,6 +101,7 @@ def test_what_cannot_join(make_server):
     assert not any((server.data / "orochi_cluster").exists() for server in (first, other))
 
 
+@pytest.mark.slow
 def test_tables_before_the_cluster(installation):
     """Tables that were distributed on a server alone belong to its cluster: every node reads and writes them, and a node that holds nothing can go."""
     made = Cluster(installation)
@@ -135,6 +136,7 @@ def test_tables_before_the_cluster(installation):
         made.destroy()
 
 
+@pytest.mark.slow
 def test_nodes_come_and_go(cluster):
     """All nodes know each other; one that holds nothing can go, and come back as another member."""
     first, second, third = cluster.servers
@@ -176,6 +178,7 @@ def test_the_leader_steps_down(cluster):
     process.wait_until(lambda: place(before, "after_stepping_down"), PATIENCE, "the nodes agree", 0.2)
 
 
+@pytest.mark.slow
 def test_killed_nodes(cluster):
     """Nodes are killed, most often the leader: the others agree on what is asked of them, and all have it in the end."""
     acknowledged, times = set(), []
@@ -205,6 +208,7 @@ def test_killed_nodes(cluster):
     assert acknowledged <= set(agreed(one)["groups"])
 
 
+@pytest.mark.slow
 def test_silent_nodes(cluster):
     """Servers that are there and say nothing, as if their hosts were gone, are named by the others, with what to do."""
     agree(cluster.servers)
@@ -226,6 +230,7 @@ def test_silent_nodes(cluster):
     agree(cluster.servers)
 
 
+@pytest.mark.slow
 def test_who_cannot_take_part(cluster, copies):
     """A copy of a node, a node without its log, and one that is cut off from the others say so, and change nothing."""
     first, second, third = cluster.servers

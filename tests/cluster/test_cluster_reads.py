@@ -186,6 +186,7 @@ def test_other_map_for_one_shard(nodes):
         nodes.publish()
 
 
+@pytest.mark.slow
 def test_other_ways(sessions):
     """Prepared statements, cursors, functions and transactions."""
     for session in sessions:
@@ -317,6 +318,7 @@ def test_foreign_keys(nodes):
         assert ok(session, "SELECT count(*), sum(order_id) FROM d.items") == [("700", "35350")]
 
 
+@pytest.mark.slow
 def test_random_joins(nodes):
     """Joins of distributed, reference and local tables, of which nodes execute what they can."""
     nodes.everywhere("CREATE SCHEMA j", "CREATE SCHEMA jd", *randomjoins.tables("j"))

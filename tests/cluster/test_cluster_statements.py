@@ -97,6 +97,7 @@ def copy(session, statement, text):
         return error.pgcode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("making, method", [(DISTRIBUTED, "heap"), (DISTRIBUTED, "columnar"), (REFERENCE, "heap")])
 def test_transition_tables(pair, making, method):
     """Each trigger runs once, and sees the rows of all nodes: also many of them, and after statements that were rolled back."""
@@ -152,6 +153,7 @@ def test_triggers_behind_foreign_keys_and_at_commit(pair):
     assert pair.are_equal("w")
 
 
+@pytest.mark.slow
 def test_triggers_that_use_other_nodes(pair):
     """They may read what the transaction has not written. What they would not see, or the transaction would not see of them, is an error."""
     pair.make(DISTRIBUTED)
@@ -178,6 +180,7 @@ def test_triggers_that_use_other_nodes(pair):
     assert pair.are_equal() and pair.are_equal("u")
 
 
+@pytest.mark.slow
 def test_functions_of_users(pair):
     """Nodes call them for the rows that they write."""
     pair.make(DISTRIBUTED)
@@ -203,6 +206,7 @@ def test_a_parameter_that_is_a_column_too(pair, query):
     assert pair.both("EXECUTE q ('a')").rows
 
 
+@pytest.mark.slow
 def test_set_constraints(pair):
     """On nodes that the transaction has used, and on those that it comes to; until a savepoint takes it back."""
     pair.make(DISTRIBUTED)
@@ -289,6 +293,7 @@ def test_views(pair, making):
     assert pair.are_equal()
 
 
+@pytest.mark.slow
 @MAKINGS
 def test_where_current_of(pair, making):
     pair.make(making)
@@ -332,6 +337,7 @@ def test_copy(cluster, pair, making):
     assert pair.are_equal()
 
 
+@pytest.mark.slow(unless="^0$")
 @pytest.mark.parametrize("default", ["0", "counted()"])
 def test_long_copy(cluster, default):
     """Nodes store rows while more are read: an error on either side, or a query in between, finds them at that."""
@@ -363,6 +369,7 @@ def test_long_copy(cluster, default):
         cluster.query("DROP TABLE streamed, few; DROP FUNCTION counted; DROP SEQUENCE line")
 
 
+@pytest.mark.slow
 def test_reads_after_writes(cluster, pair):
     """A transaction that has written reads one shard by a plan for that alone."""
     pair.add("u", "id int PRIMARY KEY, v int")

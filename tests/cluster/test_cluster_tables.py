@@ -357,6 +357,7 @@ def test_added_columns(cluster, node, making):
     ok(node, "DROP TABLE t")
 
 
+@pytest.mark.slow
 def test_statements_on_tables(cluster, node):
     """Whatever node takes a statement that changes a table, all of them execute it, or none."""
     ok(node, "CREATE TABLE t (k int, v int); INSERT INTO t SELECT i, i FROM generate_series(1, 100) i")
@@ -465,6 +466,7 @@ def test_shard_for_value(cluster, node):
     ok(node, "DROP TABLE t")
 
 
+@pytest.mark.slow
 def test_status(cluster, node):
     """Shards are listed with their nodes, and with what is wrong."""
     ok(node, "CREATE TABLE t (k int); SELECT orochi.create_distributed_table('t', 'k', 3)")

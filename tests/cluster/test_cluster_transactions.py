@@ -313,6 +313,7 @@ def test_a_node_is_away(nodes, session):
     assert on(session, 3, "SELECT amount FROM public.account") == [["1"]]
 
 
+@pytest.mark.slow
 def test_sums_are_whole(nodes):
     """Nobody sees money that has left one node and not yet come to another."""
     tellers.make(nodes)

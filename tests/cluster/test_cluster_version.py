@@ -45,6 +45,7 @@ def test_new_clusters_are_current(cluster):
         assert refusal.error[0] == "08004" and text in refusal.detail
 
 
+@pytest.mark.slow
 def test_finalizing_needs_every_member(installation, copies):
     copies.extend(Server(installation, {**CONFIG, "orochi.machine": name, "orochi.failover_timeout": "1h"}, name=name) for name in "abcd")
     primary, standby, witness, candidate = copies

@@ -147,6 +147,7 @@ def test_prepared_statements_for_one_key(cluster):
     assert len(cluster.same("singles")) > 36
 
 
+@pytest.mark.slow(unless="^unlike-True$")
 @pytest.mark.parametrize("name, dropped", [("alike", False), ("unlike", True)])
 def test_statements_for_one_shard(cluster, name, dropped):
     """They lock that shard alone if it has the columns of its table; rights, checks, generated columns and foreign keys are the table's in any case."""
@@ -184,6 +185,7 @@ def test_statements_for_one_shard(cluster, name, dropped):
     assert len(cluster.same(name)) == len(cluster.same(f"{name}_lines")) == 28
 
 
+@pytest.mark.slow
 def test_tables_that_change_beneath_planned_statements(cluster):
     """Nodes keep the plans of statements, whose table may be another one by the next time, or have other types."""
     for _ in range(2):
@@ -361,6 +363,7 @@ def test_transactions(cluster):
     cluster.same("undone")
 
 
+@pytest.mark.slow
 def test_random_statements_do_what_one_server_does(cluster):
     """The same statements, each on another node, and on one server: rows, counts and errors are equal."""
     random = Random(settings.SEED)
@@ -399,6 +402,7 @@ def test_insert_from_distributed_tables(cluster):
     assert len(cluster.same("sums")) == 15000
 
 
+@pytest.mark.slow
 def test_functions_and_prepared_statements(cluster):
     """Parameters of every kind, and plans that are used again."""
     cluster.everywhere("CREATE TABLE called (id int PRIMARY KEY, v int, at date) PARTITION BY HASH (id)")
@@ -499,6 +503,7 @@ def test_subqueries_and_joins(cluster):
     cluster.same("bookings")
 
 
+@pytest.mark.slow
 def test_rows_that_are_found_here(cluster):
     """UPDATE and DELETE by rows of other nodes, and by functions of users."""
     cluster.everywhere("CREATE TABLE found (gone int, id int PRIMARY KEY, v int, s text, a int[], g int GENERATED ALWAYS AS (v * 2) STORED)"
@@ -537,6 +542,7 @@ def test_rows_that_are_found_here(cluster):
     assert ok(session, "SELECT count(DISTINCT v), max(v) FROM found") == ok(session, "SELECT count(*), count(*) FROM found")
 
 
+@pytest.mark.slow
 def test_no_update_is_lost_where_rows_are_found_here(cluster):
     cluster.everywhere("CREATE TABLE counts (id int PRIMARY KEY, v int) PARTITION BY HASH (id)")
     cluster.everywhere("CREATE FUNCTION one_more(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN $1 + 1; END'")
@@ -665,6 +671,7 @@ def test_writing_within_with(cluster):
         cluster.same(name)
 
 
+@pytest.mark.slow
 def test_triggers_for_statements(cluster):
     """They run once, where the statement came in, and not for a part of it."""
     cluster.everywhere("CREATE TABLE watched (id int PRIMARY KEY, v int) PARTITION BY HASH (id)")

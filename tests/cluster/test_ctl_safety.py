@@ -127,6 +127,7 @@ def test_stopped_server_that_joined_a_tablespace(pair):
     start_following(primary, standby)
 
 
+@pytest.mark.slow
 def test_only_owned_tablespaces_are_rewound(pair):
     first, second = pair
     create_tablespace(first, put(first.root / "ssd"))
@@ -143,6 +144,7 @@ def test_only_owned_tablespaces_are_rewound(pair):
     start_following(second, first)
 
 
+@pytest.mark.slow
 def test_foreign_files_in_the_wal_and_data_directories(pair):
     old, new = pair
     start_following(old, create_standby(old, new))
@@ -171,6 +173,7 @@ def test_foreign_files_in_the_wal_and_data_directories(pair):
     start_following(new, old)
 
 
+@pytest.mark.slow
 def test_failed_and_interrupted_clones(pair):
     primary, standby = pair
     create_tablespace(primary, put(primary.root / "ssd"))
@@ -200,6 +203,7 @@ def test_failed_and_interrupted_clones(pair):
     start_following(primary, standby)
 
 
+@pytest.mark.slow
 def test_old_primary_survives_failures_and_a_fenced_source(pair, copies):
     old, new = pair
     start_following(old, create_standby(old, new))
@@ -225,6 +229,7 @@ def test_old_primary_survives_failures_and_a_fenced_source(pair, copies):
         assert contents(old.data) == before
 
 
+@pytest.mark.slow
 def test_recovery_settings_are_not_passed_on(pair):
     first, second = pair
     outside = put(first.root / "etc/it's.conf", f"Recovery_Target_Name 'point'\nrecovery_target_inclusive = off\ndata_directory = '{first.data}'\n")

@@ -121,6 +121,7 @@ def test_sequence_of_a_local_table(pair):
     pair.run("ALTER TABLE t ADD v int")
 
 
+@pytest.mark.slow
 def test_sequences_when_nodes_join(installation):
     cluster = Cluster(installation)
     try:
@@ -205,6 +206,7 @@ def test_truncate_triggers(pair, kind):
     pair.same("SELECT tgname, tgenabled FROM pg_trigger WHERE tgrelid = 't'::regclass AND NOT tgisinternal ORDER BY 1")
 
 
+@pytest.mark.slow
 def test_errors_name_the_table(pair):
     """For the client and for exception handlers, on the node of the row and on the others."""
     pair.create("""CREATE TABLE p (k int PRIMARY KEY); CREATE TABLE t (k int REFERENCES p DEFERRABLE, v int NOT NULL CHECK (v > 0), w int,

@@ -100,6 +100,7 @@ def test_assignments(sessions, table, assignments):
         compare(sessions, table, statement)
 
 
+@pytest.mark.slow(unless="^replicated$")
 @each_table
 def test_random_assignments(sessions, table):
     """Overlapping targets, in any order and grouping."""

@@ -54,6 +54,7 @@ def accounts(pair):
     return pair
 
 
+@pytest.mark.slow
 def test_single_shard_statements(accounts):
     try_on_each(accounts, [
         "SELECT name, sum(n), rank() OVER (ORDER BY sum(n)) FROM u JOIN s ON who = name JOIN r USING (code) GROUP BY 1",
@@ -145,6 +146,7 @@ django.core.management.call_command("migrate", "auth", "zero", database="c", ver
 """
 
 
+@pytest.mark.slow
 def test_django_migrates_through_any_node(pair):
     pair.run("GRANT ALL ON SCHEMA app TO clerk")
     command = [sys.executable, "-c", DJANGO, "127.0.0.1", pair.nodes[0].info.dbname, *(str(node.info.port) for node in pair.nodes)]
@@ -206,6 +208,7 @@ PARTITIONED = """CREATE TABLE p (k int PRIMARY KEY); INSERT INTO p SELECT genera
 CONTENTS = "SELECT *, (SELECT count(*) FROM t1), (SELECT count(*) FROM t2) FROM t ORDER BY k, day, tag"
 
 
+@pytest.mark.slow(unless="^single shard$")
 @sharded_or_not
 def test_partitioned_statements(pair, kind):
     pair.create(PARTITIONED, p=kind, t=kind)
@@ -223,6 +226,7 @@ def test_partitioned_statements(pair, kind):
     assert pair.same("INSERT INTO t VALUES (0, 1, 5)")[0] == "23505"
 
 
+@pytest.mark.slow
 @sharded_or_not
 def test_partition_maintenance(pair, kind):
     pair.create(PARTITIONED, p=kind, t=kind)
@@ -263,6 +267,7 @@ def test_foreign_keys_between_partitioned_tables(pair):
     assert {state(pair.nodes[2], f"DELETE FROM p WHERE k = {k}") for k in range(1, 10)} == {"23503"}
 
 
+@pytest.mark.slow(unless="^single shard$")
 @sharded_or_not
 def test_populated_hypertable(pair, kind):
     first, shards = pair.nodes[0], 1 if kind == SINGLE else 4
@@ -309,6 +314,7 @@ def test_older_snapshots(pair, kind):
     assert {outcome.error[0] if outcome.error else outcome.rows[0][0] for outcome in outcomes} <= {"40001", "100"}
 
 
+@pytest.mark.slow(unless="^single shard$")
 @sharded_or_not
 def test_dump_of_a_single_server(server, database, kind):
     server.query(f"{PARTITIONED}; SELECT orochi.{kind.format('p')}, orochi.{kind.format('t')}", database=database)
@@ -366,6 +372,7 @@ def test_views_and_functions_follow_their_tables(pair):
     assert [state(node, "TABLE w") for node in pair.nodes] == [None, "42P01", "42P01"]
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_growing(installation):
     """Tables of a single server reach a new node, and move there. A group that has lost its tables does not keep new ones off that node."""

@@ -78,6 +78,7 @@ def dump(server, *arguments, options="", user="postgres"):
     return server.run("pg_dump", *arguments, "-d", f"{server.dsn(user=user)} options='{options}'", check=False)
 
 
+@pytest.mark.slow
 def test_runbook(source, installation, make_server, copies):
     """Three nodes into two, and into one."""
     two, one, node = Cluster(installation, size=2), make_server(), source.servers[1]
@@ -100,6 +101,7 @@ def test_runbook(source, installation, make_server, copies):
     one.psql(dump(one).stdout, "again")
 
 
+@pytest.mark.slow
 def test_nodes_write_the_same_dump(source):
     """Also for a role that only owns the schema."""
     dumps = [dump(server, "-n", '"My App"', "--inserts", "--quote-all-identifiers", user="app") for server in source.servers]
@@ -108,6 +110,7 @@ def test_nodes_write_the_same_dump(source):
     assert others == [first, first] and "_shard_0" not in dumps[0].stdout
 
 
+@pytest.mark.slow
 def test_one_snapshot_during_transfers(source):
     totals = []
 
@@ -139,6 +142,7 @@ def test_standby_and_copy_fail(source, copies):
         assert done.returncode != 0 and "only a part of distributed table" in done.stderr
 
 
+@pytest.mark.slow
 def test_local_tables_of_other_nodes(source):
     first, _, third = source.servers
     third.query("CREATE TABLE notes AS SELECT 'only here'::text")

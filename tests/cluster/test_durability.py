@@ -145,6 +145,7 @@ def test_prepare_without_synchronous_commit(bank):
     assert perform_within(session, 30_000, bank.write(2)).error is None
 
 
+@pytest.mark.slow
 def test_fast_shutdown_during_decision(bank):
     future, _ = bank.stall_decision()
     bank.node[1].stop("fast", TIMEOUT)
@@ -168,6 +169,7 @@ def test_coordinator_restarts_ahead_of_its_standby(bank):
     assert bank.amounts() == [1, 1]
 
 
+@pytest.mark.slow
 def test_participant_restarts_ahead_of_its_standby(bank):
     """The decision is kept while the standby could bring the prepared transaction back."""
     first, second = bank.node[1], bank.node[2]
@@ -226,6 +228,7 @@ def test_unknown_outcome(bank):
     assert future.result().error[0] == "08007"
 
 
+@pytest.mark.slow(unless="^session$")
 @pytest.mark.parametrize("loss", ["session", "server"])
 def test_reads_wait_for_orphans(bank, loss):
     """A read by key never misses an acknowledged commit. Other tables stay readable."""
@@ -312,6 +315,7 @@ def test_wrong_server_at_the_address(bank):
             other.port = own
 
 
+@pytest.mark.slow
 def test_settle_transactions(bank):
     """Runs last, because it removes node 3."""
     first, second, lost = bank.node.values()

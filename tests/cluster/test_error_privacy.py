@@ -57,6 +57,7 @@ def violations(db, statements):
                 yield script, found, expected
 
 
+@pytest.mark.slow(unless="^distributed$")
 def test_column_privileges(db):
     # On any local partitioned table, PostgreSQL fails an assertion if ON CONFLICT assigns only generated columns.
     statements = [sql for sql in VIOLATIONS if len(db.nodes) > 1 or "SET twice" not in sql]
@@ -76,6 +77,7 @@ def test_hidden_foreign_key(db):
         assert found == expected, script
 
 
+@pytest.mark.slow(unless="^hypertable$")
 def test_row_security(db):
     db.define(f"GRANT SELECT ON t TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY everything ON t USING (true)")
     supported = [sql for sql in VIOLATIONS if "COPY" not in sql and "SET id" not in sql]

@@ -10,6 +10,7 @@ from harness.machines import Machines
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
 
+@pytest.mark.slow
 def test_machines_fail_and_rejoin(installation):
     with Machines(installation, {"orochi.failback_delay": "-1"}) as machines:
         workload = Workload(machines, pause=0.2)
@@ -28,6 +29,7 @@ def test_machines_fail_and_rejoin(installation):
         assert not workload.anomalies()
 
 
+@pytest.mark.slow
 def test_without_fencing_the_checker_fails(installation):
     with Machines(installation, {"orochi.fencing": "off"}) as machines:
         workload = Workload(machines, clients=0)
@@ -39,6 +41,7 @@ def test_without_fencing_the_checker_fails(installation):
         assert "lost" in {anomaly.split(":")[0] for anomaly in workload.anomalies()}
 
 
+@pytest.mark.slow
 def test_jobs_pipelines_and_clients_follow_the_primary(installation, monkeypatch):
     monkeypatch.syspath_prepend(settings.PACKAGES)
     import psycopg

@@ -104,6 +104,7 @@ def use_shop(shop, database):
     yield customers.all().delete(), countries.all().delete()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", NODES)
 def test_django(shop, node):
     assert list(use_shop(shop, node)) == list(use_shop(shop, "plain"))
@@ -120,6 +121,7 @@ def ledger(version):
     return metadata
 
 
+@pytest.mark.slow
 def test_alembic(databases):
     """Autogenerate finds the changes of the model and nothing else, and its migration applies."""
     import sqlalchemy as sa

@@ -81,6 +81,7 @@ def test_sessions_during_a_failover(servers, fault):
     lost.close()
 
 
+@pytest.mark.slow
 def test_promoted_standby_finishes_its_prepared_part(servers):
     """Node 1 waits for an absent standby between the two phases."""
     first, second, standby = servers

@@ -87,6 +87,7 @@ def interrupt(servers, step, victim):
     return node % 3 + 1
 
 
+@pytest.mark.slow
 def test_killed_at_each_step(installation):
     cluster = Cluster(installation, config={"synchronous_commit": "on"})
     try:
@@ -107,6 +108,7 @@ def test_killed_at_each_step(installation):
         cluster.destroy()
 
 
+@pytest.mark.slow
 def test_failover_during_a_move(installation):
     with Machines(installation, config={"orochi.failback_delay": -1}) as machines:
         prepare(machines.primaries)

@@ -105,6 +105,7 @@ def chunks(nodes):
     return sorted(row for server in nodes.servers for row in server.query(query))
 
 
+@pytest.mark.slow(unless="^partitioned$")
 @pytest.mark.parametrize("kind", KINDS)
 def test_changes_during_a_move(nodes, session, kind):
     create(session, KINDS[kind])
@@ -127,6 +128,7 @@ def test_changes_during_a_move(nodes, session, kind):
     assert not any("distributed tables" in row for server in nodes.servers for row in server.query("SELECT * FROM orochi.health()"))
 
 
+@pytest.mark.slow
 def test_no_errors_under_load(nodes, session):
     ok(session, LEDGER.format(shards=4) + "; INSERT INTO accounts SELECT generate_series(1, 500)")
     with Transfers(nodes.servers, 500, settings.size(4, 8)) as load:
@@ -136,6 +138,7 @@ def test_no_errors_under_load(nodes, session):
     load.verify(nodes.servers[1])
 
 
+@pytest.mark.slow
 def test_no_errors_while_a_node_joins_and_leaves(nodes, session, installation, copies):
     joining = Cluster(installation, size=1, scram=True)
     copies.extend(joining.servers)
@@ -150,6 +153,7 @@ def test_no_errors_while_a_node_joins_and_leaves(nodes, session, installation, c
     load.verify(nodes.servers[0])
 
 
+@pytest.mark.slow
 def test_plan_by_load(nodes, session):
     ok(session, LEDGER.format(shards=4) + "; INSERT INTO accounts SELECT generate_series(1, 500)")
     ok(session, "SELECT orochi.move_shard('accounts', shard, 1) FROM generate_series(0, 3) shard")
@@ -157,6 +161,7 @@ def test_plan_by_load(nodes, session):
         assert set(ok(session, "SELECT target_node FROM orochi.get_rebalance_plan('by_load')")) == {("2",), ("3",)}
 
 
+@pytest.mark.slow
 def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
     """User code never runs as a superuser, and triggers do not fire again."""
     ok(session, """CREATE ROLE tenant; CREATE TABLE kinds (id int PRIMARY KEY); SELECT orochi.create_reference_table('kinds');
@@ -186,6 +191,7 @@ def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
     assert nodes.scalar("SET ROLE tenant; SELECT count(*) FROM accounts_shard_0", node=target) == "0"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_portable", (True, False))
 def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
     create(session, KINDS["hypertable"])
@@ -222,6 +228,7 @@ def test_older_snapshot(nodes, session, change):
         assert perform(old, "SELECT count(*) FROM t").error[0] == "40001"
 
 
+@pytest.mark.slow
 def test_cancel_timeout_and_failure(nodes, session):
     create(session, KINDS["heap"])
     source = placement(nodes.servers[0], "t", 0)
@@ -245,6 +252,7 @@ def test_cancel_timeout_and_failure(nodes, session):
     assert perform(session, f"BEGIN; {call}").error[0] == "25001"
 
 
+@pytest.mark.slow
 def test_drain_and_rebalance(nodes, session):
     def counts(table):
         return dict(ok(session, "SELECT node, count(*) FROM orochi.shards WHERE table_name = %s::regclass GROUP BY 1", (table,)))
@@ -291,6 +299,7 @@ def test_server_without_a_map_needs_all_shards(server, database):
         assert ok(alone, "ALTER TABLE t ATTACH PARTITION t_shard_0 FOR VALUES WITH (MODULUS 2, REMAINDER 0); EXECUTE total") == [("250",)]
 
 
+@pytest.mark.slow
 def test_set_schema_waits_for_a_move(nodes, session):
     """The owner cannot use the schema, so changes are also replayed without its privileges."""
     create(session, KINDS["hypertable"])

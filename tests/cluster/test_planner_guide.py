@@ -14,6 +14,7 @@ pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extensi
 GUIDE = Path(__file__).parents[2] / "docs/guides/distributed-planner.md"
 
 
+@pytest.mark.slow
 def test_plans(installation):
     examples = re.findall(r"```sql\n(.*?)```\n(?:```text\n(.*?)```)?", GUIDE.read_text(encoding="utf-8"), re.S)
     assert sum(bool(plan) for _, plan in examples) >= 5

@@ -123,6 +123,7 @@ def test_failover_finishes_paused_and_delayed_replay(trio):
     await_serving(standby)
 
 
+@pytest.mark.slow
 def test_damaged_wal_prevents_failover(trio):
     primary, standby, witness = start_standby(trio)
     standby.query("SELECT pg_wal_replay_pause()")
@@ -144,6 +145,7 @@ def test_damaged_wal_prevents_failover(trio):
     await_status(primary, "failover_safe AND epoch = 0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["promote", "pause"])
 def test_promoted_standby_hands_the_node_back(trio, action):
     primary, standby, witness = start_standby(trio)

@@ -190,6 +190,7 @@ def test_privileges_of_pushed_down_queries(sessions, query):
         assert [result(session, query.format(table)) for table in ("orders", "paid", "items")] == ["42501"] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["postgres", "member", "auditor"])
 @pytest.mark.parametrize("join", ["JOIN kinds k USING (n)", "LEFT JOIN kinds k ON k.n = u.id", "RIGHT JOIN kinds k USING (n)", "JOIN orders o USING (tenant)",
                                   "WHERE NOT EXISTS (SELECT FROM kinds k WHERE k.id = u.n)", "JOIN kinds k USING (label) WHERE u.tenant = 3", ", kinds"])

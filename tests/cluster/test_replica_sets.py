@@ -70,6 +70,7 @@ def with_witness(pair):
     return pair
 
 
+@pytest.mark.slow
 def test_superseded_primary_answers_nothing(trio):
     old, new, witness = trio
     assert witness.query("SELECT node, role, machine, voter, lag_bytes >= 0 FROM orochi.replication_status()") == [
@@ -98,6 +99,7 @@ def test_superseded_primary_answers_nothing(trio):
         audit.assert_logged(session, *trio)
 
 
+@pytest.mark.slow
 def test_isolated_primary_is_fenced(trio):
     primary, standby, witness = trio
     configure(primary, "orochi.failover_timeout", "1s")
@@ -127,6 +129,7 @@ def test_isolated_primary_is_fenced(trio):
     await_finding(standby, "orochi_ctl create-standby")
 
 
+@pytest.mark.slow
 def test_strict_mode_and_removal(pair):
     primary, standby, _ = pair
     assert attempt(primary, "SELECT orochi.remove_replica(1)").error[0] == "42704"
@@ -177,6 +180,7 @@ def test_two_machines_switch_over_and_recover_by_hand(pair):
     assert first.query("SELECT result FROM orochi.audit_log WHERE action = 'resume_node'") == [("succeeded",)]
 
 
+@pytest.mark.slow
 def test_standby_that_has_lost_its_wal(pair):
     primary, standby, _ = pair
     standby.stop()
@@ -194,6 +198,7 @@ def test_standby_that_has_lost_its_wal(pair):
     await_finding(primary, "add_witness")
 
 
+@pytest.mark.slow
 def test_failed_creation_leaves_nothing(pair, copies):
     primary, standby, _ = pair
     copies.append(second := Server(primary.installation, {"orochi.machine": "d"}))
@@ -207,6 +212,7 @@ def test_failed_creation_leaves_nothing(pair, copies):
     wait(lambda: primary.query("SELECT FROM orochi.replication_status() WHERE in_sync AND machine = 'd'"), "the second standby becomes synchronous")
 
 
+@pytest.mark.slow
 def test_adding_a_node_beside_a_standby(pair):
     """The new node is also the third voter."""
     primary, standby, third = pair

@@ -52,6 +52,7 @@ def assert_whole(servers):
         assert server.query("SELECT count(DISTINCT id), count(DISTINCT v) FROM t") == [("300", "1")]
 
 
+@pytest.mark.slow
 def test_one_node_from_its_backup(make_cluster, copies):
     first, second, third = make_cluster(3).servers
     third.query("CREATE TABLE local AS SELECT 1")
@@ -95,6 +96,7 @@ def test_one_of_two_nodes_restored_in_place(make_cluster, copies):
     assert_whole([first, second])
 
 
+@pytest.mark.slow
 def test_trial_restore_beside_the_original(make_cluster, copies):
     originals = make_cluster(2).servers
     copies.extend(server.backup(f"trial_{server.name}").start() for server in originals)
@@ -112,6 +114,7 @@ def test_trial_restore_beside_the_original(make_cluster, copies):
     assert_whole(originals)
 
 
+@pytest.mark.slow
 def test_cold_copies_resume_concurrently(make_cluster, installation, copies):
     servers = make_cluster(3).servers
     for server in servers:
@@ -127,6 +130,7 @@ def test_cold_copies_resume_concurrently(make_cluster, installation, copies):
     assert_whole([new])
 
 
+@pytest.mark.slow
 def test_all_addresses_change(make_cluster):
     """One server is told, without a quorum, and first of a wrong address."""
     servers = make_cluster(3).servers

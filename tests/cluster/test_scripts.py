@@ -45,6 +45,7 @@ def wait_for(shell, node, sql, expected):
     process.wait_until(lambda: shell(f'scripts/cluster psql {node} -Atc "{sql}"', check=False) == expected, 180, f"{sql} returns {expected}", 1)
 
 
+@pytest.mark.slow
 def test_without_standbys(shell):
     reachable = "SELECT count(*) FROM orochi.cluster_health() WHERE reachable"
     ports = re.findall(r"status page of node \d: http://127.0.0.1:(\d+)/", shell("scripts/cluster start"))
@@ -57,6 +58,7 @@ def test_without_standbys(shell):
     wait_for(shell, 1, reachable, "3")
 
 
+@pytest.mark.slow
 def test_readme_failover(shell):
     section = (ROOT / "README.md").read_text(encoding="utf-8").split("## Losing a machine")[1].split("\n## ")[0]
     for command, expected in re.findall(r"^    (.*?)(?:# prints (.*))?$", section, re.M):

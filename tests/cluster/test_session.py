@@ -149,6 +149,7 @@ def test_privileges_are_those_of_the_clients_statement(cluster):
             "SET ROLE gateway", f"UPDATE people SET name = 'e' WHERE k = {key}", user="postgres", failures=1)
 
 
+@pytest.mark.slow
 def test_user_code_sees_the_clients_search_path(cluster):
     """Deparsed statements do not: `app.=` and `app.text` would hide the built-in ones, also when a prepared statement is analyzed again."""
     compare(cluster, "SET search_path = app, public",

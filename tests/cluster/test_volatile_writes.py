@@ -39,6 +39,7 @@ def check(db, *script, error=None, may_refuse=False):
         assert found == expected or (may_refuse and found.sqlstate == "0A000"), f"{script}\n{found}\n{expected}"
 
 
+@pytest.mark.slow(unless="^reference$")
 @each_kind
 def test_evaluated_on_the_coordinator(db):
     for value in ("total(0)", "@@ 0", "by_default(0)", "length(query_to_xml('SELECT repeat(''x'', total(0))', true, true, '')::text)"):
@@ -66,6 +67,7 @@ def test_snapshots_do_not_see_the_rows(db):
     check(db, f"INSERT INTO t SELECT g, harmless(g), initial(g) {NEW}")
 
 
+@pytest.mark.slow(unless="^single-shard$")
 @each_kind
 def test_domains(db):
     db.define("CREATE DOMAIN checked AS int CHECK (total(VALUE) < 12)")
@@ -79,6 +81,7 @@ def test_domains(db):
     check(db, f"INSERT INTO t SELECT g, 1, g - 3 {NEW} LIMIT 4", may_refuse=True)
 
 
+@pytest.mark.slow(unless="^harmless-single-shard$")
 @each_kind
 @pytest.mark.parametrize("function", ["total", "harmless"])
 def test_evaluated_on_the_nodes(db, kind, function):

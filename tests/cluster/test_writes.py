@@ -120,6 +120,7 @@ def test_merge_with_serial_columns(db, key):
     db.run("SELECT count(DISTINCT id), count(DISTINCT n), count(DISTINCT m), sum(name) FROM t")
 
 
+@pytest.mark.slow(unless="^distributed$")
 @each_kind
 def test_constraints_at_statement_end(db, key):
     db.create("orders", "id int PRIMARY KEY, v int", key)
@@ -172,6 +173,7 @@ def test_reference_copies(db, columns, method):
         assert copies[0] and copies[0] == copies[1] == copies[2], statement
 
 
+@pytest.mark.slow
 def test_reference_triggers_fire_once(db):
     db.create("parents", "id int PRIMARY KEY, v int", None)
     db.create("children", "id int REFERENCES parents ON UPDATE CASCADE ON DELETE CASCADE, v int", None)

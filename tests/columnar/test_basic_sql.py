@@ -25,6 +25,7 @@ def _run(server, steps, access_method, mode=None):
         server.query(f'DROP DATABASE "{name}" WITH (FORCE)')
 
 
+@pytest.mark.slow(unless="^(conflict|copy|ddl|dml|fetches|indexes|joins|privileges|queries|row_locks|transactions)-stripes$")
 @pytest.mark.parametrize("mode", [pytest.param(mode, marks=[pytest.mark.once] * (mode != "stripes" and settings.COLUMNAR)) for mode in MODES])
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_script(server, path, mode):

@@ -52,6 +52,7 @@ SECOND = ["SELECT * FROM t WHERE id = 7 FOR KEY SHARE", "SELECT * FROM t WHERE i
           "MERGE INTO t USING (VALUES (7)) n (id) ON t.id = n.id WHEN MATCHED THEN UPDATE SET v = v + 10 WHEN NOT MATCHED THEN INSERT VALUES (7, 9)"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", FIRST)
 def test_who_waits(server, connect, first):
     """A second session waits where it would on a heap, and then does the same."""
@@ -157,6 +158,7 @@ def sums(session):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["stripe_row_limit => 1500", "stripe_row_limit => 1000, order_by => 'v DESC, s', recluster_stripes => 3"])
 def test_many_rows(connect, options):
     """After each statement, for an older snapshot, and when stripes have been written anew. Then no tombstone is left."""
@@ -208,6 +210,7 @@ def test_upsert_of_many_rows(connect):
     assert ok(session, "SELECT count(*), sum(v) FROM t") == [("4000", "4000")]
 
 
+@pytest.mark.slow
 def test_nothing_is_left(make_server):
     """A statement leaves few tuples, and the mover none of them. They are there after signal 9, and on a replica."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off", "checkpoint_timeout": "1h"}, name="bulk")
@@ -239,6 +242,7 @@ def test_nothing_is_left(make_server):
     session.close()
 
 
+@pytest.mark.slow
 def test_triggers_and_foreign_keys(connect):
     found = []
     for side in SIDES:

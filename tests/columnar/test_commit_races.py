@@ -71,6 +71,7 @@ def load(session, last):
     return perform(session, f"INSERT INTO t SELECT i, 'loaded' FROM generate_series({last + 1}, {last + ROWS}) i")
 
 
+@pytest.mark.slow
 def test_index_entries_stay(server_and_session):
     """Index scans that meet rows of a load which is just committing must not take their entries for dead."""
     server, session = server_and_session
@@ -89,6 +90,7 @@ def test_index_entries_stay(server_and_session):
                 last = 0
 
 
+@pytest.mark.slow
 def test_keys_stay_unique(server_and_session):
     """A session that inserts keys of a load which is just committing waits for it, or comes first; there are never two."""
     server, session = server_and_session
@@ -113,6 +115,7 @@ def test_keys_stay_unique(server_and_session):
     assert loaded
 
 
+@pytest.mark.slow
 def test_first_rows(server_and_session):
     """Sessions that write the first rows of a table at the same time give them numbers of their own."""
     server, session = server_and_session

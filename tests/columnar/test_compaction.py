@@ -74,6 +74,7 @@ def stripes(session):
     return [int(row[0]) for row in ok(session, "SELECT rows - deleted FROM orochi.columnar_stripes('m_0')")]
 
 
+@pytest.mark.slow
 def test_beside_writers(server, session):
     """No row is lost, doubled or brought back while several processes fill stripes with it."""
     fill(session, -5000)
@@ -108,6 +109,7 @@ def test_rows_that_are_locked_stay(server, session):
     assert ok(session, _SAME) == [("1", "7", "1"), ("1", "7", "0")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statement", COMPACTIONS)
 def test_full_stripes_are_written_once(session, statement):
     """What was not cut short by others leaves neither small stripes nor worn ones to be written anew."""
@@ -121,6 +123,7 @@ def test_full_stripes_are_written_once(session, statement):
     assert sum(stripes(session)) == int(ok(session, "SELECT count(*) FROM m")[0][0])
 
 
+@pytest.mark.slow
 def test_the_index_shrinks_when_rows_have_left(server, session):
     """Unless somebody is at it: nobody waits for that. Not even where PostgreSQL would build it with workers."""
     ok(session, f"ALTER DATABASE {DATABASE} SET min_parallel_table_scan_size = 0")

@@ -79,6 +79,7 @@ def usable(session):
     assert ok(session, "SELECT * FROM orochi.columnar_check('t')") == []
 
 
+@pytest.mark.slow(unless="^long value-text$")
 @pytest.mark.once
 @pytest.mark.parametrize("csv", [False, True], ids=["text", "csv"])
 @pytest.mark.parametrize("name", MISTAKES)
@@ -100,6 +101,7 @@ def test_mistakes(server, session, name, csv):
     usable(session)
 
 
+@pytest.mark.slow(unless="^text$")
 @pytest.mark.parametrize("csv", [False, True], ids=["text", "csv"])
 def test_first_mistake(session, csv):
     """Of many mistakes that are met by different processes the first one in the input is reported."""

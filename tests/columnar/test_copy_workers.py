@@ -62,6 +62,7 @@ def whole(session, rows=ROWS, name="t"):
     sound(session, name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "FORMAT text, DELIMITER '|', NULL 'nothing', HEADER", "FORMAT csv", "FORMAT csv, HEADER match, QUOTE '''', ESCAPE '!', DELIMITER ';'",
                                      "FORMAT csv, NULL 'NULL', ENCODING 'UTF8'", "ENCODING 'LATIN1'"])
 def test_types(server, session, options):

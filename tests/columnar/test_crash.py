@@ -105,6 +105,7 @@ def test_crash_rounds(primary, copies):
     assert primary.scalar("SELECT coalesce(sum(checksum_failures), 0) FROM pg_stat_database") == "0"
 
 
+@pytest.mark.slow
 def test_base_backup(primary, copies):
     """A base backup taken under load, restored, holds equal tables; and its pages pass the checksum program."""
     cast = _cast(primary, primary, "backup")
@@ -122,6 +123,7 @@ def test_base_backup(primary, copies):
     assert copy.scalar(f"SELECT count(*) FROM c_{PAIR} WHERE s = 'after'", database=PAIR) == "2001"
 
 
+@pytest.mark.slow
 def test_promoted_replica(primary, copies):
     """A replica promoted when its primary dies goes on writing where it was."""
     replica = primary.replica()
@@ -145,6 +147,7 @@ def test_promoted_replica(primary, copies):
     _check(replica, "promoted and written")
 
 
+@pytest.mark.slow
 def test_unlogged_and_temporary(primary):
     """A crash empties unlogged tables, which then work; a clean restart keeps their rows."""
     am = settings.ACCESS_METHOD
@@ -165,6 +168,7 @@ def test_unlogged_and_temporary(primary):
     assert primary.scalar("SELECT count(*) FROM u WHERE b = 'y'", database=PAIR) == "2999"
 
 
+@pytest.mark.slow
 def test_prepared_transaction_survives(primary):
     """A prepared transaction with a load, updates and locks is there after a crash, and holds its locks."""
     connection = primary.connect(PAIR, autocommit=False)

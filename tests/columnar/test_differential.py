@@ -205,6 +205,7 @@ def test_random_statements(server, database):
     assert not failures, f"OROCHI_SEED={settings.SEED}\n" + "\n\n".join(failures)
 
 
+@pytest.mark.slow
 def test_concurrent_writers(server, database):
     """Writers that meet on the same rows of one pair, both tables changed in each transaction."""
     connection = server.connect(database)

@@ -97,6 +97,7 @@ def test_unknown_format_version(fresh):
         assert "t" in outcome.error[2] and "version" in outcome.error[2], outcome
 
 
+@pytest.mark.slow
 def test_damaged_bytes(fresh):
     """Flipped bytes give an error or the right answer, never a crash and never wrong rows."""
     fill(fresh, 20000)
@@ -183,6 +184,7 @@ def small_disk(fresh):
         subprocess.run(["umount", "-l", str(path)], check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_full_disk(fresh, small_disk):
     """A load that fills the disk fails with 53100, leaves the table as it was, and works again with space."""
@@ -205,6 +207,7 @@ def test_full_disk(fresh, small_disk):
     session.close()
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_deleting_on_a_full_disk(fresh, small_disk):
     """DELETE needs room: without any it fails and changes nothing; with a little it wins more, in steps. TRUNCATE and DROP TABLE win all."""
@@ -238,6 +241,7 @@ def test_deleting_on_a_full_disk(fresh, small_disk):
     session.close()
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_memory_limit(make_server):
     """Sessions with little memory load and read wide rows; the server outlives an allocation that is refused."""
@@ -254,6 +258,7 @@ def test_memory_limit(make_server):
     session.close()
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_address_space_limit(make_server):
     """A backend that may not grow reports 53200 instead of taking the server down."""

@@ -129,6 +129,7 @@ def test_who_wants_the_key_waits(server, connect, end):
     assert box[0].error[:2] == ("23505", "t_pkey")
 
 
+@pytest.mark.slow
 def test_writers_of_one_key(connect):
     """No update is lost, and no key is there twice, while an old snapshot keeps all versions."""
     idle, end = connect("columnar"), time.monotonic() + settings.size(3, 60)

@@ -61,6 +61,7 @@ def test_for_owners_only(server, database):
         perform(session, "RESET ROLE; DROP OWNED BY stranger; DROP ROLE stranger")
 
 
+@pytest.mark.slow
 def test_flipped_bytes(make_server):
     """A byte that has changed on disk is noticed wherever it lies, by name, or has no effect; what is around it can be salvaged."""
     server = make_server(config=CONFIG, name="flips")

@@ -46,6 +46,7 @@ def end(session, other, chosen):
         ok(other, "COMMIT PREPARED 'marks'")
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_every_snapshot_counts_what_it_sees(sessions):
     """Two writers and the mover; readers that look after each step, two of them with snapshots that they keep for a while.
@@ -105,6 +106,7 @@ def test_marks_are_read_once(make_server):
     assert ok(reader, "SELECT count(*) FROM c_t") == [(str(ROWS - ROWS // 3 - 1),)]
 
 
+@pytest.mark.slow
 def test_workers_are_told_the_marks(make_server):
     """Those that their leader remembers, without reading them again."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})

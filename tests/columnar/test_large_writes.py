@@ -114,6 +114,7 @@ def test_two_loads_meet(server, database, connection):
     other.close()
 
 
+@pytest.mark.slow
 def test_duplicates_within_a_load(connection):
     """A duplicate inside one statement is found however far apart the two rows are."""
     for first, second in ((5, 5), (1, ROWS), (ROWS // 2, ROWS)):

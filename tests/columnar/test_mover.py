@@ -69,6 +69,7 @@ def test_a_locked_table_is_moved_afterwards(server):
     blocker.close()
 
 
+@pytest.mark.slow
 def test_batches_that_are_cut_short_are_gone_on_with(server):
     """Rows for which the time of a batch was too short come with the next batch, not after the rest that follows a pass over the table."""
     server.configure({"orochi.mover_lock_target_ms": "1", "orochi.mover_batch_rows": "200000"})
@@ -78,6 +79,7 @@ def test_batches_that_are_cut_short_are_gone_on_with(server):
     _moved(server, 200000)
 
 
+@pytest.mark.slow
 def test_small_stripes_are_merged_under_steady_load(server):
     """Passes that always find new rows do not keep stripes from being merged."""
     server.configure({"orochi.mover_batch_rows": "1000"})
@@ -93,6 +95,7 @@ def test_small_stripes_are_merged_under_steady_load(server):
     assert server.scalar("SELECT count(*) FROM t", database="mover") == "60000"
 
 
+@pytest.mark.slow
 def test_a_compaction_ends_while_others_write(make_server):
     """What was there when it began is in full stripes; what others load, delete and lock meanwhile does not keep it from ending."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"}, name="goal")
@@ -140,6 +143,7 @@ def test_a_compaction_ends_while_others_write(make_server):
     assert 0 <= stored - int(rows[0]) <= stored / 20, (stored, rows)
 
 
+@pytest.mark.slow
 def test_stripes_are_written_anew_in_proportion(make_server):
     """A handful of rows, added or deleted, does not cost the bytes of a large stripe; an eighth or a twentieth of them does. No row is lost, and rows that
     are deleted go into the stripe's delete bitmap until then."""
@@ -166,6 +170,7 @@ def test_stripes_are_written_anew_in_proportion(make_server):
     connection.close()
 
 
+@pytest.mark.slow
 def test_files_shrink(make_server):
     """What lies behind rows that were deleted moves to the front, so that VACUUM cuts the file; an old snapshot sees the same rows all the while."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"}, name="shrink")
@@ -251,6 +256,7 @@ def test_read_only_transactions_change_nothing(server):
         assert "in a read-only transaction" in done.stderr, done.stderr
 
 
+@pytest.mark.slow
 def test_lookups_pass_over_what_the_mover_leaves_behind(server):
     """Each move leaves a dead stripe behind; VACUUM looks rows up one by one and must not meet all of them each time."""
     connection = server.connect("mover")

@@ -17,6 +17,7 @@ ORDERED = "segment_by => 'v', order_by => 'k', stripe_row_limit => 1000, reclust
 LOCK_WAIT_MS = settings.size(1000, 100)
 
 
+@pytest.mark.slow
 @pytest.mark.once
 @pytest.mark.parametrize("options", ["", ORDERED], ids=["as it comes", "ordered"])
 def test_mover_under_fire(make_server, copies, options):

@@ -25,6 +25,7 @@ def session(server, database):
     connection.close()
 
 
+@pytest.mark.slow(unless="^plain$")
 @pytest.mark.parametrize("dump_format", ["plain", "custom"])
 def test_dump_and_restore(server, database, session, dump_format):
     """pg_dump's output restores to tables with the same access method, rows, indexes and constraints."""

@@ -84,6 +84,7 @@ def test_rows_lie_as_order_by_puts_them(server, database):
     connection.close()
 
 
+@pytest.mark.slow
 def test_stripes_are_sorted(cursor):
     """After compaction as well as after a load, whatever was there before."""
     cursor.execute("SET max_parallel_workers_per_gather = 0")
@@ -96,6 +97,7 @@ def test_stripes_are_sorted(cursor):
         assert is_sorted(cursor)
 
 
+@pytest.mark.slow(unless="^VACUUM FULL c_t$")
 @pytest.mark.parametrize("statement", ["VACUUM FULL c_t", "ALTER TABLE c_t ALTER amount TYPE numeric(12, 3)"])
 def test_rewritten_stripes_are_sorted(cursor, statement):
     """What rewrites a table follows its options."""
@@ -125,6 +127,7 @@ def test_every_row_keeps_its_number(cursor):
         cursor.execute("CALL orochi.columnar_compact('c_t')")
 
 
+@pytest.mark.slow
 def test_changes(cursor):
     """UPDATE, DELETE, upserts, VACUUM, REINDEX and rewriting work as on a heap."""
     for statement in ("UPDATE {} SET amount = amount + 1, time = time - interval '1 day' WHERE id % 17 = 3",
@@ -142,6 +145,7 @@ def test_changes(cursor):
     equal(cursor)
 
 
+@pytest.mark.slow
 def test_busy_rows_stay(server, database, cursor):
     """The mover sorts a batch and leaves out the rows that others hold, not those that have their places in it."""
     for table in ("h_t", "c_t"):
@@ -157,6 +161,7 @@ def test_busy_rows_stay(server, database, cursor):
     equal(cursor)
 
 
+@pytest.mark.slow
 def test_indexes_of_all_kinds(cursor):
     """An index that is built on sorted stripes leads to what a heap's leads to."""
     cursor.execute("CALL orochi.columnar_compact('c_t')")
@@ -170,6 +175,7 @@ def test_indexes_of_all_kinds(cursor):
         cursor.execute("RESET ALL; DROP INDEX made_h_t; DROP INDEX made_c_t")
 
 
+@pytest.mark.slow
 def test_rolled_back_and_nested(cursor):
     """Rows that are read while their statement runs, savepoints and rollbacks."""
     cursor.execute("SET orochi.row_store_rows = 10")

@@ -47,6 +47,7 @@ def blocker(server):
     connection.close()
 
 
+@pytest.mark.slow
 def test_writers_are_delayed_until_the_mover_catches_up(server, blocker, session):
     """Above the limit statements are delayed, health() says so, and the delay ends with the backlog."""
     for _ in range(LIMIT // 500):
@@ -89,6 +90,7 @@ def test_rolled_back_rows_do_not_count_for_ever(server, session):
     process.wait_until(lambda: _metric(server, "row_store_rows") < LIMIT, 20, "the mover looks", 0.1)
 
 
+@pytest.mark.slow
 def test_nobody_waits_for_a_mover_that_is_off(server, blocker, session):
     """With the mover off a delay would help nobody."""
     del blocker

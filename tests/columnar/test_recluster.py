@@ -86,6 +86,7 @@ def equal(cursor):
     assert cursor.fetchall() == []
 
 
+@pytest.mark.slow
 def test_neighbours_are_sorted_together_once(cursor):
     """Rows keep their numbers, whoever looks for a host reads fewer stripes, and a second compaction finds nothing to do."""
     before = stripes_with_a_host(cursor)
@@ -104,6 +105,7 @@ def test_neighbours_are_sorted_together_once(cursor):
     assert value(cursor, written) == numbers
 
 
+@pytest.mark.slow
 def test_changes_before_and_after(cursor):
     """Deleted and updated rows, a snapshot from before, and rows that are loaded later."""
     for table in ("h_t", "c_t"):
@@ -120,6 +122,7 @@ def test_changes_before_and_after(cursor):
         equal(cursor)
 
 
+@pytest.mark.slow
 def test_old_snapshots_and_rollback(server, database, cursor):
     """Who began before sees what was there; a step that is rolled back leaves no trace."""
     before = stripes(cursor)
@@ -143,6 +146,7 @@ def test_old_snapshots_and_rollback(server, database, cursor):
     equal(cursor)
 
 
+@pytest.mark.slow
 def test_stripes_far_apart(cursor):
     """Stripes whose row numbers lie more than a thousand virtual blocks apart keep being found by row number."""
     for start in (ROWS * 2, ROWS * 3):
@@ -159,6 +163,7 @@ def test_stripes_far_apart(cursor):
     check_places(cursor)
 
 
+@pytest.mark.slow
 def test_what_has_an_order_is_left_alone(cursor):
     """Stripes that follow one another in the order of the table have nothing to gain, and tables that do not ask for it neither."""
     before = stripes(cursor)

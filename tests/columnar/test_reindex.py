@@ -68,6 +68,7 @@ def test_session_that_reads_while_the_index_gets_ready(connect, ends):
         assert len(ok(reader, CHECK, ("t",))) == 2
 
 
+@pytest.mark.slow
 def test_rows_get_locked_during_the_validation(connect):
     """Their lock tuples are frozen, so it sees them, though it has not seen their entries."""
     session, locker = connect(), connect()
@@ -85,6 +86,7 @@ def test_rows_get_locked_during_the_validation(connect):
     assert len(ok(session, CHECK, ("t",))) == 2
 
 
+@pytest.mark.slow
 def test_rebuilds_under_load(make_server):
     server = make_server(config={"orochi.mover_naptime_ms": "100", "deadlock_timeout": "100ms"})
     server.create_database("rebuilt")
@@ -105,6 +107,7 @@ def test_rebuilds_under_load(make_server):
     assert len(ok(session, CHECK, ("c_p",))) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_crash_while_rows_get_locked(make_server):
     """A lock tuple that is left without its entry gets a second one, and the index cannot be built."""
@@ -130,6 +133,7 @@ def test_crash_while_rows_get_locked(make_server):
     assert not [outcome for outcome in ended if not outcome.error or not outcome.error[0].startswith("57P")], "both work until the crash"
 
 
+@pytest.mark.slow
 def test_old_snapshot_on_a_standby(make_server, copies):
     """It reads its rows, or gets an error: the new index has no entries of what is dead on the primary."""
     primary = make_server(config={"autovacuum": "off", "orochi.mover_enabled": "off"}, name="primary")

@@ -25,6 +25,7 @@ LOCK_WAIT_MS = settings.size(1000, 100)
 REPLICA = {"hot_standby_feedback": "off", "max_standby_streaming_delay": "30s"}
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_an_hour_of_mixed_load(make_server, copies):
     """Writers, lockers, readers, VACUUM and the mover; a replica whose reader has old snapshots."""

@@ -30,6 +30,7 @@ def server_with_cache(make_server):
     return server
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("megabytes", [0, 2, 32])
 def test_rows_are_a_heaps(make_server, megabytes):
     """Without a cache, with one that is overwritten all the time, and with one that has room."""
@@ -59,6 +60,7 @@ def test_rows_are_a_heaps(make_server, megabytes):
     session.close()
 
 
+@pytest.mark.slow
 def test_a_new_session_decodes_nothing(server):
     """What another one has decoded; a scan of many rows leaves nothing behind but its first."""
     first, second = (server.connect("cache", options=BY_INDEX) for _ in range(2))

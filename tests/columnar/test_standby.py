@@ -34,6 +34,7 @@ def _changes(method):
     }
 
 
+@pytest.mark.slow(unless="^stripes$")
 @pytest.mark.parametrize("case", list(_changes("heap")))
 def test_old_snapshot_sees_its_rows_or_an_error(pair, case):
     """Rows found through the index are the rows of the table, or the query is cancelled as for a heap."""

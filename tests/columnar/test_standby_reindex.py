@@ -47,6 +47,7 @@ def read_after(make_server, copies):
     return read
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [{"hot_standby_feedback": "off"}, {"wal_receiver_status_interval": 0}], ids=["no feedback", "feedback is not sent"])
 def test_no_row_is_missed(read_after, config):
     results = {(*statements, isolation): read_after(config, statements, isolation)
@@ -58,6 +59,7 @@ def test_no_error_if_nothing_was_deleted(read_after):
     assert read_after({"hot_standby_feedback": "off"}, ["INSERT INTO t VALUES (0, 1)", "REINDEX TABLE t"]) == "40"
 
 
+@pytest.mark.slow
 def test_no_error_with_feedback(read_after):
     def has_feedback(primary):
         return primary.query("SELECT FROM pg_stat_replication WHERE backend_xmin IS NOT NULL")

@@ -119,6 +119,7 @@ def calls(functions, most, seed):
             yield f"CALL {call}" if kind == "p" else f"SELECT {call}" + " FROM generate_series(1, 3)" * (kind == "a")
 
 
+@pytest.mark.slow
 def test_whatever_is_passed(db, stranger):
     """An unprivileged role calls every function with edge-case arguments, and gets no internal error."""
     VALUES["regclass"] = values("regclass", *RELATIONS, ok(db, "SELECT 'mine'::regclass::oid")[0][0])
@@ -132,6 +133,7 @@ def test_whatever_is_passed(db, stranger):
     assert ok(db, EVERYTHING) == before
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_on_a_standby(make_server, copies):
     """There every function answers the owner of tables, or says that it cannot write."""

@@ -232,6 +232,7 @@ def catalog(opened, what):
     return sorted(ok(opened, CATALOG[what]), key=str)
 
 
+@pytest.mark.slow
 def test_dump_and_restore(server, database, db):
     """A dump restores without an error, the restored database gives the same dump,
         and the catalog says the same of a table that was made a hypertable as of one that was partitioned from

@@ -41,6 +41,7 @@ class Watch(threading.Thread):
         self.join()
 
 
+@pytest.mark.slow
 def test_no_alarm_in_normal_states(make_server, copies):
     """Starts, new databases, CREATE and DROP EXTENSION, a standby and its promotion are no reason for one."""
     server = make_server(config={"max_worker_processes": 8}, name="normal")
@@ -201,6 +202,7 @@ def test_prepared_transaction(strict):
     assert not _holders(strict)
 
 
+@pytest.mark.slow
 def test_standby(strict, copies):
     """A long query on a standby with feedback is named, and a slot that its standby has left behind."""
     replica = strict.replica()
@@ -274,6 +276,7 @@ def test_settings(make_server):
     process.wait_until(lambda: not server.query(ask, database="w"), 10, "the settings hold", 0.1)
 
 
+@pytest.mark.slow
 def test_room_for_locks(make_server):
     """A table whose partitions do not fit into the lock table is named, with a number that suffices."""
     server = make_server(config={"max_locks_per_transaction": 10, "max_connections": 20, "max_worker_processes": 8}, name="locks")

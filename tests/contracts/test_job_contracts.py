@@ -73,6 +73,7 @@ def test_starts(db, zone):
         ok(db, "SELECT orochi.delete_job(job_id) FROM orochi.jobs")
 
 
+@pytest.mark.slow
 def test_starts_after_the_end_of_a_run(db):
     """Without a fixed schedule it is so much later by the clocks of the job's time zone, and always later."""
     ok(db, "SET timezone = 'Europe/Berlin'")
@@ -131,6 +132,7 @@ def test_jobs_that_are_locked(server, database, db):
     wait(db, f"count(*) > 0 FROM orochi.job_runs WHERE job_id = {changed} AND sqlstate = '57P01'")
 
 
+@pytest.mark.slow
 def test_no_free_process(make_server):
     """A job that finds no process is tried again within seconds, which is no failure of its own, and leaves one line."""
     server = make_server(name="full", config={"max_worker_processes": 6, "orochi.max_running_jobs": 20})

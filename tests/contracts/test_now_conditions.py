@@ -53,6 +53,7 @@ def moment(choose, depth=2):
     return choose.choice((inner, f"({inner}) - {shifts(choose)}", f"({inner}) + {shifts(choose)}", f"date_trunc('{unit}', {inner})"))
 
 
+@pytest.mark.slow(unless="^timestamp$")
 @pytest.mark.parametrize("kind", ["timestamptz", "timestamp", "date"])
 def test_rows_of_a_plain_table(db, kind):
     """Whatever the moment, also where a plan is kept and the time zone changes."""
@@ -74,6 +75,7 @@ def test_rows_of_a_plain_table(db, kind):
         ok(db, f"DEALLOCATE q{number}")
 
 
+@pytest.mark.slow
 def test_errors_of_a_partitioned_table(db):
     """Nothing is evaluated ahead that PostgreSQL would not evaluate, and no error comes or goes."""
     ok(db, """CREATE FUNCTION noisy(i int) RETURNS interval IMMUTABLE LANGUAGE plpgsql

@@ -197,6 +197,7 @@ def test_renamed_functions(db):
         ok(db, f"CALL orochi.run_job({job})")
 
 
+@pytest.mark.slow
 def test_dump_by_the_owner(server, database, db):
     """Whoever owns a database dumps and restores it without being a superuser, with his own jobs and policies, and without what others tell theirs."""
     ok(db, f'ALTER DATABASE "{database}" OWNER TO member')

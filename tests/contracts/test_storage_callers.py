@@ -57,6 +57,7 @@ def lives(session):
     yield "compacted again"
 
 
+@pytest.mark.slow
 def test_amcheck(session):
     """amcheck finds every row of the table in its indexes, and as many entries as there are rows, whatever has happened to them."""
     ok(session, "CREATE EXTENSION amcheck")
@@ -192,6 +193,7 @@ QUERIES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scans",
     ["enable_seqscan", "enable_bitmapscan, enable_seqscan", "enable_indexscan, enable_indexonlyscan, enable_seqscan", "enable_hashjoin, enable_mergejoin"],
@@ -229,6 +231,7 @@ def test_parallel_workers_know_the_transaction(server, session, scans):
             assert heap == columnar, f"after {step}: {query}"
 
 
+@pytest.mark.slow
 def test_mover_within_one_command(session):
     """Steps of a compaction that follow one another in one command or transaction write, and delete again, what none of them has committed."""
     create(session, "id int PRIMARY KEY, v int")
@@ -263,6 +266,7 @@ def assert_same_counts(session, stage):
     assert not different, f"after {stage}: {different} of heap {heap}, columnar {columnar}"
 
 
+@pytest.mark.slow
 def test_autovacuum_is_told_what_it_is_told_of_a_heap(server, database, session):
     """Living, dead and changed rows are counted as a heap's, through ANALYZE and VACUUM, in a transaction and beside an old snapshot."""
     create(session, "id int PRIMARY KEY, v int", ", fillfactor = 100")
@@ -308,6 +312,7 @@ def test_autovacuum_is_told_what_it_is_told_of_a_heap(server, database, session)
     assert_same_counts(session, "TRUNCATE")
 
 
+@pytest.mark.slow
 def test_dead_rows_after_a_crash(make_server):
     """Statistics are lost in a crash; ANALYZE finds the dead rows again that VACUUM has not seen."""
     server = make_server(name="forgotten", config={"autovacuum": "off", "orochi.mover_enabled": "off"})

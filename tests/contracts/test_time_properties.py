@@ -46,6 +46,7 @@ def follows(db, call, times):
         WHERE bucket > at OR again <> bucket OR later < bucket OR (later > bucket AND later <= at) ORDER BY at LIMIT 3""")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zone", NIGHTS)
 def test_clocks(db, zone):
     """Nights in which clocks change, with every width, and with origins and offsets that are no midnights."""

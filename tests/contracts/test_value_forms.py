@@ -107,6 +107,7 @@ def session_with_wide_values(server, database):
     session.close()
 
 
+@pytest.mark.slow
 def test_rows_of_a_heap(session):
     """Rows that come from a heap, by each way there is, some of them still waiting for a stripe."""
     ok(session, "CREATE TABLE made USING columnar AS TABLE h")
@@ -123,6 +124,7 @@ def test_rows_of_a_heap(session):
         check(session, "changed")
 
 
+@pytest.mark.slow
 def test_stripes_have_plain_values(session):
     """A stripe compresses by itself, and knows what values it has: a look-up reads a stripe only if the value may be there."""
     ok(session, "CREATE TABLE c (LIKE h) USING columnar; SELECT orochi.columnar_set_options('c', bloom_filter => 't', compression => 'lz4')")
@@ -135,6 +137,7 @@ def test_stripes_have_plain_values(session):
     check(session, "c")
 
 
+@pytest.mark.slow
 def test_chunks(session):
     """Chunks that are compressed."""
     ok(session, "CREATE TABLE chunked (LIKE h, at timestamptz NOT NULL); SELECT orochi.create_hypertable('chunked', 'at', INTERVAL '1 day')")
@@ -173,6 +176,7 @@ KEPT_QUERIES = """
     SELECT md5(string_agg(x::text, ',' ORDER BY k)) FROM {} x"""
 
 
+@pytest.mark.slow
 def test_stripes_of_older_versions(make_server):
     """Version 0.1.0 took compressed values into stripes as a heap had them. Its table, all of whose rows are frozen, takes the place of an empty one."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"}, name="kept")
@@ -328,6 +332,7 @@ def cancel_after(session, sql, seconds):
     return after - noted[0] if outcome.error else None
 
 
+@pytest.mark.slow
 def test_sorts_end_when_they_are_cancelled(server, database):
     """Sorting the rows of a stripe, and finding the first rows of many, look for a cancel all the time."""
     session = server.connect(database)

@@ -35,6 +35,7 @@ def _alarms(server, database=DATABASES[0]):
     return server.query('SELECT "check", status, object, detail FROM orochi.health() WHERE status <> \'ok\'', database=database)
 
 
+@pytest.mark.slow
 def test_a_process_is_free(server):
     """However many databases have the extension, a row that needs a chunk is stored at once, and health() has nothing to say."""
     for _ in range(20):
@@ -48,6 +49,7 @@ def test_a_process_is_free(server):
     assert not _alarms(server)
 
 
+@pytest.mark.slow
 def test_rows_are_moved_in_every_database(server):
     """What is written anywhere is moved, though databases take turns."""
     for name in DATABASES:
@@ -63,6 +65,7 @@ def test_rows_are_moved_in_every_database(server):
     assert not _alarms(server)
 
 
+@pytest.mark.slow
 def test_jobs_begin_in_time(server):
     """A job begins within seconds of its time, whichever databases have had the processes before."""
     for name in DATABASES:
@@ -98,6 +101,7 @@ def test_statements_that_need_a_resting_database_alone(server):
     server.query("DROP DATABASE renamed")
 
 
+@pytest.mark.slow
 def test_room_that_suffices(make_server):
     """The number that health() names for max_worker_processes makes it content."""
     server = make_server(config={"max_worker_processes": 2}, name="room")

@@ -35,6 +35,7 @@ OTHERS = [
 ]
 
 
+@pytest.mark.slow(unless="^serial$")
 @pytest.mark.parametrize("mode", [{}, PARALLEL, SMALL], ids=["serial", "parallel", "spilling"])
 def test_subqueries_above_groups(session, mode):
     ok(session, "CREATE TABLE labels USING heap AS SELECT g AS number, 'x' || g AS name FROM generate_series(0, 40) g; ANALYZE labels")

@@ -29,6 +29,7 @@ def test_sparse_probe_side(session, mode):
         WHERE {sparse} AND a.id % 3 = g AND b.id BETWEEN 1 AND 300 LIMIT 45) s) FROM generate_series(0, 2) g""")
 
 
+@pytest.mark.slow(unless="^serial$")
 @MODES
 def test_subqueries(session, mode):
     configure(session, mode)
@@ -64,6 +65,7 @@ def test_top_groups_in_each_process(session):
     check_same(session, sql)
 
 
+@pytest.mark.slow
 def test_runtime_filter_keeps_groups_whole(session):
     """The filter passes most rows. If it paused, some groups without a match would lack the row that keeps their divisor from being zero."""
     make_twins(session, "SELECT g % 100 AS k, (g < 100)::int AS first FROM generate_series(0, 60000) g")
@@ -73,6 +75,7 @@ def test_runtime_filter_keeps_groups_whole(session):
     assert any(node.get("Rows Removed by Join Keys") == 6000 for node in nodes(session, sql.replace("$t", "v"), analyze=True))
 
 
+@pytest.mark.slow
 def test_repeated_scans_cache_strings(session):
     def buffers():
         plan = json.loads(ok(session, "EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT max(t) FROM v")[0][0])[0]["Plan"]

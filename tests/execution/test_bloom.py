@@ -56,6 +56,7 @@ EQUALITIES = [
 ]
 
 
+@pytest.mark.slow
 def test_conditions(cursor):
     """Equality that few stripes meet leaves few to read; what is no equality with a value, or of a column without a filter, is left to others."""
     for condition in EQUALITIES:
@@ -65,6 +66,7 @@ def test_conditions(cursor):
         assert skipped(cursor, condition)[0] == 0, condition
 
 
+@pytest.mark.slow
 def test_parameters_and_changes(cursor):
     """Each execution of a generic plan asks for its own value; rows that changed since are found."""
     cursor.execute("SET plan_cache_mode = force_generic_plan")
@@ -87,6 +89,7 @@ def test_parameters_and_changes(cursor):
     assert cursor.fetchone()[0] == "0"
 
 
+@pytest.mark.slow
 def test_options(cursor):
     """A column may segment a table and have a filter; types without one are refused; the list follows the columns."""
     cursor.execute("SELECT orochi.columnar_set_options('c_t', segment_by => 'code', order_by => 'at', bloom_filter => 'code, at, uid')")

@@ -147,6 +147,7 @@ def configure(session, values):
         assert perform(session, f"SET {name} = {value}").error is None
 
 
+@pytest.mark.slow(unless="^alone$")
 @pytest.mark.once
 @pytest.mark.parametrize("workers", ({}, PARALLEL), ids=("alone", "parallel"))
 def test_same_rows(session, workers):
@@ -271,6 +272,7 @@ def test_parallel_bitmap_scans(session):
     assert found == [perform(session, sql).rows] * 5
 
 
+@pytest.mark.slow
 def test_stripes_in_pages_that_were_free(make_server):
     """A stripe whose pages do not follow each other is read page by page as well, without asking the index for each."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})

@@ -23,6 +23,7 @@ def check_vectorized(session, sql):
     check_same(session, sql)
 
 
+@pytest.mark.slow
 def test_mixed_scales(session):
     r = random.Random(f"{settings.SEED}/variance")
     groups = [["0", "3e-500 - 1e-16000"], ["1e-9000"], ["1e-9000"] * 2, ["0e-600", "1"], ["1e-9000", "NULL", "2.5"]]
@@ -38,6 +39,7 @@ def test_mixed_scales(session):
         check_same(session, f"SELECT g % 7, {AGGREGATES} FROM $t WHERE g > 6 GROUP BY ROLLUP (1)")
 
 
+@pytest.mark.slow(unless="^values1$")
 @pytest.mark.parametrize("values", [["-6e131071", "7 - 6e131071"], ["1e70000", "1e70000 + 0.125", "1e70000 - 3"], ["1e66000", "5"]])
 def test_large_values(session, values):
     load(session, [values + ["NULL"] * 500])

@@ -66,6 +66,7 @@ def resident(session):
     return (all_pages - shared) * resource.getpagesize()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plans", ("serial", "parallel"))
 @pytest.mark.parametrize("name", QUERIES)
 def test_refused_memory(session, name, plans):
@@ -108,6 +109,7 @@ WRITES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRITES)
 def test_refused_memory_of_writes(session, name):
     """A write that is refused memory leaves the table as it was."""

@@ -27,6 +27,7 @@ def test_plans_put_out_what_is_looked_at(session):
         assert set(lines[scan + 1].removeprefix("Output: ").split(", ")) <= columns | {"wide.id"}, lines
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scan", ["Index Scan", "Bitmap Heap Scan", "Index Only Scan"])
 def test_columns_that_are_not_looked_at_are_not_read(session, server, database, scan):
     """Fetching one column reads fewer blocks than fetching all."""

@@ -24,6 +24,7 @@ QUERIES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [{}, PARALLEL], ids=["serial", "parallel"])
 def test_simplified_keys(session, mode):
     configure(session, mode)

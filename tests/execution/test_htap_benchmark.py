@@ -10,6 +10,7 @@ import pytest
 from harness import settings
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 def test_mixed_workload(installation):
     environment = {**os.environ, "PG_CONFIG": str(installation.bindir / "pg_config"), "OROCHI_SIZE": "ci"}

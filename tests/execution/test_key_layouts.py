@@ -16,6 +16,7 @@ def providers(session, sql):
     return [node.get("Custom Plan Provider") for node in nodes(session, sql.replace("$t", "v"))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["g * 3", "g * 20 - 70000", "g / 2 * 90", "g * 700", "9223372036854775807 - g * 30", "g * 30 - 9223372036854775807 - 1"])
 def test_join_key_density(session, key):
     make_twins(session, f"SELECT g, CASE WHEN g % 101 <> 7 THEN {key} END AS k FROM generate_series(0::int8, 30000) g")
@@ -31,6 +32,7 @@ def test_join_key_density(session, key):
             check_same(session, sql)
 
 
+@pytest.mark.slow
 def test_clustered_group_keys(session):
     keys = ["g / 3", "-g / 9 * 50", "(g # 2048) / 3", "g % 15000", "nullif(g / 3, 5000)", "CASE WHEN g = 15000 THEN 2000000000 ELSE g / 2 END"]
     make_twins(session, "SELECT g FROM generate_series(0, 20000) g")
@@ -43,11 +45,13 @@ def test_clustered_group_keys(session):
         check_same(session, f"SELECT {', '.join(f'count(DISTINCT {key})' for key in keys)} FROM $t")
 
 
+@pytest.mark.slow
 def test_clustered_groups_are_small(session):
     make_twins(session, "SELECT g / 2 * 40 AS k, g::numeric(9, 2) AS n FROM generate_series(0, 119999) g")
     assert nodes(session, "SELECT k, sum(n) FROM v GROUP BY k", analyze=True)[0]["Peak Memory Usage"] * 1024 < 60_000 * 56
 
 
+@pytest.mark.slow
 def test_sums_that_outgrow_their_state(session):
     late = ["0.001", "7", "'NaN'", "1e25", "1e60", "90000000000000000.00", "NULL"]
     columns = [f"CASE WHEN g > 9000 AND g % 2 = 0 THEN {value}::numeric ELSE g * 1.25 END" for value in late]

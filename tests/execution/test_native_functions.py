@@ -28,6 +28,7 @@ def random_pattern(chance, depth=0):
     return body if depth else chance.choice(["", "^"]) + body + chance.choice(["", "$"])
 
 
+@pytest.mark.slow(unless="^ascii$")
 @pytest.mark.parametrize("alphabet", ["aaabbb/1.\n", "aabb/é٣😀"], ids=["ascii", "unicode"])
 def test_regular_expressions(session, alphabet):
     chance = random.Random(settings.SEED)
@@ -55,6 +56,7 @@ def test_extract(session, zone):
         check_same(session, f"SELECT at, extract({field} FROM {column}), date_part('{field}', {column}), count(*) FROM $t GROUP BY 1, 2, 3")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["baseline", "avx2", "auto"])
 def test_aggregates_at_each_simd_level(session, level):
     configure(session, {"orochi.simd_level": level})

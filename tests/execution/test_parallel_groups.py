@@ -24,6 +24,7 @@ def summed(keys, having="true"):
     return f"SELECT count(*), sum(hashtext(s::text)::int8) FROM (SELECT {keys}, {AGGREGATES} FROM {{0}} GROUP BY {keys} HAVING {having}) s"
 
 
+@pytest.mark.slow(unless="^loose-64MB$")
 @pytest.mark.once
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 @pytest.mark.parametrize("keys", KEYS)
@@ -47,6 +48,7 @@ def test_distinct_and_joins(session):
     check(session, "SELECT count(*), sum(s.n) FROM {0} a JOIN (SELECT k, sum(n) AS n FROM {0} GROUP BY k) s ON a.id = s.k")
 
 
+@pytest.mark.slow
 def test_processes(session):
     """Workers may stay away, and the leader."""
     for values in ({"max_parallel_workers": 0}, {"max_parallel_workers": 1, "parallel_leader_participation": "off"}, {"max_parallel_workers": 8}):
@@ -92,6 +94,7 @@ def test_left_early_and_again(session, memory):
     check_no_files(session)
 
 
+@pytest.mark.slow
 def test_trouble(server, session):
     """An error, a cancellation and the end of the time end all processes."""
     assert perform(session, "SELECT k, sum(1 / (id - 4322)) FROM v GROUP BY k").error[0] == "22012"

@@ -30,6 +30,7 @@ def test_planned(session):
         assert found["Build Rows"] == int(ok(session, "SELECT count(*) FROM v")[0][0]) and found["Peak Memory Usage"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.once
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 @pytest.mark.parametrize("condition", CONDITIONS)
@@ -42,6 +43,7 @@ def test_every_kind(session, condition, memory):
         check(session, f"SELECT count(*), sum(a.id), sum(a.n) FROM {{0}} a WHERE {word} (SELECT 1 FROM {{0}} b WHERE b.id % 7 > 2 AND {condition})")
 
 
+@pytest.mark.slow
 def test_numerics_of_other_forms(session):
     """Processes hold the numerics, and the texts, that they read in different ways; together they are put into one."""
     for name, method in (("w", "columnar"), ("g", "heap")):
@@ -135,6 +137,7 @@ def test_cancel(server, session):
     check_cancel(server, session, sql.format("v"), ok(session, sql.format("h")))
 
 
+@pytest.mark.slow
 def test_many_at_once(server, session):
     """Sessions that take workers from each other all get their rows."""
     sql = f"{CHECK} FROM {{0}} a FULL JOIN {{0}} b ON a.k = b.id"

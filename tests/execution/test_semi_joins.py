@@ -14,6 +14,7 @@ SUBQUERIES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [{}, PARALLEL, SMALL], ids=["serial", "parallel", "spilling"])
 def test_semi_joins_on_one_key(session, mode):
     make_twins(session, """SELECT g, k, k::int8 AS wide, round(k, g % 3) AS n, k::text AS t

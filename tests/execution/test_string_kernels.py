@@ -11,6 +11,7 @@ from harness.vectorized import configure
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the vectorized executor")
 
 
+@pytest.mark.slow
 def test_equality_with_both_header_sizes(session):
     """Stored strings of up to 126 bytes have a one-byte header; longer and computed ones can have four bytes."""
     make_twins(session, """SELECT g, CASE g % 9 WHEN 0 THEN NULL WHEN 1 THEN '' WHEN 2 THEN repeat('a', g % 260) WHEN 3 THEN repeat('a', 9000)
@@ -29,6 +30,7 @@ def test_like_does_not_match_across_values(session, source):
         check_same(session, f"SELECT a.t LIKE '{pattern}', upper(a.t) NOT LIKE upper('{pattern}'), count(*), sum(a.g) FROM {source} GROUP BY 1, 2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work_mem", ["'256kB'", "'64MB'"])
 def test_keys_that_repeat_among_groups(session, work_mem):
     configure(session, {"work_mem": work_mem})

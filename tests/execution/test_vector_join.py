@@ -118,6 +118,7 @@ def test_spill(session):
     assert metric(session, "join_spill_bytes_total") > before[0]
 
 
+@pytest.mark.slow
 @pytest.mark.once
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 @pytest.mark.parametrize("condition", ("a.k = b.k", "a.k = b.k AND a.n > b.n + 3", "a.k % 5000 = b.k % 5000 AND a.d = b.d AND a.id < b.id"))

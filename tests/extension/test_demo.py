@@ -58,6 +58,7 @@ def test_as_ordinary_role(analyst, tmp_path, monkeypatch, capsys):
     assert not [notice for notice in analyst.notices if "WARNING" in notice]
 
 
+@pytest.mark.slow
 def test_parts(server, database, tmp_path, monkeypatch, capsys):
     """Each part's example gives rows, including those that the pipeline has loaded."""
     monkeypatch.setattr(data, "FLIGHTS", 5000)

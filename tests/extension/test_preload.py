@@ -79,6 +79,7 @@ def attempt(server, sql):
         session.close()
 
 
+@pytest.mark.slow
 def test_what_works_and_what_does_not(unloaded):
     """Each statement on the lists does what its list says, and the rows are there when the library is."""
     refused = {sql: attempt(unloaded, sql) for sql in REFUSED}
@@ -101,6 +102,7 @@ def test_health_says_what_to_do(unloaded):
     assert done.returncode != 0 and f"HINT:  {rows[0][1]}" in done.stderr, done.stderr
 
 
+@pytest.mark.slow
 def test_compaction_is_refused(unloaded):
     """The mover's function says the same as the tables."""
     for sql in ("CALL orochi.columnar_compact('c')", "SELECT orochi.columnar_compact_step('c'::regclass)"):
@@ -108,6 +110,7 @@ def test_compaction_is_refused(unloaded):
         assert outcome.error and outcome.error[0] == "55000", f"{sql}: {outcome}"
 
 
+@pytest.mark.slow
 def test_extension_can_go_and_come(unloaded):
     """The extension is dropped with its tables, and created again, by a server that has not preloaded it."""
     outcome = attempt(unloaded, "DROP EXTENSION orochi")

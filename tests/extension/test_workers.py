@@ -65,6 +65,7 @@ def _new_worker(server, kind, old):
     return process.wait_until(check, SECONDS, f"{kind} comes back", 0.1)
 
 
+@pytest.mark.slow(unless="^launcher$")
 @pytest.mark.parametrize("kind", ["launcher", "maintenance"])
 def test_killed(fresh, kind):
     """Signal 9 makes the postmaster restart all its children: the worker is back within seconds, and works."""
@@ -75,6 +76,7 @@ def test_killed(fresh, kind):
     _mover_works(fresh)
 
 
+@pytest.mark.slow(unless="^launcher$")
 @pytest.mark.parametrize("kind", ["launcher", "maintenance"])
 def test_terminated(fresh, kind):
     """A terminated worker comes back without a restart of the server."""
@@ -86,6 +88,7 @@ def test_terminated(fresh, kind):
     _all_running(fresh)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["launcher", "maintenance"])
 def test_stopped(fresh, kind):
     """A worker that hangs is named by health() in time and replaced."""
@@ -116,6 +119,7 @@ def _mover_works(server):
     assert server.query("SELECT count(*), sum(a) FROM moved", database="w") == [("20000", "200010000")]
 
 
+@pytest.mark.slow
 def test_several_databases(fresh):
     """Each database with the extension has its worker; one without has none after a while."""
     fresh.create_database("w2")
@@ -126,6 +130,7 @@ def test_several_databases(fresh):
     process.wait_until(lambda: "plain" not in {name for _, name, _ in workers(fresh, "w")}, 30, "no worker in a database without the extension", 0.2)
 
 
+@pytest.mark.slow
 def test_statements_that_need_a_database_alone(fresh):
     """CREATE DATABASE TEMPLATE, ALTER DATABASE RENAME, DROP EXTENSION, DROP DATABASE work although a worker is connected."""
     options = {"statement_timeout": "30s"}
@@ -194,6 +199,7 @@ def test_unprivileged_role(fresh):
     session.close()
 
 
+@pytest.mark.slow
 def test_hot_standby(fresh, copies):
     """A replica has no mover that writes, reads columnar tables, and takes over its duties when promoted."""
     fresh.query("CREATE TABLE t (a int) USING columnar", database="w")

@@ -162,6 +162,7 @@ STATEMENTS = [
 ]
 
 
+@pytest.mark.slow(unless="^heap$")
 @pytest.mark.parametrize("method", ["heap", "columnar", "mixed"])
 def test_statements(db, method):
     """Every form of INSERT, UPDATE, DELETE and MERGE does what it does on a plain table, though its chunks are missing, and however they are stored."""
@@ -437,6 +438,7 @@ def test_drop_chunks(server, db, database):
     assert ok(db, "SELECT time FROM m ORDER BY 1") == [("15",), ("25",)]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not settings.COLUMNAR, reason="compressed chunks are columnar")
 def test_compression(server, db, database):
     """A chunk on the heap becomes columnar, a columnar one gets full stripes, and either stays writable."""
@@ -649,6 +651,7 @@ class Changer(Actor):
         self.pause(0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("devices", ["none", "table", "hypertable"])
 def test_many_sessions(make_server, devices):
     """Sessions that all need new chunks, and DDL that waits for them, meet no deadlock and no other error."""

@@ -12,6 +12,7 @@ from harness.session import ok, perform
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
 
+@pytest.mark.slow
 def test_life_of_a_cluster(installation, copies):
     cluster = Cluster(installation, scram=True)
     copies.extend(cluster.servers)

@@ -195,6 +195,7 @@ def test_unwritable_spool(own):
     assert '"result":"failed"' in own.log_text() and "could not access audit spool file" in own.log_text()
 
 
+@pytest.mark.slow
 def test_spool_is_bounded(server, database, db):
     """Committed operations need no place in it."""
     pipeline = pipelines.create(db, "file", "m", path=str(server.root / "none"))
@@ -205,6 +206,7 @@ def test_spool_is_bounded(server, database, db):
     assert events(db)[1:] == [("replay_dead_letters", "succeeded")] * 1010
 
 
+@pytest.mark.slow
 def test_restored_dump_has_a_new_log(server, database, db):
     """The new database also has another encoding."""
     pipelines.create(db, "file", "m", path=str(server.root / "none"))

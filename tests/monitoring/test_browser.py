@@ -80,6 +80,7 @@ def headless_chromium(tmp_path):
             chromium.terminate()
 
 
+@pytest.mark.slow
 def test_status_page(request, installation, copies, browser):
     store = ObjectServer()
     request.addfinalizer(store.destroy)

@@ -61,6 +61,7 @@ def check_replication_lag(primary, standby, observer):
     standby.query("SELECT pg_wal_replay_resume()")
 
 
+@pytest.mark.slow
 def test_cluster(installation, copies):
     # The long timeout prevents a failover on a busy machine.
     with monitoring.three_nodes(installation, {"orochi.failover_timeout": "60s"}) as (first, second, third):

@@ -70,6 +70,7 @@ def test_cached_plans_are_not_planned_again(alone):
     assert planned("EXECUTE 'SELECT FROM pg_am'") >= 3000 > planned("PERFORM FROM pg_am")
 
 
+@pytest.mark.slow(unless="^alone$")
 @pytest.mark.parametrize("fixture", ["alone", "nodes"])
 def test_distributed_queries(request, installation, fixture):
     made = request.getfixturevalue(fixture)
@@ -106,6 +107,7 @@ def test_chunks_of_a_shard_count_once(alone):
         assert counted([alone], alone.session, "INSERT INTO t SELECT i, i FROM generate_series(0, 29) i", "SELECT * FROM t") == (2, 0, 4)
 
 
+@pytest.mark.slow
 def test_columnar_counters(alone):
     session = alone.session
     ok(session, "CREATE TABLE t (a int) USING columnar; SET orochi.stripe_row_limit = 10000")
@@ -133,6 +135,7 @@ def test_columnar_counters(alone):
     compact_until("indexes_slimmed_total")
 
 
+@pytest.mark.slow
 def test_worker_counters(alone):
     with increases(alone, "worker_job_runs_total", "worker_work_done_total"):
         alone.configure({"orochi.mover_enabled": "on", "orochi.mover_naptime_ms": 100, "orochi.row_store_rows": 1})
@@ -145,6 +148,7 @@ def test_worker_counters(alone):
         alone.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'orochi launcher'")
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_cold_reads_and_tier_gauges(installation):
     with cold_tier(installation) as cold:

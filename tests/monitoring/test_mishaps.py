@@ -110,6 +110,7 @@ def repaired_afterwards(shared):
     run(shared.first, "UPDATE orders SET total = total + 1")
 
 
+@pytest.mark.slow
 def test_healthy_cluster_has_no_extra_rows(operator):
     """Local objects, session settings and uncommitted DDL are not schema drift."""
     run(operator.second, "CREATE FUNCTION event_count() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM events'")
@@ -164,6 +165,7 @@ def repair_all(operator, check, pattern):
         operator.follow(rest[0])
 
 
+@pytest.mark.slow(unless="^locked role$")
 @pytest.mark.parametrize("name", SQL_MISHAPS)
 def test_hint_has_the_sql(operator, name):
     script, check, pattern = SQL_MISHAPS[name]
@@ -174,12 +176,14 @@ def test_hint_has_the_sql(operator, name):
     repair_all(operator, check, pattern)
 
 
+@pytest.mark.slow
 def test_extension_version(operator):
     run(operator.first, "CREATE EXTENSION amcheck VERSION '1.2'")
     run(operator.second, LOCALLY + "ALTER EXTENSION amcheck UPDATE")
     repair_all(operator, "schema drift", "amcheck differs.*version 1.2")
 
 
+@pytest.mark.slow
 def test_function_on_one_node(operator):
     create = "CREATE FUNCTION token() RETURNS text LANGUAGE sql AS $$SELECT 'hunter2'$$"
     run_here(operator.second, create)
@@ -189,6 +193,7 @@ def test_function_on_one_node(operator):
         run_here(operator.target(found, "Apply the definition"), create)
 
 
+@pytest.mark.slow
 def test_rotated_password(operator):
     """Raft's open connections keep working, so only a new login reveals it."""
     def store(finding, password):
@@ -222,6 +227,7 @@ def test_invalid_configuration(operator, name, pattern):
     (operator.target(found, "Correct").data / name).write_text(original)
 
 
+@pytest.mark.slow
 def test_cluster_secret(operator):
     def store(server):
         (server.root / "secret").write_text("s" * 40)
@@ -233,6 +239,7 @@ def test_cluster_secret(operator):
     store(operator.third)
 
 
+@pytest.mark.slow
 def test_max_connections(operator):
     with ExitStack() as sessions:
         with suppress(psycopg2.OperationalError):
@@ -264,6 +271,7 @@ def test_inactive_slot(operator, installation):
     operator.follow(operator.expect("replication slot", "abandoned. on node 2.*inactive"))
 
 
+@pytest.mark.slow
 def test_old_snapshot(operator):
     """Other nodes show a session only to roles that may see it there."""
     run(operator.second, "ALTER SYSTEM SET orochi.old_snapshot_warn_ms = 1000" + RELOAD)
@@ -298,6 +306,7 @@ def assert_hidden(operator, check, text):
             assert text not in str(rows)
 
 
+@pytest.mark.slow
 def test_failing_job(operator):
     operator.first.query("CREATE PROCEDURE tidy(job int, config jsonb) LANGUAGE plpgsql AS 'BEGIN DELETE FROM public.scratch; END'")
     run(operator.second, "SELECT orochi.add_job('tidy', interval '1 day', initial_start => now())")
@@ -307,6 +316,7 @@ def test_failing_job(operator):
     operator.follow(found)
 
 
+@pytest.mark.slow
 def test_pipeline_directory(operator):
     folder = operator.second.root / "incoming"
     folder.mkdir()
@@ -345,6 +355,7 @@ def test_broker_down(operator, request):
         ok(session, f"SELECT orochi.drop_pipeline({pipeline})")
 
 
+@pytest.mark.slow
 def test_object_store(operator, request):
     def configure(server, values):
         server.configure(values)
@@ -362,6 +373,7 @@ def test_object_store(operator, request):
     operator.await_health()
 
 
+@pytest.mark.slow
 def test_failed_move(operator):
     shard = operator.first.scalar("SELECT min(shard) FROM orochi.shards WHERE table_name = 'orders'::regclass AND node = 2")
     run_here(operator.third, "ALTER TABLE orders RENAME TO renamed")
@@ -380,6 +392,7 @@ def test_frozen_node(operator):
             assert not ok(session, "SET statement_timeout = 0; SET orochi.health_scope = server; SELECT FROM orochi.health() WHERE \"check\" = 'node login'")
 
 
+@pytest.mark.slow
 def test_stopped_nodes_and_lost_quorum(operator):
     operator.second.stop()
     operator.third.crash()
@@ -388,6 +401,7 @@ def test_stopped_nodes_and_lost_quorum(operator):
         operator.target(operator.expect("node login", f"^node {node}.*stopped"), "Start the server").start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting, check", [("max_prepared_transactions = 0", "distributed transactions"),
                                             ("max_worker_processes = 4", "max_worker_processes")])
 def test_restart_with_a_low_limit(operator, setting, check):
@@ -396,6 +410,7 @@ def test_restart_with_a_low_limit(operator, setting, check):
     operator.follow(operator.expect(check, "^node 3"))
 
 
+@pytest.mark.slow
 def test_missing_preload(operator):
     operator.second.configure({"shared_preload_libraries": ""})
     operator.second.restart()
@@ -404,6 +419,7 @@ def test_missing_preload(operator):
     server.restart()
 
 
+@pytest.mark.slow
 def test_standby(operator, installation, request):
     """Nodes 1 and 3 have no standby, which is a warning for as long as node 2 has one."""
     def await_repair():

@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from urllib.parse import urlencode
 
+import pytest
+
 from harness import monitoring, pipelines, process
 from harness.monitoring import MARKUP, ROOT, Endpoint
 
@@ -29,6 +31,7 @@ def write_config(folder, servers):
     return folder / "prometheus.yml"
 
 
+@pytest.mark.slow
 def test_scrape_and_alert(installation, tmp_path):
     api = Endpoint()
 

@@ -17,6 +17,7 @@ POISONED = """CREATE TABLE t (id int);
     CREATE TRIGGER poison BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION poison()"""
 
 
+@pytest.mark.slow
 def test_kafka_skip_and_seek(db, broker):
     ok(db, POISONED)
     broker.create_topic("seek", 2)
@@ -48,6 +49,7 @@ def test_file_seek(db, folder):
     wait_for(db, f"SELECT ({IDS}), status, (SELECT sum(lag) FROM orochi.pipeline_lag(1)) FROM orochi.pipelines", [("{1,1}", "running", "0")])
 
 
+@pytest.mark.slow
 def test_replay_after_restore(server, database, db, folder):
     """A dead letter keeps its file's header and encoding, so it can be replayed without the file."""
     ok(db, "CREATE TABLE t (id smallint, name text, file text)")

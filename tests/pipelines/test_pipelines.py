@@ -210,6 +210,7 @@ def test_targets(db, folder):
              [("3000", "8997000", "4498500", "20")])
 
 
+@pytest.mark.slow
 def test_dump(server, db, folder):
     """A dump has pipelines, how far they are, and their dead letters; what ran is paused."""
     ok(db, "CREATE TABLE t (id int)")
@@ -292,6 +293,7 @@ def test_recreated_topic(db, broker):
     wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{0,1,2,3,4,5,6,7}",)])
 
 
+@pytest.mark.slow
 def test_standby(make_server, copies, folder):
     """It does not miss the process, and has one that goes on where the other was when it is promoted."""
     primary = make_server()
@@ -330,6 +332,7 @@ def test_broker_away(db):
         broker.destroy()
 
 
+@pytest.mark.slow
 def test_s3(make_server):
     """Objects under a prefix are read once each, those that come later included, in a server that is killed in between."""
     store = ObjectServer()
@@ -437,6 +440,7 @@ def test_ended_processes(server, database, db, folder):
     assert ok(db, "SELECT count(*) FROM orochi.health() WHERE \"check\" = 'pipeline'") == [("0",)]
 
 
+@pytest.mark.slow
 def test_stuck(server, database, db, folder, broker):
     """Whatever keeps a pipeline from going on, the health check says within 10 seconds what it is and what to do."""
     ok(db, "CREATE TABLE hung (id int); CREATE TABLE silent (id int); CREATE TABLE locked (id int)")

@@ -89,6 +89,7 @@ def test_log_truncation(db, mock):
     wait_for_ids(db, "t", 1, 2, 3, 4, 5)
 
 
+@pytest.mark.slow
 def test_transaction_markers(db, broker):
     """The checkpoint passes markers and aborted messages, so there is no lag, and their deletion is no loss."""
     broker.create_topic("marked")
@@ -123,6 +124,7 @@ def test_broker_errors(db, mock):
     wait_for_ids(db, "t", 1, 2)
 
 
+@pytest.mark.slow
 def test_compressed_topic(db, mock):
     count, message = settings.size(400, 2000), json.dumps({"id": 1, "ignored": "x" * 900_000}).encode()
     mock.produce("t", [message] * count, **{"compression.type": "zstd", "queue.buffering.max.kbytes": 65536})

@@ -61,6 +61,7 @@ def test_formats_and_bad_objects(db, store, proxy):
     assert {key for request in proxy.requests for key in re.findall(rf"^GET /{BUCKET}/in/([\w.]+)", request.line)} == {"e"}
 
 
+@pytest.mark.slow
 def test_object_replaced_while_read(db, store, proxy):
     def version(number):
         return "id,note\n" + f"{number},{'x' * 10_000}\n" * 500
@@ -79,6 +80,7 @@ def test_object_replaced_while_read(db, store, proxy):
     wait_for(db, "SELECT count(*) FROM t WHERE id = 2", [("500",)])
 
 
+@pytest.mark.slow
 def test_listing_continues_after_the_last_key(db, store, proxy):
     """With one key per page, the prefix looks too large to be listed again soon."""
     def listings():

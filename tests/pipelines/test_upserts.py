@@ -148,6 +148,7 @@ def change_events(chance, source, count, keys):
         yield message_key, json.dumps({"op": "u" if before else "c", "before": None, "after": after})
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_change_stream_with_kills(installation, broker):
     """A distributed columnar table ends equal to its source, while the worker, its node and another node get SIGKILL in turn."""

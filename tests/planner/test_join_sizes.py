@@ -52,6 +52,7 @@ def session_with_tables(server, database, request):
     connection.close()
 
 
+@pytest.mark.slow(unless="^columnar-a range$")
 @pytest.mark.parametrize("join", JOINS)
 def test_joins(session, join):
     """Each join has about as many rows as are expected."""
@@ -73,6 +74,7 @@ def test_scans_keep_their_estimates(session):
     raise AssertionError(plan)
 
 
+@pytest.mark.slow(unless="^columnar$")
 def test_common_table_expressions(session):
     """The values of a column put out by UNION ALL and groups are known."""
     cte = """WITH yearly AS MATERIALIZED (
@@ -98,6 +100,7 @@ def test_subqueries_are_hashed_where_many_rows_ask(session):
     assert plan.count("hashed SubPlan") == 2
 
 
+@pytest.mark.slow
 def test_heaps_alone(server, database):
     """Nothing is corrected where no table is columnar."""
     connection = server.connect(database)

@@ -30,6 +30,7 @@ def joined(session, sql):
     return "SubPlan" not in str(ok(session, f"EXPLAIN {sql}"))
 
 
+@pytest.mark.slow
 def test_planned(session):
     """Subqueries that give the same for all keys at once, wherever they stand."""
     for sql in (MANY, "SELECT id, (SELECT count(*) FROM v WHERE o.k = v.k AND v.z > 3) FROM o", "SELECT * FROM o WHERE (SELECT max(t) FROM v WHERE v.k = o.k AND v.z = o.z) LIKE 't%'",
@@ -39,6 +40,7 @@ def test_planned(session):
         assert joined(session, sql), sql
 
 
+@pytest.mark.slow
 def test_not_planned(session):
     """Subqueries that could give something else, or nothing but an error; those that are cheaper as they are; and all if the setting says so."""
     subquery = "SELECT * FROM o WHERE n < ({})"
@@ -55,6 +57,7 @@ def test_not_planned(session):
     assert not joined(session, MANY)
 
 
+@pytest.mark.slow
 def test_form(session):
     """Groups for many rows; for few a lateral subquery, computed only for rows that other conditions leave."""
     assert any("Group Key" in line for line, in ok(session, f"EXPLAIN {MANY}"))
@@ -64,6 +67,7 @@ def test_form(session):
     assert ok(session, few) == ok(session, few.replace("FROM v", "FROM h v"))
 
 
+@pytest.mark.slow
 def test_groups_of_a_key(session):
     """A row meets one group at the most, also where it is known by a unique index of all columns."""
     ok(session, "CREATE TABLE p USING columnar AS SELECT id, k, n FROM h; CREATE UNIQUE INDEX ON p (id, k); ANALYZE p")
@@ -72,6 +76,7 @@ def test_groups_of_a_key(session):
     assert max(rows) <= 20_000, plan
 
 
+@pytest.mark.slow
 def test_restricted(session):
     """Only groups are made whose keys the query may ask for, where one of its tables says which."""
     ok(session, "CREATE TABLE few USING heap AS SELECT * FROM o WHERE id <= 100; ANALYZE few")
@@ -82,6 +87,7 @@ def test_restricted(session):
     assert ok(session, asks) == ok(session, asks.replace("v w", "h w").replace("FROM v,", "FROM h v,"))
 
 
+@pytest.mark.slow
 def test_counted(session):
     """The metric counts plans, the result is that of the subplan."""
     before = metric(session, "joined_subqueries_total")

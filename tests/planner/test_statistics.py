@@ -80,6 +80,7 @@ def load(session, source=SOURCE, options="stripe_row_limit => 25000"):
     assert ok(session, "SELECT count(*) FROM pg_statistic WHERE starelid = 'c_t'::regclass") == [("0",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1000, 25000, 1000000])
 def test_estimates(session, limit):
     """Many stripes of one vector, few with statistics of their own, and one."""
@@ -189,6 +190,7 @@ def test_any_type(session):
     assert ok(session, "SELECT count(*) FROM orochi.columnar_check('t')") == [("0",)]
 
 
+@pytest.mark.slow
 def test_joins_by_keys_of_several_columns(session):
     """Whoever joins by all columns of a key meets one row: core would take the columns to be independent. Heaps among themselves keep core's estimates."""
     for prefix, method in (("h", "heap"), ("c", settings.ACCESS_METHOD)):
@@ -286,6 +288,7 @@ def test_distinct_values_are_shown(session):
     assert min(sizes) <= 16 * 1024 < max(sizes), sizes
 
 
+@pytest.mark.slow
 def test_damaged_statistics(make_server):
     """Nothing but the planner's estimates depends on statistics: queries go on, and columnar_check says what is wrong."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off", "orochi.row_store_rows": "0"}, name="damaged_statistics")

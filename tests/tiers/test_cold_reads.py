@@ -118,6 +118,7 @@ def test_analyze_samples_vectors(cold):
     assert 0.05 < float(cold.value("SELECT null_frac FROM pg_stats WHERE tablename = 'wide' AND attname = 'c0'")) < 0.14
 
 
+@pytest.mark.slow
 def test_disk_cache(shared):
     def downloaded(megabytes):
         shared.restart(object_disk_cache_mb=megabytes)
@@ -178,6 +179,7 @@ def test_policy_by_last_access(cold, tier):
     assert cold.sqlstate(f"SELECT orochi.set_idle_tiering_policy('{table}', min_idle => '-1 day')") == "22023"
 
 
+@pytest.mark.slow
 def test_idle_policy_on_every_node(cluster):
     cluster.query("CREATE TABLE idle (device int, at date NOT NULL)")
     try:

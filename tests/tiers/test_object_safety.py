@@ -66,6 +66,7 @@ def set_retention(server, minutes):
     server.restart()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", ["db", "cloned"])
 def test_copy_respects_the_retention_of_the_original(origin, store, copies, database):
     """Also that of a database which did not store the objects itself."""
@@ -98,6 +99,7 @@ def test_objects_are_protected_from_the_start(origin, copies):
     assert origin.scalar(INTACT, database="db") == "5000"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["ALLOW_CONNECTIONS false IS_TEMPLATE true", "CONNECTION LIMIT 0"])
 def test_database_copy_without_a_worker(origin, store, options):
     origin.query(f"CREATE DATABASE saved TEMPLATE db {options}")
@@ -109,6 +111,7 @@ def test_database_copy_without_a_worker(origin, store, options):
     wait_for_deletion(store)
 
 
+@pytest.mark.slow
 def test_disconnected_standby(origin, store, copies):
     """It has received the DROP, but not replayed it."""
     origin.query("SELECT pg_create_physical_replication_slot('delayed', true), pg_create_physical_replication_slot('never_used')")
@@ -124,6 +127,7 @@ def test_disconnected_standby(origin, store, copies):
     wait_for_deletion(store)
 
 
+@pytest.mark.slow
 def test_damaged_download(origin, proxy):
     for tier, fraction in [("warm", 0), ("warm", 0.5), ("warm", 1), ("hot", 0.5)]:
         def flip(request, body, fraction=fraction):
@@ -148,6 +152,7 @@ def empty_first_page(prefix, with_token=True):
     return lambda request, body: page if f"prefix={prefix}" in request and not re.search("continuation-token|start-after", request) else body
 
 
+@pytest.mark.slow
 def test_unreliable_holder_lists(origin, store, proxy, copies):
     """A copy of the server that cannot read the original's list keeps the objects."""
     (key,) = (key for key in store.stored() if "/holders/" in key)
@@ -166,6 +171,7 @@ def test_unreliable_holder_lists(origin, store, proxy, copies):
     assert "two reads of object" in staging.log_text() and "does not advance" in staging.log_text()
 
 
+@pytest.mark.slow
 def test_pipeline_reads_past_an_empty_page(origin, store, proxy):
     if not store.is_minio:
         pytest.skip("needs MinIO's continuation tokens")

@@ -169,6 +169,7 @@ def test_verify_objects(cold):
     assert cold.sqlstate("SELECT orochi.verify_objects('t')") == cold.sqlstate("SELECT orochi.chunk_last_access('t')") == "42501"
 
 
+@pytest.mark.slow
 def test_vector_that_spans_two_objects(cold):
     cold.sql("""SET orochi.row_store_rows = 0; SET orochi.compression = 'none'; CREATE TABLE big USING columnar AS
         SELECT i, int4send(i) || noise AS value FROM generate_series(1, 180) i,

@@ -147,6 +147,7 @@ def test_refresh(cold):
         assert token_in_use(cold) == mock.keys["SessionToken"]
 
 
+@pytest.mark.slow
 def test_no_fallback(cold):
     """A failing provider is an error, although valid keys are configured too."""
     cold.mock.refuses = True

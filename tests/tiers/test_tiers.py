@@ -129,6 +129,7 @@ def wait_for_cleaner(session, store):
     process.wait_until(lambda: len(values(store)) == int(vacuumed(session, needed)[0][0]), 60, "unused objects are deleted", 0.5)
 
 
+@pytest.mark.slow
 def test_statements(tiers, shared, store):
     """Reads, writes and maintenance of a cold chunk give what they give on a warm one, and new rows join it."""
     tier, stripes, cold = status(tiers)
@@ -189,6 +190,7 @@ def test_a_chunk_without_rows(tiers):
     assert ok(tiers, "SELECT from_tier, to_tier FROM orochi.tier_transitions WHERE chunk::text LIKE '%few%'") == [("hot", "warm")]
 
 
+@pytest.mark.slow
 def test_rewrites(tiers, shared, store):
     """What writes a chunk anew, empties or drops it leaves no objects; what is rolled back leaves all rows."""
     ok(tiers, "BEGIN")
@@ -224,6 +226,7 @@ def test_deleted_rows(tiers, store):
     wait_for_cleaner(tiers, store)
 
 
+@pytest.mark.slow
 def test_copies(tiers, shared, store):
     """A copy of a database keeps the objects that it needs, whatever becomes of the original."""
     name, before = tiers.info.dbname, values(store)
@@ -292,6 +295,7 @@ def test_killed_moves(tiers, shared, store):
         session.close()
 
 
+@pytest.mark.slow
 def test_store_away(tiers, shared, store):
     """Without the store a cold chunk gives a clear error and health() says why, other chunks answer, and nothing is lost."""
     ok(tiers, "INSERT INTO cold VALUES ('2025-01-01', -5, 'here', 1); INSERT INTO warm VALUES ('2025-01-01', -5, 'here', 1)")
@@ -413,6 +417,7 @@ def test_policy(tiers):
     assert fails(tiers, "SELECT orochi.set_tiering_policy('cold', warm_threshold_days => -5)") == "22023"
 
 
+@pytest.mark.slow
 def test_standby(make_server, store, copies):
     """A standby reads cold chunks by a worker of its own, and keeps objects until it has come so far."""
     # Nobody else is to look at the table on the primary.

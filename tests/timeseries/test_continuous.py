@@ -33,6 +33,7 @@ def sqlstate(session, statement):
     return error and error[0]
 
 
+@pytest.mark.slow(unless="^heap$")
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_every_write_path(db, method):
     if method == "columnar":
@@ -68,6 +69,7 @@ def test_only_late_buckets_are_logged_and_recomputed(db):
     assert computed_rows(db, "TABLE hourly") == 1
 
 
+@pytest.mark.slow
 def test_conditions_on_stale_buckets(db):
     ok(db, "SET plan_cache_mode = force_generic_plan; SET TimeZone = 'Asia/Kolkata'; PREPARE p (timestamptz) AS " + difference("hourly", where="b >= $1"))
     assert not ok(db, f"EXECUTE p ({START})")
@@ -233,6 +235,7 @@ def test_refused_queries(db):
     assert sqlstate(db, "ALTER MATERIALIZED VIEW hourly SET (tsdb.colour)") == "22023"
 
 
+@pytest.mark.slow
 def test_owner_dump_standby_and_subscriber(make_server, copies):
     server = make_server(config={"wal_level": "logical", "max_worker_processes": 24})
     server.psql("CREATE EXTENSION orochi; CREATE ROLE keeper LOGIN; CREATE ROLE guest LOGIN; GRANT CREATE ON SCHEMA public TO keeper")

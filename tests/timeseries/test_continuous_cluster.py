@@ -37,6 +37,7 @@ def sessions(nodes):
         assert not nodes.query("SELECT relname FROM pg_class WHERE relname ~ '^_(hourly|daily|spread)'", node=node)
 
 
+@pytest.mark.slow
 def test_writes_through_every_node(sessions):
     first, second, third = sessions
     ok(first, DISTRIBUTE)
@@ -62,6 +63,7 @@ def test_insert_after_distributing_an_empty_hypertable(sessions):
     assert ok(sessions[1], "SELECT count(*) FROM m") == [("500",)]
 
 
+@pytest.mark.slow
 def test_joins_and_ddl(sessions):
     first, second, third = sessions
     query = "SELECT time_bucket('1 day', at) AS b, site, sum(v) FROM m JOIN d USING (device) GROUP BY 1, 2"
@@ -85,6 +87,7 @@ def test_joins_and_ddl(sessions):
     ok(third, "DROP MATERIALIZED VIEW s.b; DROP TABLE d; DROP SCHEMA s")
 
 
+@pytest.mark.slow
 def test_distributing_moving_dumping_and_growing(nodes, sessions, make_server):
     first, second, third = sessions
     create_all(first)

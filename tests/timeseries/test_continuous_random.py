@@ -78,6 +78,7 @@ def act(action, pause, servers, choices, stop, counts):
             stop.wait(0.2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3])
 def test_never_differs(installation, size):
     with ExitStack() as stack:

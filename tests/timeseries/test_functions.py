@@ -68,6 +68,7 @@ QUERIES = {
 }
 
 
+@pytest.mark.slow(unless="^0$")
 @pytest.mark.parametrize("workers", [0, 2])
 def test_aggregates(db, workers):
     """The same rows as by PostgreSQL's functions, NULLs and times before 2000 included."""

@@ -57,6 +57,7 @@ def check_table(session, table):
     return str(ok(session, f"EXPLAIN VERBOSE {totals}"))
 
 
+@pytest.mark.slow
 def test_kinds_of_tables(db):
     ok(db, f"""CREATE TABLE plain AS {READINGS}; CREATE TABLE columns USING columnar AS TABLE plain; CREATE TABLE hyper (LIKE plain);
         SELECT create_hypertable('hyper', 'at', interval '1 day'); INSERT INTO hyper TABLE plain; CREATE VIEW seen AS TABLE hyper""")

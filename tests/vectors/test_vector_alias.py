@@ -70,6 +70,7 @@ def test_application_start(db):
     assert perform(db, "CREATE EXTENSION vector").error[0] == "42710"
 
 
+@pytest.mark.slow
 def test_types_follow_the_alias(db):
     ok(db, '''CREATE SCHEMA "it's $$ A"; CREATE SCHEMA b; CREATE EXTENSION vector SCHEMA "it's $$ A"; SET search_path = "it's $$ A"''')
     ok(db, f"{ITEMS}; {INDEX}; CREATE TABLE public.facts USING columnar AS SELECT 7 AS n")
@@ -81,6 +82,7 @@ def test_types_follow_the_alias(db):
         assert (ok(db, SCHEMAS), ok(db, SEARCH), ok(db, "TABLE public.facts")) == ([(schema,)], [("2",)], [("7",)]), statement
 
 
+@pytest.mark.slow
 def test_privileges(db):
     ok(db, "CREATE ROLE app; CREATE SCHEMA app AUTHORIZATION app; CREATE SCHEMA a; SET ROLE app")
     assert perform(db, "CREATE EXTENSION vector").error[0] == "42501"
@@ -90,6 +92,7 @@ def test_privileges(db):
     assert ok(db, SCHEMAS) == [("a",)]
 
 
+@pytest.mark.slow
 def test_dump_and_restore(host, db):
     """Without its lines about Orochi, the dump is that of a pgvector database."""
     ok(db, f"""CREATE SCHEMA extensions; CREATE EXTENSION vector SCHEMA extensions; SET search_path = public, extensions; {ITEMS}; {INDEX};
@@ -117,6 +120,7 @@ def test_installer_leaves_pgvector_alone(host):
     install_tools(host.installation)
 
 
+@pytest.mark.slow
 def test_pgvector_comes_later(host, db):
     """It gets its names only when nothing uses Orochi's."""
     ok(db, f"CREATE EXTENSION vector; {ITEMS}; {INDEX}")
@@ -132,6 +136,7 @@ def test_pgvector_comes_later(host, db):
         assert ok(db, "SELECT (ROW(1)::vector).a") == [("1",)]
 
 
+@pytest.mark.slow(unless="^public$")
 @pytest.mark.parametrize("schema", ["public", "extensions"])
 def test_pgvector_was_first(host, db, schema):
     """Orochi's types stay in its own schema, until the alias replaces pgvector."""
@@ -158,6 +163,7 @@ def test_update_when_new_names_are_taken(host, db, other):
         assert ok(db, "SELECT hamming_distance(B'1', B'0'), orochi.hamming_distance(B'1', B'0')") == [("-1", "1")]
 
 
+@pytest.mark.slow
 def test_cluster(host):
     """The alias reaches existing and new nodes, and searches of a distributed table match those of a local one."""
     cluster = Cluster(host.installation)
@@ -186,6 +192,7 @@ def test_cluster(host):
         assert not cluster.disasters() + late.disasters()
 
 
+@pytest.mark.slow
 def test_django(host, db):
     subprocess.run([sys.executable, ROOT / "tests/vectors/django_vectors.py", str(host.port), db.info.dbname],
                    env={"PYTHONPATH": settings.PACKAGES}, check=True)

@@ -273,6 +273,7 @@ def test_scans_are_counted(db, kind):
     assert ok(db, "SELECT idx_scan FROM pg_stat_user_indexes WHERE relname = 'items'") == [("3",)]
 
 
+@pytest.mark.slow
 @METHOD
 def test_crash_and_replica(make_server, copies, kind):
     """After signal 9 in the middle of writes the index has what the table has, and a replica finds the same rows."""
