@@ -313,10 +313,16 @@ def test_a_node_is_away(nodes, session):
     assert on(session, 3, "SELECT amount FROM public.account") == [["1"]]
 
 
+@pytest.fixture(scope="module")
+def purse(cluster):
+    """The distributed table of the tellers."""
+    tellers.make(cluster.servers)
+
+
 @pytest.mark.slow
+@pytest.mark.usefixtures("purse")
 def test_sums_are_whole(nodes):
     """Nobody sees money that has left one node and not yet come to another."""
-    tellers.make(nodes)
 
     def count(sums, options=""):
         began = time.monotonic()
@@ -406,6 +412,7 @@ class Mover(threading.Thread):
         session.commit()
 
 
+@pytest.mark.usefixtures("purse")
 def test_crashes(nodes, session):
     """Money is neither made nor lost by servers that are killed, and what was acknowledged is there."""
     print("seed", settings.SEED)

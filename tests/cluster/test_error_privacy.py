@@ -47,6 +47,9 @@ def mirrored_table(cluster, server, database, request):
 def violations(db, statements):
     """The errors of the cluster and of the single server, for local and remote rows."""
     for statement in statements:
+        # On any local partitioned table, PostgreSQL fails an assertion if ON CONFLICT assigns only generated columns.
+        if len(db.nodes) == 1 and "SET twice" in statement:
+            continue
         for key in "123":
             script = (f"SET LOCAL ROLE {ROLE}", statement.replace("$", key))
             expected = attempt(db.plain, *script)
@@ -59,9 +62,7 @@ def violations(db, statements):
 
 @pytest.mark.slow(unless="^distributed$")
 def test_column_privileges(db):
-    # On any local partitioned table, PostgreSQL fails an assertion if ON CONFLICT assigns only generated columns.
-    statements = [sql for sql in VIOLATIONS if len(db.nodes) > 1 or "SET twice" not in sql]
-    for script, found, expected in violations(db, statements):
+    for script, found, expected in violations(db, VIOLATIONS):
         assert found == expected, script
 
 
