@@ -42,18 +42,24 @@ def fresh_clone() -> Iterator[Path]:
         yield clone
 
 
-def edit(test: list[str], name: str, old: str, new: str) -> float:
-    """From saving one Rust file to the result of one test."""
-    timed(test, ROOT)
-    file = ROOT / name
+@contextmanager
+def edited(checkout: Path, name: str, old: str, new: str) -> Iterator[None]:
+    file = checkout / name
     source = file.read_text()
     if old not in source:
         sys.exit(f"{file} does not contain {old!r}")
     try:
         file.write_text(source.replace(old, new))
-        return timed(test, ROOT)
+        yield
     finally:
         file.write_text(source)
+
+
+def edit(test: list[str], name: str, old: str, new: str) -> float:
+    """From saving one Rust file to the result of one test."""
+    timed(test, ROOT)
+    with edited(ROOT, name, old, new):
+        return timed(test, ROOT)
 
 
 def children_cpu_seconds() -> float:
@@ -71,8 +77,13 @@ def demo() -> float:
             timed(["make", "stop"], clone, cache)
 
 
-def ci(cache: Path | None) -> float:
+def cold_ci(cache: Path | None) -> float:
     with fresh_clone() as clone:
+        return timed(["bash", ".ci/run"], clone, cache)
+
+
+def warm_ci(cache: Path | None) -> float:
+    with fresh_clone() as clone, edited(clone, *EXTENSION_EDIT):
         return timed(["bash", ".ci/run"], clone, cache)
 
 
@@ -91,7 +102,7 @@ def main() -> None:
         # Without a cold run, the warm one uses the user's cache.
         cache = (options.cache or empty).resolve() if "cold" in names else None
         measure = {"crate": lambda: edit(CRATE_TEST, *CRATE_EDIT), "edit": lambda: edit(ONE_TEST, *EXTENSION_EDIT),
-                   "demo": demo, "cold": lambda: ci(cache), "warm": lambda: ci(cache)}
+                   "demo": demo, "cold": lambda: cold_ci(cache), "warm": lambda: warm_ci(cache)}
         minutes = {name: run() / 60 for name, run in measure.items() if name in names}
     for name, taken in minutes.items():
         print(f"{name:5} {taken:5.2f} minutes, budget {BUDGET_MINUTES[name]:.2f}")
