@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
-const GATE_LOCK_CLASS: u16 = 83;
+const GATE_LOCK_CLASS: u16 = 84;
 /// Longer than a Raft election.
 const MAP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
