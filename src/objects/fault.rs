@@ -22,7 +22,9 @@ fn sqlstate(fault: &Fault) -> PgSqlErrorCode {
         Fault::Misconfigured { .. } => ERRCODE_CONFIG_FILE_ERROR,
         Fault::NoWorker | Fault::Unreachable { .. } => ERRCODE_CONNECTION_FAILURE,
         Fault::NoBucket { .. } => ERRCODE_UNDEFINED_OBJECT,
-        Fault::WrongKey { .. } | Fault::NoCredentials { .. } => ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
+        Fault::WrongKey { .. } | Fault::ClockSkew { .. } | Fault::NoCredentials { .. } => {
+            ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION
+        }
         Fault::Denied { .. } => ERRCODE_INSUFFICIENT_PRIVILEGE,
         Fault::Gone { .. } => ERRCODE_UNDEFINED_FILE,
         Fault::ChecksumMismatch { .. } | Fault::Truncated { .. } => ERRCODE_DATA_CORRUPTED,

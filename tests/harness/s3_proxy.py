@@ -26,7 +26,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         time.sleep(proxy.latency)
         fault = proxy.intercept(line)
         if isinstance(fault, tuple):
-            status, headers, body = fault[0], [], f"<Error><Code>{fault[1]}</Code></Error>".encode()
+            status, headers, body = fault[0], [], f"<Error><Code>{fault[1]}</Code><Message>Injected fault</Message></Error>".encode()
         else:
             with contextlib.closing(http.client.HTTPConnection("127.0.0.1", proxy.upstream_port, timeout=60)) as upstream:
                 upstream.request(self.command, self.path, sent, dict(self.headers))

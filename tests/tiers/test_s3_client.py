@@ -9,6 +9,7 @@ from harness import process, settings
 from harness.cold import cold_tier
 from harness.objects import BUCKET
 from harness.s3_proxy import is_chunk_request, s3_proxy
+from harness.session import perform
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar chunks")]
 
@@ -39,7 +40,7 @@ def test_transient_faults(shared):
     inject(shared, GET=["cut", (503, "SlowDown"), (500, "InternalError"), (429, ""), (400, "RequestTimeout"), *["cut"] * 7, "stall"])
     assert shared.value(shared.intact) == "t"
     assert any("if-match" in request.headers for request in shared.proxy.chunk_requests())
-    inject(shared, PUT=[(503, "SlowDown"), (400, "BadDigest")], GET=["cut"])
+    inject(shared, PUT=[(503, "SlowDown"), (400, "BadDigest")], GET=["cut", (400, "ThrottlingException"), (400, "KMS.ThrottlingException")])
     assert shared.value(shared.create_words("retried")) == "t"
 
 
@@ -52,9 +53,11 @@ def test_download_may_outlast_the_timeout(shared):
 def test_lasting_faults(shared):
     shared.restart(s3_retry_timeout="200ms")
     for fault, sqlstate in [((503, "SlowDown"), "58030"), ((403, "AccessDenied"), "42501"), ((403, "InvalidObjectState"), "55000"),
-                            ((404, "NoSuchKey"), "58P01")]:
+                            ((403, "RequestTimeTooSkewed"), "28000"), ((404, "NoSuchKey"), "58P01")]:
         inject(shared, GET=[fault] * 100)
         assert shared.sqlstate(shared.intact) == sqlstate
+    inject(shared, GET=[(403, "AccessDenied")] * 100)
+    assert "Injected fault" in perform(shared.session, shared.intact).detail
     inject(shared)
     assert shared.value(shared.intact) == "t"
 

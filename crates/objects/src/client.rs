@@ -7,6 +7,7 @@ use super::config::{Addressing, BucketConfig, Checksum, Encryption};
 use super::credentials::{Refresher, read_file};
 use super::fault::{Fault, root_cause};
 use super::retry::Backoff;
+use aws_runtime::retries::classifiers::{THROTTLING_ERRORS, TRANSIENT_ERRORS};
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::config::{
@@ -264,10 +265,15 @@ impl Bucket {
                 "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "InvalidTokenId" | "ExpiredToken",
                 _,
             ) => Fault::WrongKey { bucket: self.name.clone(), code: summary },
-            (_, 401 | 403) => Fault::Denied { bucket: self.name.clone(), code: summary },
+            // S3 passes on the errors of KMS with a prefix.
+            _ if THROTTLING_ERRORS.contains(&code.trim_start_matches("KMS.")) || TRANSIENT_ERRORS.contains(&code) => {
+                Fault::Unavailable { why }
+            }
+            ("RequestTimeTooSkewed" | "RequestExpired" | "RequestInTheFuture", _) => Fault::ClockSkew { why },
+            (_, 401 | 403) => Fault::Denied { bucket: self.name.clone(), why },
             (_, 412) => Fault::Replaced { key },
             (_, 416) => Fault::Truncated { key },
-            ("RequestTimeout" | "OperationAborted" | "IncompleteBody", _)
+            ("OperationAborted" | "IncompleteBody", _)
             | ("BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch", _)
             | (_, 408 | 429 | 500 | 502..=504) => Fault::Unavailable { why },
             _ => Fault::Other { why },

@@ -19,8 +19,10 @@ pub enum Fault {
     NoCredentials { why: String, is_transient: bool },
     #[error("S3 authentication failed for bucket \"{bucket}\": {code}")]
     WrongKey { bucket: String, code: String },
-    #[error("permission denied for bucket \"{bucket}\": {code}")]
-    Denied { bucket: String, code: String },
+    #[error("permission denied for bucket \"{bucket}\": {why}")]
+    Denied { bucket: String, why: String },
+    #[error("the object store rejected the time of the request: {why}")]
+    ClockSkew { why: String },
     #[error("the object store could not be reached: {why}")]
     Unreachable { why: String },
     /// Throttling, or a server error.
@@ -77,7 +79,10 @@ impl Fault {
             Self::WrongKey { .. } => {
                 "Check orochi.s3_access_key, orochi.s3_secret_key and orochi.s3_session_token, or the provider in orochi.s3_credentials."
             }
-            Self::Denied { .. } => "Grant s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject.",
+            Self::Denied { .. } => {
+                "Grant s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject. SSE-KMS also needs kms:Decrypt and kms:GenerateDataKey."
+            }
+            Self::ClockSkew { .. } => "Synchronize this server's clock.",
             Self::Unreachable { .. } => {
                 "Check that the object store is running, and orochi.s3_endpoint, orochi.s3_region, orochi.s3_ca_file and orochi.s3_timeout."
             }
