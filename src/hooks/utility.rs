@@ -209,6 +209,7 @@ unsafe extern "C-unwind" fn dispatch(
         match tag {
             NodeTag::T_VacuumStmt => compat::restore_prefetch(),
             NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
+            NodeTag::T_RenameStmt => pipelines::target_ddl::after_rename(node.cast()),
             NodeTag::T_CreateSeqStmt if is_subcommand && !write::is_alone() => {
                 alter_table::after_create_sequence(node.cast())
             }

@@ -31,7 +31,7 @@ pub unsafe fn ours(name: *mut RangeVar) -> Option<Oid> {
 ///
 /// # Safety
 /// `name` must be valid.
-pub(super) unsafe fn relation(name: *mut RangeVar) -> Option<Oid> {
+pub unsafe fn relation(name: *mut RangeVar) -> Option<Oid> {
     let lock = pg_sys::NoLock as pg_sys::LOCKMODE;
     let if_there = pg_sys::RVROption::RVR_MISSING_OK;
     // SAFETY: the caller passes a name.

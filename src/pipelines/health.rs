@@ -2,6 +2,7 @@
 
 use super::as_superuser;
 use super::stream::READING;
+use super::target_ddl::RENAME_HINT;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::pg::server;
 
@@ -39,6 +40,11 @@ const SILENT: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
     CROSS JOIN LATERAL (SELECT extract(epoch FROM clock_timestamp() - a.state_change)::int AS seconds) s
     WHERE s.seconds >= 6 ORDER BY v.pipeline_id";
 
+/// Pipelines that RENAME COLUMN has paused.
+const RENAMED: &str =
+    "SELECT format('pipeline %s (%s)', pipeline_id, name), format('The pipeline is paused because %s.', trouble), $hint
+    FROM orochi_internal.pipeline WHERE state = 'paused' AND pid IS NULL AND trouble IS NOT NULL ORDER BY pipeline_id";
+
 /// Pipelines with rejected messages.
 const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name), 'The pipeline has dead letters.',
         'Fix the cause and call orochi.replay_dead_letters(), or delete them from orochi.pipeline_dead_letters.'
@@ -52,7 +58,10 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     }
     let silent = SILENT.replace("$reading", &format!("'{}'", READING.to_string_lossy()));
     let stopped = STOPPED.replace("$caller", &server::current_user().to_u32().to_string());
-    for (query, status) in [(stopped.as_str(), Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)] {
+    let renamed = RENAMED.replace("$hint", &pgrx::spi::quote_literal(RENAME_HINT));
+    for (query, status) in
+        [(stopped.as_str(), Status::Fail), (&renamed, Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)]
+    {
         for [pipeline, detail, hint] in as_superuser(|| findings(query)) {
             rows.push(HealthRow::new("pipeline", status, detail).object(pipeline).hint(hint));
         }

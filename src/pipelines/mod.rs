@@ -2,6 +2,7 @@
 //!
 //! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].
+//! - [`owners`] and [`target_ddl`] follow changes of roles and tables.
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 
@@ -22,6 +23,7 @@ mod source;
 mod sql;
 mod stream;
 mod supervisor;
+pub mod target_ddl;
 mod transform;
 mod write;
 
@@ -32,6 +34,7 @@ use crate::pg::{pg_sys, server};
 pub fn init() {
     orochi_formats::Conversions { is_known, character_lengths, to_utf8 }.install();
     supervisor::register();
+    crate::cluster::tables::set_undistribute_hook(target_ddl::around_undistribute);
     crate::monitor::health::register(health::check);
 }
 

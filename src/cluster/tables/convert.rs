@@ -94,7 +94,7 @@ pub fn distribute(
 }
 
 /// Is called with a table and the function that changes its distribution.
-type ConversionHook = fn(Oid, &mut dyn FnMut());
+pub type ConversionHook = fn(Oid, &mut dyn FnMut());
 
 static HOOK: std::sync::OnceLock<ConversionHook> = std::sync::OnceLock::new();
 
@@ -105,8 +105,17 @@ pub fn set_conversion_hook(hook: ConversionHook) {
 
 /// Runs a change of distribution, confined to the table's owner.
 pub fn with_hook(table: Oid, convert: impl Fn() -> Result<(), spi::Error>) -> Result<(), spi::Error> {
+    run_confined(HOOK.get(), table, convert)
+}
+
+/// The same with any hook.
+pub fn run_confined(
+    hook: Option<&ConversionHook>,
+    table: Oid,
+    convert: impl Fn() -> Result<(), spi::Error>,
+) -> Result<(), spi::Error> {
     owner_code::confine_table(table, || {
-        let Some(hook) = HOOK.get() else { return convert() };
+        let Some(hook) = hook else { return convert() };
         let mut result = Ok(());
         hook(table, &mut || result = convert());
         result

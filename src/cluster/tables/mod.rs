@@ -78,6 +78,7 @@ use crate::partitioning::obstacles::Aim;
 pub use convert::set_conversion_hook;
 pub use ddl_propagation::{AllNodes, here, is_here, while_set};
 pub use schema_sync::write_pause;
+pub use undistribute::set_undistribute_hook;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {

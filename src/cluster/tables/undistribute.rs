@@ -1,5 +1,6 @@
 //! Converts a distributed or reference table to a local table.
 
+use super::convert::{self, ConversionHook};
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
 use super::{dependents, key, others, partitions, storage, table_ddl};
@@ -12,6 +13,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
 use pgrx::{Spi, spi};
+use std::sync::OnceLock;
 
 const AIM: Aim = Aim { table: "a local table", column: "the distribution column" };
 
@@ -52,9 +54,16 @@ const OBSTACLES: [Obstacle; 6] = [
     },
 ];
 
+static HOOK: OnceLock<ConversionHook> = OnceLock::new();
+
+/// The hook is also called for each partition, and for a single-shard table that is about to be converted. Once, in `_PG_init`.
+pub fn set_undistribute_hook(hook: ConversionHook) {
+    let _ = HOOK.set(hook);
+}
+
 /// Makes a table of the cluster one of this node. The caller has checked permissions, and that it is one.
 pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
-    owner_code::confine_table(table, || make_local(table, nodes))
+    convert::run_confined(HOOK.get(), table, || make_local(table, nodes))
 }
 
 fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {

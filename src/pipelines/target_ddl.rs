@@ -1,0 +1,76 @@
+//! Changes of a pipeline's target table. Clearing `pid` fences the worker: its batch cannot commit, and it exits.
+
+use super::{catalog, owners};
+use crate::cluster::tables::others;
+use crate::pg::catalog::{relation_exists, relations};
+use crate::pg::error::OrochiError;
+use crate::pg::partition;
+use crate::pg::pg_sys::panic::ErrorReport;
+use crate::pg::pg_sys::{self, Oid};
+use pgrx::{PgLogLevel, PgSqlErrorCode};
+use serde_json::json;
+use std::ffi::CStr;
+
+/// The pipelines of tables `$1` that fill column `$2` by its name. One that names it in `mapping` fails by itself after a rename.
+const MATCHES_BY_NAME: &str =
+    "target::oid = ANY ($1) AND options -> 'mapping' -> $2 IS NULL AND options ->> 'header' IS DISTINCT FROM 'false'";
+
+pub const RENAME_HINT: &str = "If messages still use the old name, add it to option \"mapping\" with orochi.alter_pipeline(). Then resume the pipeline.";
+
+fn is_installed() -> bool {
+    relation_exists(Some("orochi_internal"), "pipeline")
+}
+
+/// Keeps the pipelines of a table that `make_local` drops on the other nodes, and may recreate with another OID here.
+pub fn around_undistribute(table: Oid, make_local: &mut dyn FnMut()) {
+    if !is_installed() {
+        return make_local();
+    }
+    let name = relations::sql_name(table);
+    let remote = others::ask(table, "SELECT name FROM orochi.pipelines WHERE target = pg_catalog.to_regclass($1)", &[]);
+    if let Some(pipeline) = remote.first() {
+        OrochiError::NotDone {
+            what: format!("cannot change the distribution of table {name}"),
+            sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
+            detail: format!("Pipeline \"{pipeline}\" on another node loads the table, and would be dropped."),
+            hint: Some("Call the function on the pipeline's node, or drop the pipeline first."),
+        }
+        .raise();
+    }
+    make_local();
+    let statement = "UPDATE orochi_internal.pipeline SET target = $2::regclass, pid = NULL WHERE target::oid = $1";
+    catalog::execute(statement, &[table.into(), name.into()]);
+}
+
+/// Pauses the pipelines that would leave a renamed column empty. Only the user knows whether the source's field is renamed too.
+///
+/// # Safety
+/// `statement` must have been executed.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn after_rename(statement: *const pg_sys::RenameStmt) {
+    // SAFETY: RENAME COLUMN keeps its parse tree, which has a relation and two terminated names.
+    let (table, [old, new]) = unsafe {
+        let rename = &*statement;
+        if rename.renameType != pg_sys::ObjectType::OBJECT_COLUMN || !is_installed() {
+            return;
+        }
+        let Some(table) = crate::partitioning::rights::relation(rename.relation) else { return };
+        (table, [rename.subname, rename.newname].map(|name| CStr::from_ptr(name).to_string_lossy().into_owned()))
+    };
+    let cause = format!("column \"{old}\" was renamed to \"{new}\"");
+    let arguments = [partition::family(table, pg_sys::NoLock).into(), old.as_str().into(), cause.as_str().into()];
+    let affected = format!(
+        "SELECT name, state = 'running' FROM orochi_internal.pipeline WHERE {MATCHES_BY_NAME} ORDER BY pipeline_id"
+    );
+    for (name, is_running) in catalog::query(&affected, &arguments, |row| Ok((row.get::<String>(1)?, row.get(2)?))) {
+        let effect = if is_running == Some(true) { "was paused" } else { "may need a new mapping" };
+        let message = format!("pipeline \"{}\" {effect} because {cause}", name.unwrap_or_default());
+        ErrorReport::new(PgSqlErrorCode::ERRCODE_WARNING, message, "orochi")
+            .set_hint(RENAME_HINT)
+            .report(PgLogLevel::WARNING);
+    }
+    let pause = format!(
+        "UPDATE orochi_internal.pipeline SET state = 'paused', pid = NULL, trouble = $3, trouble_at = clock_timestamp() WHERE state = 'running' AND {MATCHES_BY_NAME}"
+    );
+    owners::cascade("pause_pipeline", &pause, &arguments, json!({"cause": cause}));
+}
