@@ -1,6 +1,8 @@
 //! What jobs have to report to `orochi.health()`.
 
 use crate::monitor::health::{HealthRow, Status, query, report};
+use crate::pg::catalog::Function;
+use crate::pg::pg_sys;
 
 /// `orochi.job_runs` shows the message only to the job's owner.
 const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),
@@ -18,6 +20,11 @@ const WITHOUT_OWNER: &str = "SELECT r.oid IS NULL, format('job %s (%s)', j.job_i
 const WAITING: &str = "SELECT count(*), (SELECT format('job %s (%s)', r.job_id, r.proc) FROM orochi.job_runs r WHERE r.status = 'running' ORDER BY r.started_at LIMIT 1)
     FROM orochi.jobs j WHERE j.next_start < now() - interval '1 minute' AND j.last_run_status IS DISTINCT FROM 'running' HAVING count(*) > 0";
 
+/// Overdue jobs that a restore holds back.
+const HELD_BACK: &str = "SELECT format('job %s (%s)', job_id, proc), format('The job waits for the end of a restore in process %s.', pid),
+        'If the restore has finished, close its session.'
+    FROM orochi.jobs, orochi_internal.restoring_session(owner) pid WHERE next_start < now() AND pid IS NOT NULL ORDER BY job_id";
+
 /// Chunks on the heap that a compression policy should have come to twice.
 const OVERDUE: &str = "WITH policy AS MATERIALIZED (
         SELECT to_regclass(config ->> 'hypertable') AS hypertable, (config ->> 'compress_after')::interval + 2 * schedule_interval AS age FROM orochi.jobs
@@ -30,6 +37,10 @@ const OVERDUE: &str = "WITH policy AS MATERIALIZED (
 /// Adds a row for each job whose last run has failed or that cannot run, and for each hypertable whose compression is late. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
     rows.extend(report("job", Status::Warn, FAILED));
+    // The function is missing before ALTER EXTENSION UPDATE.
+    if Function::find(c"orochi_internal", c"restoring_session", &[pg_sys::OIDOID]) != pg_sys::InvalidOid {
+        rows.extend(super::as_keeper(|| report("job", Status::Warn, HELD_BACK)));
+    }
     for (is_gone, job) in query::<bool>(WITHOUT_OWNER) {
         let (detail, hint) = match is_gone {
             true => (

@@ -135,6 +135,13 @@ BEGIN
     END LOOP;
 END $$;
 
+-- A session that has restored jobs of this role, and is still connected. It holds an advisory lock of a class that SQL cannot take.
+CREATE FUNCTION orochi_internal.restoring_session(owner oid) RETURNS int
+    LANGUAGE sql COST 10000
+    RETURN (SELECT min(l.pid) FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
+        WHERE l.locktype = 'advisory' AND l.objsubid = 90 AND l.objid = owner AND d.datname = pg_catalog.current_database());
+REVOKE EXECUTE ON FUNCTION orochi_internal.restoring_session(oid) FROM PUBLIC;
+
 -- The job that is to run next. Policies of a hypertable take turns, for they would lock each other out. An owner may have another one run only while more places are free than he has taken, so that there is one left for others.
 CREATE FUNCTION orochi_internal.next_job() RETURNS SETOF orochi_internal.job
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -145,7 +152,7 @@ DECLARE
 BEGIN
     RETURN QUERY SELECT j.* FROM orochi_internal.job j
         CROSS JOIN LATERAL (SELECT cardinality(array_positions(busy, orochi_internal.job_owner(j))) AS taken OFFSET 0) o
-        WHERE j.scheduled AND j.next_start <= clock_timestamp() AND o.taken < free
+        WHERE j.scheduled AND j.next_start <= clock_timestamp() AND o.taken < free AND orochi_internal.restoring_session(orochi_internal.job_owner(j)) IS NULL
             AND NOT EXISTS (SELECT FROM orochi_internal.job_run r JOIN orochi_internal.job k USING (job_id)
                 WHERE r.status IN ('starting', 'running') AND (k.job_id = j.job_id OR k.hypertable = j.hypertable))
         ORDER BY o.taken, j.next_start, j.job_id LIMIT 1 FOR UPDATE OF j SKIP LOCKED;

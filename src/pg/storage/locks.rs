@@ -24,6 +24,17 @@ impl Lock {
         })
     }
 
+    /// One of many advisory locks of a class. The key is `objid` in `pg_locks`.
+    pub fn with_key(self, key: Oid) -> Self {
+        Self(LOCKTAG { locktag_field3: key.to_u32(), ..self.0 })
+    }
+
+    /// Until the session ends or runs DISCARD ALL. Only for advisory locks, which an abort does not release.
+    pub fn acquire_for_session(self, mode: u32) {
+        // SAFETY: the tag is complete, and PostgreSQL checks the mode.
+        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, true, false) };
+    }
+
     /// Until the transaction ends.
     pub fn acquire(self, mode: u32) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.

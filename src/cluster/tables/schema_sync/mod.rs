@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 
 /// The statements that give a node the policies of distributed hypertables, with job numbers that are free there.
 const POLICIES: &str = "SELECT string_agg(format($$SELECT orochi_internal.restore_job((%L::jsonb
-        || jsonb_build_object('job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi_internal.job)))::text);$$, dumped), '')
+        || jsonb_build_object('live', true, 'job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi_internal.job)))::text);$$, dumped), '')
     FROM orochi_internal.jobs_to_dump() dumped JOIN orochi_internal.job j ON j.job_id = (dumped::jsonb -> 'job_id')::int
     WHERE j.hypertable IN (SELECT table_name FROM orochi.distributed_tables)";
 
