@@ -1,6 +1,7 @@
 //! `show_chunks` and `drop_chunks`: select chunks by time range or creation time.
 
-use super::continuous::{retention::Dependents, storage_or_self};
+use super::continuous::retention::{self, Dependents};
+use super::continuous::storage_or_self;
 use super::created;
 use super::definition::{Definition, TimeColumn};
 use super::key::Kind;
@@ -81,20 +82,24 @@ impl Choice {
 
     /// Prepares continuous aggregates for the drop, which may narrow the choice. False if there is nothing to drop.
     fn prepare_aggregates(&mut self, hypertable: Oid) -> bool {
-        let Some(dependents) = Dependents::of(hypertable) else { return true };
         let is_retention = self.older_than.is_some() || self.created_before.is_some();
+        if is_retention {
+            retention::require_triggers(hypertable);
+        }
+        let Some(dependents) = Dependents::of(hypertable) else { return true };
         if is_retention {
             self.older_than = Some(dependents.cutoff(self.older_than.unwrap_or(i64::MAX)));
         }
-        if self.spans(hypertable).is_empty() {
+        let spans = self.spans(hypertable);
+        if spans.is_empty() {
             return false;
         }
+        let precomputed = is_retention.then(|| dependents.precompute(&spans));
         dependents.lock();
         let spans = self.spans(hypertable);
-        if is_retention {
-            dependents.seal(&spans)
-        } else {
-            dependents.invalidate(&spans)
+        match precomputed {
+            Some(precomputed) => dependents.seal(&spans, &precomputed),
+            None => dependents.invalidate(&spans),
         }
         true
     }

@@ -5,9 +5,9 @@
 //! standbys, failover and shard moves need no code here.
 //!
 //! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
-//! - [`triggers`], [`capture`], [`table_ddl`]: invalidation by rows and by statements. [`state`]: what is materialized.
+//! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
 //! - [`scan`], [`pushdown`]: reads. [`refresh`], [`retention`]: materializing and sealing. Both use [`compute`].
-//! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`]: DDL. [`sql`]: functions, and the health check.
+//! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
 
 mod aggregate;
 mod buckets;
@@ -17,9 +17,11 @@ mod create;
 mod distribute;
 mod options;
 mod parse_tree;
+mod privileges;
 mod pushdown;
 mod ranges;
 mod refresh;
+mod replicated_truncate;
 pub(super) mod retention;
 mod scan;
 mod shape;
@@ -43,6 +45,7 @@ use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 pub(super) fn register() {
     crate::monitor::health::register(sql::check_health);
     crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
+    replicated_truncate::register();
 }
 
 fn run(statement: &str, arguments: &[DatumWithOid]) {

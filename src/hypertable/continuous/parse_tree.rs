@@ -1,5 +1,6 @@
 //! Typed access to utility statements, and the relations that they name. Nothing is locked.
 
+use crate::pg::catalog::relations;
 use crate::pg::node::{NodeRef, Ref, Tagged, children};
 use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
 
@@ -13,6 +14,7 @@ macro_rules! tagged {
 }
 
 tagged! {
+    AccessPriv: T_AccessPriv,
     AlterObjectSchemaStmt: T_AlterObjectSchemaStmt,
     AlterTableCmd: T_AlterTableCmd,
     AlterTableStmt: T_AlterTableStmt,
@@ -21,11 +23,13 @@ tagged! {
     CreateTableAsStmt: T_CreateTableAsStmt,
     DefElem: T_DefElem,
     DropStmt: T_DropStmt,
+    GrantStmt: T_GrantStmt,
     IndexStmt: T_IndexStmt,
     PartitionCmd: T_PartitionCmd,
     RangeVar: T_RangeVar,
     RefreshMatViewStmt: T_RefreshMatViewStmt,
     RenameStmt: T_RenameStmt,
+    RoleSpec: T_RoleSpec,
     String: T_String,
     TruncateStmt: T_TruncateStmt,
 }
@@ -50,6 +54,16 @@ pub fn qualified_relation(names: Vec<NodeRef>) -> Option<Oid> {
     let is_name = (1..=3).contains(&names.len()) && names.iter().all(|name| name.tag() == NodeTag::T_String);
     // SAFETY: the list has one to three strings.
     is_name.then(|| relation(unsafe { Ref::new(pg_sys::makeRangeVarFromNameList(crate::pg::node::list_of(names))) }))?
+}
+
+/// The qualified name of a relation; `None` if it is gone.
+pub fn range_var(relation: Oid) -> Option<Ref<RangeVar>> {
+    let class = relations::class(relation)?;
+    // SAFETY: both names are terminated copies.
+    unsafe {
+        let schema = pg_sys::get_namespace_name(class.relnamespace);
+        Ref::new(pg_sys::makeRangeVar(schema, pg_sys::pstrdup(class.relname.data.as_ptr()), -1))
+    }
 }
 
 /// The relations of a DROP TABLE, VIEW or MATERIALIZED VIEW.

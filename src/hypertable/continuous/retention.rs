@@ -1,13 +1,14 @@
 //! Keeps the history of aggregates when `drop_chunks` removes their source rows: the buckets are materialized and then sealed.
 
 use super::aggregate::Aggregate;
-use super::ranges::Ranges;
+use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, run, triggers};
 use crate::hypertable::span::Span;
-use crate::pg::catalog::relations::sql_name;
+use crate::pg::OpenRel;
+use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::Oid;
+use crate::pg::pg_sys::{self, Oid};
 use std::rc::Rc;
 
 /// The aggregates that dropping a hypertable's chunks affects.
@@ -48,15 +49,38 @@ impl Dependents {
             .fold(older_than, i64::min)
     }
 
+    /// Materializes the buckets of expiring chunks while the table is in use, and returns them for each reader.
+    ///
+    /// Writers do not log changes above the watermark, so those buckets are left to [`Self::seal`].
+    pub fn precompute(&self, chunks: &[Span]) -> Vec<Ranges> {
+        self.lock_states();
+        let precompute = |aggregate: &Rc<Aggregate>| {
+            refresh::require_read_committed(aggregate).or_raise();
+            // Keeps the query from being redefined.
+            drop(OpenRel::table(aggregate.definition, pg_sys::AccessShareLock));
+            let buckets: Ranges = chunks.iter().map(|chunk| aggregate.shape().buckets.covering(*chunk)).collect();
+            State::update(aggregate, |state| {
+                let tracked = buckets.within(below(state.watermark));
+                refresh::materialize(aggregate, &tracked.intersection(&state.stale()));
+                tracked
+            })
+        };
+        self.readers.iter().map(precompute).collect()
+    }
+
+    fn lock_states(&self) {
+        self.sealed().for_each(|aggregate| state::lock(aggregate));
+    }
+
     /// Locks out refreshes, and then the table's users on all nodes. A refresh takes its locks in the same order.
     pub fn lock(&self) {
-        self.sealed().for_each(|aggregate| state::lock(aggregate));
+        self.lock_states();
         run(&format!("LOCK TABLE {}", sql_name(self.table)), &[]);
     }
 
-    /// Before chunks expire.
-    pub fn seal(&self, chunks: &[Span]) {
-        for aggregate in self.sealed() {
+    /// Before chunks expire. A write to a joined table since [`Self::precompute`] counts as later than the sealing.
+    pub fn seal(&self, chunks: &[Span], precomputed: &[Ranges]) {
+        for (index, aggregate) in self.sealed().enumerate() {
             refresh::require_read_committed(aggregate).or_raise();
             let (shape, is_stored) = (aggregate.shape(), aggregate.storage == self.table);
             let affected = |chunk: &Span| {
@@ -64,8 +88,9 @@ impl Dependents {
             };
             let buckets: Ranges = chunks.iter().map(affected).collect();
             State::update(aggregate, |state| {
-                if !is_stored {
-                    refresh::materialize(aggregate, &buckets.intersection(&state.stale()));
+                if let Some(precomputed) = precomputed.get(index) {
+                    let current = precomputed.minus(&state.written);
+                    refresh::materialize(aggregate, &buckets.intersection(&state.stale()).minus(&current));
                 }
                 state.sealed = state.sealed.union(&buckets);
                 state.ignored = state.ignored.minus(&buckets);
@@ -79,6 +104,16 @@ impl Dependents {
     /// Before chunks are dropped for another reason than their age, which is like DELETE.
     pub fn invalidate(&self, chunks: &[Span]) {
         invalidate_chunks(self.table, &chunks.iter().copied().collect());
+    }
+}
+
+/// [`Dependents`] are found by their triggers, which a restore creates last. Until then, retention would destroy their history.
+pub fn require_triggers(table: Oid) {
+    let source = Aggregate::of_part(table).map_or(table, |stored| stored.view);
+    for aggregate in
+        relations::views_using((pg_sys::RelationRelationId, source)).into_iter().filter_map(Aggregate::of_part)
+    {
+        triggers::require(&aggregate).or_raise();
     }
 }
 

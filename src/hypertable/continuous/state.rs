@@ -27,6 +27,8 @@ pub struct State {
     pub sealed: Ranges,
     /// Sealed buckets whose source rows have changed since.
     pub ignored: Ranges,
+    /// The log entries that this update has consumed, except those for all buckets. Not stored.
+    pub written: Ranges,
 }
 
 /// # Safety
@@ -82,6 +84,11 @@ pub fn token(aggregate: &Aggregate) -> Option<pgrx::Uuid> {
     latest(aggregate, "token", pg_sys::UUIDOID, |value| unsafe { pgrx::FromDatum::from_datum(value, false) })?
 }
 
+/// For when a role that may know the token loses its access.
+pub fn replace_token(aggregate: &Aggregate) {
+    aggregate.as_owner(|| run(&format!("UPDATE {} SET token = gen_random_uuid()", sql_name(aggregate.state)), &[]));
+}
+
 /// An SQL expression for the stale buckets in its query's snapshot.
 pub fn stale_expression(state: Oid, log: Oid) -> String {
     format!(
@@ -133,7 +140,7 @@ impl State {
             let [threshold, watermark] = ["threshold", "watermark"].map(|column| tick(aggregate, column));
             let [materialized, sealed, ignored] =
                 ["materialized", "sealed", "ignored"].map(|column| ranges(aggregate, column));
-            let mut state = Self { threshold, watermark, materialized, sealed, ignored };
+            let mut state = Self { threshold, watermark, materialized, sealed, ignored, written: Ranges::default() };
             state.consume_log(aggregate);
             let result = change(&mut state);
             state.save(aggregate);
@@ -154,11 +161,12 @@ impl State {
             run(&format!("SELECT count(*) FROM {}", sql_name(aggregate.log)), &[]);
         }
         self.materialized = self.materialized.minus(&Ranges::parse(all));
-        self.ignored = self.ignored.union(&Ranges::parse(specific).intersection(&self.sealed));
+        self.written = Ranges::parse(specific);
+        self.ignored = self.ignored.union(&self.written.intersection(&self.sealed));
     }
 
     fn save(&self, aggregate: &Aggregate) {
-        let Self { threshold, watermark, materialized, sealed, ignored } = self;
+        let Self { threshold, watermark, materialized, sealed, ignored, .. } = self;
         let (table, ignored) = (sql_name(aggregate.state), ignored.intersection(sealed));
         let statement = format!(
             "UPDATE {table} SET threshold = $1, watermark = $2, materialized = '{materialized}', sealed = '{sealed}', ignored = '{ignored}'"

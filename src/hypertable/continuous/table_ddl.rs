@@ -4,7 +4,7 @@
 
 use super::aggregate::Aggregate;
 use super::parse_tree::{dropped, qualified_relation, relation, string};
-use super::{retention, run, state, triggers, unsupported, validate};
+use super::{privileges, retention, run, state, triggers, unsupported, validate};
 use crate::cluster::tables::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
@@ -53,6 +53,8 @@ enum Effect {
     Removed(Oid, Span),
     EnableTriggers(Oid),
     TriggerDropped(Rc<Aggregate>),
+    /// This role could read the token before a REVOKE.
+    Revoked(Rc<Aggregate>, Oid),
     /// Drops the other parts if the view is gone.
     CleanUp(Rc<Aggregate>),
 }
@@ -156,6 +158,14 @@ fn collect(node: NodeRef, effects: &mut Vec<Effect>) -> Option<()> {
         // The coordinator logs for all nodes, and `drop_chunks` for itself.
         _ if is_here() => {}
         NodeTag::T_DropStmt => collect_drop(node.cast()?, effects),
+        NodeTag::T_GrantStmt => {
+            for role in privileges::revoked_roles(node.cast()?) {
+                let readable = Aggregate::all()
+                    .into_iter()
+                    .filter(|found| role != found.owner && privileges::can_read_token(role, found));
+                effects.extend(readable.map(|aggregate| Effect::Revoked(aggregate, role)));
+            }
+        }
         NodeTag::T_TruncateStmt => {
             let statement = node.cast::<pg_sys::TruncateStmt>()?;
             let mut tables: Vec<_> =
@@ -250,14 +260,19 @@ fn collect_drop(statement: Ref<pg_sys::DropStmt>, effects: &mut Vec<Effect>) {
     }
 }
 
+/// For a table or chunk whose rows have changed without row triggers.
+pub(super) fn invalidate_relation(relation: Oid) {
+    tracked_table(relation).inspect(|table| retention::invalidate_chunks(*table, &times(*table, relation).into()));
+}
+
 fn apply(effect: &Effect) {
     match effect {
-        Effect::Changed(relation) => {
-            tracked_table(*relation)
-                .inspect(|table| retention::invalidate_chunks(*table, &times(*table, *relation).into()));
-        }
+        Effect::Changed(relation) => invalidate_relation(*relation),
         Effect::Removed(table, times) => retention::invalidate_chunks(*table, &(*times).into()),
-        Effect::EnableTriggers(_) => {}
+        Effect::Revoked(aggregate, role) if !privileges::can_read_token(*role, aggregate) => {
+            state::replace_token(aggregate)
+        }
+        Effect::EnableTriggers(_) | Effect::Revoked(..) => {}
         Effect::TriggerDropped(aggregate) => state::invalidate(aggregate, &Span::ALL.into(), None),
         Effect::CleanUp(aggregate) if relations::class(aggregate.view).is_none() => {
             for part in aggregate.parts().into_iter().filter(|part| relations::class(*part).is_some()) {

@@ -118,7 +118,10 @@ pub fn remove(aggregate: &Aggregate) {
 /// Undoes the effect of DISABLE TRIGGER and ENABLE TRIGGER on this node's invalidation triggers.
 pub fn enable(table: Oid) {
     for member in std::iter::once(table).chain(partition::below(table)) {
-        for trigger in of(member).into_iter().filter(|trigger| !trigger.always_fires) {
+        // `of` does not recognize a chunk's copies, which record no dependency on the log.
+        let is_disabled =
+            |trigger: &relations::Trigger| trigger.name.starts_with(INVALIDATION_PREFIX) && !trigger.always_fires;
+        for trigger in relations::triggers(member).into_iter().filter(is_disabled) {
             let statement =
                 format!("ALTER TABLE {} ENABLE ALWAYS TRIGGER {}", sql_name(member), quote_identifier(trigger.name));
             server::with_system_names(|| here(|| crate::pg::partition::ddl::execute(&statement)));

@@ -3,9 +3,9 @@
 use super::aggregate::{self, Aggregate};
 use super::create::NewAggregate;
 use super::options::{self, Options};
-use super::parse_tree::{dropped, qualified_relation, relation, string};
+use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
-use super::{retention, run, table_ddl, unsupported};
+use super::{privileges, retention, run, state, table_ddl, unsupported};
 use crate::cluster::tables::{is_here, others};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -32,6 +32,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_RenameStmt
             | T_AlterObjectSchemaStmt
             | T_DropStmt
+            | T_GrantStmt
             | T_IndexStmt
             | T_CommentStmt
             | T_TruncateStmt
@@ -73,7 +74,10 @@ pub(super) fn lock_for_ddl(view: Oid) -> Rc<Aggregate> {
 
 /// A copy of the statement that applies to the view or its storage. Other nodes get the user's text, and do the same.
 fn redirect(node: NodeRef) -> Option<NodeRef> {
-    // SAFETY: each copy keeps the tag and the children of a well-formed statement. Names are copied.
+    if let Some(revoke) = node.cast() {
+        return privileges::include_parts(revoke);
+    }
+    // SAFETY: each copy keeps the tag and the children of a well-formed statement.
     unsafe {
         if let Some(drop) = node.cast::<pg_sys::DropStmt>().filter(|drop| drop.removeType == OBJECT_MATVIEW) {
             let names_aggregates =
@@ -89,12 +93,7 @@ fn redirect(node: NodeRef) -> Option<NodeRef> {
             return Some(NodeRef::alloc(pg_sys::CommentStmt { objtype: OBJECT_VIEW, ..*comment }));
         }
         let index = node.cast::<pg_sys::IndexStmt>()?;
-        let storage = relations::class(named(field!(index.relation))?.storage)?;
-        let relation = pg_sys::makeRangeVar(
-            pg_sys::get_namespace_name(storage.relnamespace),
-            pg_sys::pstrdup(storage.relname.data.as_ptr()),
-            -1,
-        );
+        let relation = range_var(named(field!(index.relation))?.storage)?.raw();
         Some(NodeRef::alloc(pg_sys::IndexStmt { relation, ..*index }))
     }
 }
@@ -206,9 +205,7 @@ fn alter(statement: Ref<pg_sys::AlterTableStmt>) -> Option<()> {
             AlterTableType::AT_ChangeOwner => {
                 // SAFETY: this command has a role, whose name is returned as a terminated string.
                 let owner = unsafe { options::text(pg_sys::get_rolespec_name(command.newowner)) };
-                aggregate.as_owner(|| {
-                    run(&format!("UPDATE {} SET token = gen_random_uuid()", sql_name(aggregate.state)), &[])
-                });
+                state::replace_token(&aggregate);
                 alter_parts(&aggregate.parts(), &format!("OWNER TO {}", quote_identifier(owner)));
             }
             _ => {

@@ -26,6 +26,8 @@ unsafe extern "C-unwind" {
     pub fn get_database_name(database: pgrx::pg_sys::Oid) -> *mut std::ffi::c_char;
     /// Gives a reference back (utils/relcache.h).
     pub fn RelationClose(relation: pg_sys::Relation);
+    /// Whether this process applies a subscription (replication/logicalworker.h).
+    pub fn IsLogicalWorker() -> bool;
     /// SQLSTATE of the report that is being made (utils/elog.h).
     pub fn geterrcode() -> c_int;
     // The parts of `ereport`, which allocate only in ErrorContext (utils/elog.h).

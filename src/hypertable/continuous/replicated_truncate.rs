@@ -1,0 +1,46 @@
+//! Invalidates the buckets of chunks that a subscription truncates.
+//!
+//! The apply worker bypasses the utility hook, and chunks do not inherit the hypertable's TRUNCATE trigger. So the worker looks for
+//! chunks with new files before it commits.
+
+use super::aggregate::Aggregate;
+use super::table_ddl;
+use crate::pg::catalog::privileges;
+use crate::pg::ffi::unguarded;
+use crate::pg::{partition, pg_sys, server};
+use std::collections::BTreeSet;
+use std::ffi::c_void;
+use std::ptr::null_mut;
+
+crate::pg::ffi::externs::guarded! {
+    /// The number of files that the transaction deletes when it ends (catalog/storage.h).
+    fn smgrGetPendingDeletes(for_commit: bool, files: *mut *mut c_void) -> i32;
+}
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    // SAFETY: the callback lives as long as the process.
+    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), null_mut()) };
+}
+
+/// Not guarded: every transaction calls it, and it owns nothing.
+extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    use pg_sys::XactEvent::{XACT_EVENT_PRE_COMMIT, XACT_EVENT_PRE_PREPARE};
+    // SAFETY: reads a variable of this process.
+    if matches!(event, XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE) && unsafe { unguarded::IsLogicalWorker() } {
+        invalidate_truncated_chunks();
+    }
+}
+
+#[pgrx::pg_guard]
+extern "C-unwind" fn invalidate_truncated_chunks() {
+    // SAFETY: the transaction is still in progress, and the returned array is not used.
+    if unsafe { smgrGetPendingDeletes(true, &mut null_mut()) } == 0 {
+        return;
+    }
+    server::with_snapshot(|| {
+        let hypertables: BTreeSet<_> = Aggregate::all().iter().map(|found| found.shape().hypertable.to_u32()).collect();
+        let chunks = hypertables.into_iter().flat_map(|table| partition::leaves(table.into()));
+        chunks.filter(|chunk| privileges::changed_by_me(*chunk)).for_each(table_ddl::invalidate_relation);
+    });
+}
