@@ -5,7 +5,7 @@ use crate::cluster::read::analyzed;
 use crate::cluster::{self, write};
 use crate::columnar::{self, write::write_buffer};
 use crate::execution;
-use crate::hypertable::guard;
+use crate::hypertable::{guard, stale_plans};
 use crate::pg::compat;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
@@ -32,8 +32,16 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::snapshot::before_start(query)
         });
+        let mut new_plan = std::ptr::null_mut();
         if may_be_distributed {
             cluster::placement::check_query(query);
+            if !(*(*query).plannedstmt).invalItems.is_null() {
+                new_plan = stale_plans::replan(query, flags);
+            }
+            // The new plan may be parallel.
+            if !new_plan.is_null() && !write_buffer::is_empty() {
+                before_start(query);
+            }
         }
         if analyzed::is_wanted() {
             analyzed::begin(query);
@@ -46,6 +54,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         };
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
         next(query, flags);
+        if !new_plan.is_null() {
+            stale_plans::free_with_query(query, new_plan);
+        }
         if let Some(before) = snapshots {
             cluster::snapshot::after_start(before);
         }

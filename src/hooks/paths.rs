@@ -192,6 +192,10 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if !cluster::map::is_absent() {
             cluster::placement::cutover::before_expanding(relation);
         }
+        if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_PARTITIONED_TABLE {
+            reserve::require();
+            crate::hypertable::stale_plans::record_chunks(root, relation, is_parent);
+        }
         if is_parent && (*rel).reloptkind == RelOptKind::RELOPT_BASEREL {
             reserve::require();
             functions::bucket_pruning::add_predicates(root, rel);

@@ -5,6 +5,7 @@ use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::{fence, map, snapshot};
 use crate::functions::gapfill;
+use crate::hypertable::stale_plans;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::identity::CurrentUser;
@@ -44,11 +45,20 @@ pub unsafe extern "C-unwind" fn plan(
 ) -> *mut PlannedStmt {
     // SAFETY: the planner's arguments are passed on.
     unsafe {
+        let original = stale_plans::may_concern(query).then(|| {
+            reserve::hold();
+            reserve::require();
+            stale_plans::copy_query(query)
+        });
         if participant::is_active() {
             timestamps::restore();
             notify::redirect_calls(query);
         }
-        planning::plan(query, text, options, parameters)
+        let plan = planning::plan(query, text, options, parameters);
+        if let Some(original) = original {
+            stale_plans::keep_query(plan, original, options);
+        }
+        plan
     }
 }
 

@@ -6,6 +6,7 @@
 //! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
+//! - [`stale_plans`]: replanning for chunks that are newer than a plan.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
 //! - [`length`], [`sql`]: SQL functions.
@@ -30,6 +31,7 @@ pub mod now;
 pub mod settings;
 pub mod span;
 mod sql;
+pub mod stale_plans;
 
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {

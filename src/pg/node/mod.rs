@@ -71,6 +71,7 @@ tagged! {
     OnConflictExpr: T_OnConflictExpr,
     OpExpr: T_OpExpr | T_DistinctExpr | T_NullIfExpr,
     Param: T_Param,
+    PlanInvalItem: T_PlanInvalItem,
     PlanRowMark: T_PlanRowMark,
     ProjectionPath: T_ProjectionPath,
     Query: T_Query,
