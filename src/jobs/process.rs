@@ -33,6 +33,10 @@ pub extern "C-unwind" fn orochi_job_main(argument: pg_sys::Datum) {
         let Ok(Some(statement)) = statement.map(|found| found.and_then(|text| CString::new(text).ok())) else {
             return Ok(());
         };
+        // Retention and refreshes need the latest rows, whatever the owner's default is.
+        if statement.to_bytes().starts_with(b"CALL orochi.policy_") {
+            worker::set(&[(c"default_transaction_isolation", c"read committed")]);
+        }
         worker::report_activity(Some(&statement));
         worker::attempt(|| top_level::execute(&statement))
     });
