@@ -36,3 +36,34 @@ BEGIN
                 WHERE r.status IN ('starting', 'running') AND (k.job_id = j.job_id OR k.hypertable = j.hypertable))
         ORDER BY o.taken, j.next_start, j.job_id LIMIT 1 FOR UPDATE OF j SKIP LOCKED;
 END $$;
+
+CREATE FUNCTION orochi.import_continuous_aggregate(continuous_aggregate regclass, window_start "any", window_end "any", source regclass,
+    overwrite boolean DEFAULT false) RETURNS bigint LANGUAGE c AS 'MODULE_PATHNAME', 'import_continuous_aggregate_wrapper';
+COMMENT ON FUNCTION orochi.import_continuous_aggregate IS 'stores aggregated rows as the sealed history of a continuous aggregate';
+
+CREATE OR REPLACE FUNCTION orochi_internal.restore_job_for(dumped jsonb, reader oid) RETURNS int
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    job orochi_internal.job := jsonb_populate_record(NULL::orochi_internal.job, dumped - '{owner,hypertable}'::text[]);
+    restored int;
+BEGIN
+    IF job.proc LIKE 'orochi.policy_%' THEN
+        -- It gets the owner of its hypertable, whose rights the role has to have.
+        job.owner := reader;
+        -- A data-only restore finds the policies that were created with the schema.
+        DELETE FROM orochi_internal.job j WHERE j.proc = job.proc AND j.hypertable = orochi_internal.policy_hypertable(job.config)
+            AND pg_has_role(reader, orochi_internal.job_owner(j), 'USAGE');
+    ELSE
+        job.owner := to_regrole(quote_ident(dumped ->> 'owner'));
+        IF job.owner IS NULL OR NOT pg_has_role(reader, job.owner, 'USAGE') THEN
+            job.owner := reader;
+            job.scheduled := false;
+            RAISE WARNING 'job % was restored unscheduled because its ownership could not be assigned to role "%"', job.job_id, dumped ->> 'owner';
+        END IF;
+    END IF;
+    IF EXISTS (SELECT FROM orochi_internal.job j WHERE j.job_id = job.job_id AND (j.hypertable IS NOT NULL OR j.proc <> job.proc)) THEN
+        job.job_id := (SELECT max(j.job_id) + 1 FROM orochi_internal.job j);
+    END IF;
+    INSERT INTO orochi_internal.job SELECT job.* RETURNING job_id INTO restored;
+    RETURN restored;
+END $$;

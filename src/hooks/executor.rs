@@ -5,7 +5,7 @@ use crate::cluster::read::analyzed;
 use crate::cluster::{self, write};
 use crate::columnar::{self, write::write_buffer};
 use crate::execution;
-use crate::hypertable::{guard, stale_plans};
+use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
@@ -27,6 +27,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if !cluster::map::is_absent() && cluster::unseen::is_any() {
             reserve::require();
             cluster::unseen::check_query(query);
+        }
+        if may_be_distributed && !(*(*query).plannedstmt).invalItems.is_null() {
+            continuous::chunk_locks::before_start(query);
         }
         let snapshots = cluster::snapshot::may_concern(flags).then(|| {
             reserve::require();

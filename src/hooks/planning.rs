@@ -12,6 +12,7 @@ use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
+use crate::pg::server::restored;
 use crate::planner::cte_inlining;
 use crate::planner::{self, one_partition};
 
@@ -24,6 +25,11 @@ pub unsafe extern "C-unwind" fn plan(
     counters::add(Counter::QueriesPlanned, 1);
     // SAFETY: core's arguments.
     unsafe {
+        if (*query).commandType == CmdType::CMD_INSERT && restored::has_dump_settings() {
+            reserve::hold();
+            reserve::require();
+            hypertable::continuous::restore::before_insert(query);
+        }
         if gapfill::may_concern(query) {
             reserve::hold();
             reserve::require();

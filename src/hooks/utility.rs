@@ -139,6 +139,10 @@ unsafe extern "C-unwind" fn dispatch(
             reserve::require();
             before_utility(node);
         }
+        if tag == NodeTag::T_CopyStmt && crate::pg::server::restored::has_dump_settings() {
+            reserve::require();
+            hypertable::continuous::restore::before_copy(node.cast());
+        }
         if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
             reserve::require();
             columnar::rewrites::check_copy(node.cast());

@@ -87,10 +87,15 @@ impl Choice {
             retention::require_triggers(hypertable);
         }
         let Some(dependents) = Dependents::of(hypertable) else { return true };
+        let mut spans = self.spans(hypertable);
         if is_retention {
-            self.older_than = Some(dependents.cutoff(self.older_than.unwrap_or(i64::MAX)));
+            let (requested, expired) = (self.older_than.unwrap_or(i64::MAX), spans.len());
+            let cutoff = *self.older_than.insert(dependents.cutoff(requested));
+            spans.retain(|span| span.last < cutoff);
+            if spans.len() < expired {
+                dependents.warn_of_kept(requested, expired - spans.len());
+            }
         }
-        let spans = self.spans(hypertable);
         if spans.is_empty() {
             return false;
         }

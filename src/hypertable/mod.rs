@@ -6,7 +6,7 @@
 //! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
-//! - [`stale_plans`]: replanning for chunks that are newer than a plan.
+//! - [`stale_plans`]: replanning for chunks that are newer than a plan. [`plan_notes`]: what plans record for that.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
 //! - [`length`], [`sql`]: SQL functions.
@@ -28,6 +28,7 @@ mod length;
 mod moment;
 mod next_chunk;
 pub mod now;
+mod plan_notes;
 pub mod settings;
 pub mod span;
 mod sql;

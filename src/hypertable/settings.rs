@@ -1,10 +1,17 @@
 //! Settings of hypertables, with the reasons for their defaults.
 
-use crate::pg::server::guc::{int, text};
+use crate::pg::server;
+use crate::pg::server::guc::{boolean, int, text};
 use pgrx::guc::{GucContext, GucFlags, GucSetting};
 
 /// With daily chunks, a few hundred cover most queries, and a chunk's indexes fit in memory.
 static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
+
+/// Off, because the next retention would drop such rows without a trace.
+static IGNORE_SEALED_WRITES: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+/// A setting, so that it reaches other nodes and ends with its transaction.
+static RESTORING_HISTORY: GucSetting<bool> = GucSetting::<bool>::new(false);
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
@@ -19,9 +26,41 @@ pub fn init() {
         GucContext::Userset,
         GucFlags::default(),
     );
+    boolean(
+        text(
+            c"orochi.ignore_sealed_writes",
+            c"Allows changes to rows in the sealed buckets of a continuous aggregate.",
+            c"The aggregate does not reflect them.",
+        ),
+        &IGNORE_SEALED_WRITES,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
+            c"orochi.restoring_history",
+            c"Declares that sealed buckets already include the rows being loaded.",
+            c"Set automatically while a dump is restored.",
+        ),
+        &RESTORING_HISTORY,
+        GucContext::Userset,
+    );
 }
 
 /// `orochi.chunk_time_interval_hours`.
 pub fn chunk_time_interval_hours() -> i32 {
     CHUNK_TIME_INTERVAL_HOURS.get()
+}
+
+pub fn ignore_sealed_writes() -> bool {
+    IGNORE_SEALED_WRITES.get()
+}
+
+pub fn restoring_history() -> bool {
+    RESTORING_HISTORY.get()
+}
+
+pub fn set_restoring_history(value: bool) {
+    if value != restoring_history() {
+        server::set_for_transaction(c"orochi.restoring_history", if value { c"on" } else { c"off" });
+    }
 }

@@ -6,19 +6,15 @@
 //! Each plan carries a checksum of the chunks that the planner saw, and a copy of its query. Both are nodes that PostgreSQL copies
 //! into the plan cache and otherwise ignores. The checksums are compared once the snapshot is final.
 
+use super::plan_notes::{Note, append, values};
 use crate::partitioning::parts;
 use crate::pg::error::error_fields;
 use crate::pg::memory::{new_context, stack};
-use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, List, Oid, PlanInvalItem, PlannedStmt, Query, QueryDesc, RTEKind, RangeTblEntry};
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, List, Oid, PlannedStmt, Query, QueryDesc, RTEKind, RangeTblEntry};
 use crate::pg::{OpenRel, compat, partition, statement};
 use pgrx::pg_guard;
 use std::ptr::null_mut;
-
-// Values of `PlanInvalItem::cacheId` that no system cache has. A checksum follows its table.
-const TABLE: i32 = -0x4F01;
-const CHECKSUM: i32 = -0x4F02;
-const CURSOR_OPTIONS: i32 = -0x4F03;
 
 /// Whether a query may scan a partitioned table. Raises nothing.
 ///
@@ -50,21 +46,6 @@ pub unsafe extern "C-unwind" fn copy_query(query: *mut Query) -> *mut Query {
     unsafe { Ref::of(query) }.copy().raw()
 }
 
-/// # Safety
-/// `items` must be null, or a list that only the caller refers to.
-unsafe fn append(items: &mut *mut List, kind: i32, value: u32) {
-    // SAFETY: the item has no pointers, and the list is replaced by the result.
-    unsafe {
-        let item =
-            Ref::alloc(PlanInvalItem { type_: pg_sys::NodeTag::T_PlanInvalItem, cacheId: kind, hashValue: value });
-        *items = pg_sys::lappend(*items, item.raw().cast());
-    }
-}
-
-fn values(plan: Ref<PlannedStmt>, kind: i32) -> impl Iterator<Item = u32> {
-    items!(plan.invalItems, PlanInvalItem).filter(move |item| item.cacheId == kind).map(|item| item.hashValue)
-}
-
 fn checksum(chunks: impl IntoIterator<Item = Oid>) -> u32 {
     chunks.into_iter().map(Oid::to_u32).fold(0, u32::wrapping_add)
 }
@@ -85,8 +66,8 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
         let seen =
             is_expanded.then(|| &*pg_sys::PartitionDirectoryLookup((*global).partition_directory, open.rel().raw()));
         let chunks = seen.into_iter().flat_map(|seen| (0..seen.nparts as usize).map(|index| *seen.oids.add(index)));
-        append(&mut (*global).invalItems, TABLE, table.to_u32());
-        append(&mut (*global).invalItems, CHECKSUM, checksum(chunks));
+        append(&mut (*global).invalItems, Note::Table, table.to_u32());
+        append(&mut (*global).invalItems, Note::Checksum, checksum(chunks));
     }
 }
 
@@ -98,7 +79,7 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
 pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Query, options: i32) {
     // SAFETY: nothing else refers to the new plan's lists, and no plan node refers to the added entry.
     unsafe {
-        if values(Ref::of(plan), TABLE).next().is_some() {
+        if values(Ref::of(plan), Note::Table).next().is_some() {
             let entry = Ref::alloc(RangeTblEntry {
                 type_: pg_sys::NodeTag::T_RangeTblEntry,
                 rtekind: RTEKind::RTE_RESULT,
@@ -107,7 +88,7 @@ pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Q
                 ..Default::default()
             });
             (*plan).rtable = pg_sys::lappend((*plan).rtable, entry.raw().cast());
-            append(&mut (*plan).invalItems, CURSOR_OPTIONS, options.cast_unsigned());
+            append(&mut (*plan).invalItems, Note::CursorOptions, options.cast_unsigned());
         }
     }
 }
@@ -116,7 +97,7 @@ fn is_stale(plan: Ref<PlannedStmt>) -> bool {
     // SAFETY: a statement is starting, where taking any lock would do the same.
     unsafe { pg_sys::AcceptInvalidationMessages() };
     let current = |table: u32| checksum(partition::own(OpenRel::table(table.into(), pg_sys::AccessShareLock).rel()));
-    values(plan, TABLE).map(current).ne(values(plan, CHECKSUM))
+    values(plan, Note::Table).map(current).ne(values(plan, Note::Checksum))
 }
 
 /// Replaces a stale plan. Returns the memory of the new one for [`free_with_query`], or null.
@@ -128,7 +109,7 @@ pub unsafe extern "C-unwind" fn replan(query: *mut QueryDesc, flags: i32) -> pg_
     // SAFETY: the old plan holds the locks of its query, which is copied again because the plan may be cached.
     error_fields::keep(|| unsafe {
         let plan = Ref::of((*query).plannedstmt);
-        let Some(mut options) = values(plan, CURSOR_OPTIONS).next().filter(|_| is_stale(plan)) else {
+        let Some(mut options) = values(plan, Note::CursorOptions).next().filter(|_| is_stale(plan)) else {
             return null_mut();
         };
         let entries = compat::pointers::<RangeTblEntry>(plan.rtable);

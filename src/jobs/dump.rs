@@ -4,13 +4,9 @@
 use super::as_keeper;
 use super::sql::check;
 use crate::pg::error::done;
-use crate::pg::storage::locks::Lock;
-use crate::pg::{pg_sys, server};
+use crate::pg::server;
 use crate::workers;
 use pgrx::prelude::*;
-
-/// `orochi_internal.restoring_session()` looks for these locks.
-const RESTORE_LOCK_CLASS: u16 = 90;
 
 /// If job `$1`, dumped as `$2`, is a policy of a distributed hypertable, restores it on the other nodes with a number that is free there.
 const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.policy_hypertable(config), format(
@@ -59,7 +55,7 @@ fn restore_job(dumped: &str) {
 fn hold_back(job: i32, dumped: &str) {
     let query = "SELECT (SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 AND NOT $2::jsonb ? 'live')";
     if let Some(owner) = done(as_keeper(|| Spi::get_one_with_args(query, &[job.into(), dumped.into()]))) {
-        Lock::advisory(RESTORE_LOCK_CLASS).with_key(owner).acquire_for_session(pg_sys::ShareLock);
+        server::restored::hold_back_jobs(owner);
     }
 }
 

@@ -25,6 +25,9 @@ BEGIN
     IF job.proc LIKE 'orochi.policy_%' THEN
         -- It gets the owner of its hypertable, whose rights the role has to have.
         job.owner := reader;
+        -- A data-only restore finds the policies that were created with the schema.
+        DELETE FROM orochi_internal.job j WHERE j.proc = job.proc AND j.hypertable = orochi_internal.policy_hypertable(job.config)
+            AND pg_has_role(reader, orochi_internal.job_owner(j), 'USAGE');
     ELSE
         job.owner := to_regrole(quote_ident(dumped ->> 'owner'));
         IF job.owner IS NULL OR NOT pg_has_role(reader, job.owner, 'USAGE') THEN
@@ -32,6 +35,9 @@ BEGIN
             job.scheduled := false;
             RAISE WARNING 'job % was restored unscheduled because its ownership could not be assigned to role "%"', job.job_id, dumped ->> 'owner';
         END IF;
+    END IF;
+    IF EXISTS (SELECT FROM orochi_internal.job j WHERE j.job_id = job.job_id AND (j.hypertable IS NOT NULL OR j.proc <> job.proc)) THEN
+        job.job_id := (SELECT max(j.job_id) + 1 FROM orochi_internal.job j);
     END IF;
     INSERT INTO orochi_internal.job SELECT job.* RETURNING job_id INTO restored;
     RETURN restored;

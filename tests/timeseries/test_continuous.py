@@ -134,7 +134,7 @@ def test_history_outlives_retention(server, database, db):
         assert ok(db, f"SELECT drop_chunks('m', {START} + '4 days')")
         assert sqlstate(old, "TABLE hourly") == "40001"
     assert contents(db) == before
-    ok(db, f"INSERT INTO m VALUES ({START}, 1, 1)")
+    ok(db, f"SET LOCAL orochi.ignore_sealed_writes = on; INSERT INTO m VALUES ({START}, 1, 1)")
     ok(db, "CALL refresh_continuous_aggregate('hourly', NULL, NULL, force => true)")
     assert contents(db) == before
     assert ok(db, "SELECT object FROM health() WHERE \"check\" = 'continuous aggregate'") == [("public.hourly",)]

@@ -97,11 +97,12 @@ def test_retention_between_the_sections_of_a_restore(make_server):
         assert ok(target, RETENTION) and contents(target) == contents(source)
 
 
-def test_writes_while_retention_materializes(server, database, db):
+@pytest.mark.parametrize("data", ["WITH DATA", "WITH NO DATA"])
+def test_writes_while_retention_materializes(server, database, db, data):
     query = "SELECT time_bucket('1 hour', at) AS b, gated(sum(v)) FROM m GROUP BY 1"
     ok(db, """CREATE FUNCTION gated(bigint) RETURNS bigint IMMUTABLE LANGUAGE plpgsql AS
         'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN $1; END'""")
-    create(db, "a", query)
+    create(db, "a", query, data=data)
     ok(db, "UPDATE m SET v = v + 1; SELECT pg_advisory_lock(1)")
     with closing(server.connect(database, options=PATH)) as other, ThreadPoolExecutor() as pool:
         dropped = pool.submit(ok, other, RETENTION)

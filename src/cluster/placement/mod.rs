@@ -94,7 +94,7 @@ pub fn check_copy(table: Oid, version: Option<u64>) -> Result<(), OrochiError> {
 ///
 /// # Safety
 /// `query` must be about to start, and have a snapshot.
-unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
+pub unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
     // SAFETY: nothing has read by the query's snapshot yet, and its replacement is a private copy.
     unsafe {
         let is_renewable = snapshot::isolation() == snapshot::Isolation::Statement

@@ -2,6 +2,7 @@
 
 use super::aggregate::Aggregate;
 use super::ranges::Ranges;
+use super::sealed::Protection;
 use super::{state, triggers};
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
@@ -34,6 +35,8 @@ struct Capture {
     threshold: i64,
     logged: Ranges,
     entries: u32,
+    /// Read at the first row below the threshold.
+    protection: Option<Protection>,
 }
 
 /// Waits for the transactions that may still use an older threshold, including prepared ones. Blocks none.
@@ -47,8 +50,14 @@ fn misuse(function: &str) -> OrochiError {
 
 impl Capture {
     fn begin(call: Frame) -> Result<Self, OrochiError> {
-        let mut capture =
-            Self { aggregate: None, kind: None, threshold: i64::MIN, logged: Ranges::default(), entries: 0 };
+        let mut capture = Self {
+            aggregate: None,
+            kind: None,
+            threshold: i64::MIN,
+            logged: Ranges::default(),
+            entries: 0,
+            protection: None,
+        };
         // An UPDATE that moves a referenced row also fires the hypertable's own trigger, for a row without a table.
         let table = call.relation(TABLE).filter(|table| *table != pg_sys::InvalidOid);
         let Some((table, aggregate)) = table.zip(call.relation(LOG).and_then(Aggregate::of_part)) else {
@@ -65,7 +74,7 @@ impl Capture {
         }
         // Locked first: a refresh that raises the threshold later finds this transaction.
         Lock::relation(aggregate.definition).acquire(pg_sys::RowShareLock);
-        capture.threshold = state::tick(&aggregate, "threshold");
+        capture.threshold = state::highest_threshold(&aggregate);
         capture.aggregate = Some(aggregate);
         Ok(capture)
     }
@@ -84,14 +93,18 @@ impl Capture {
     fn log(&mut self, tick: i64, key: Option<DatumWithOid>) {
         let Some(aggregate) = &self.aggregate else { return };
         let (shape, mut times) = (aggregate.shape(), Span::ALL);
+        // History does not follow joined tables.
+        let protection =
+            self.protection.get_or_insert_with(|| self.kind.map(|_| Protection::of(aggregate)).unwrap_or_default());
+        protection.check(aggregate, tick).or_raise();
         if self.kind.is_some() {
             times = shape.buckets.covering(Span { first: tick, last: tick });
             let neighbors = 2i64.saturating_pow(self.entries / ENTRIES_PER_DOUBLING) - 1;
             let margin = neighbors.saturating_mul(times.last.saturating_sub(times.first).saturating_add(1));
             times = Span { first: times.first.saturating_sub(margin), last: times.last.saturating_add(margin) };
         }
-        state::invalidate(aggregate, &shape.affected_by(times).into(), key);
-        self.logged = self.logged.union(&times.into());
+        state::invalidate(aggregate, &Ranges::from(shape.affected_by(times)).minus(&protection.buckets), key);
+        self.logged = self.logged.union(&times.into()).minus(&protection.times);
         self.entries += 1;
     }
 }

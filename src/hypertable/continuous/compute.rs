@@ -1,6 +1,7 @@
 //! Runs the defining query for a span of buckets. The span becomes constant conditions on the source's time column, which prune chunks.
 
 use super::aggregate::Aggregate;
+use super::chunk_locks;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -8,6 +9,7 @@ use crate::pg::fmgr::frame::Given;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{self, NodeRef, Ref, field, items};
 use crate::pg::pg_sys::{self, Query};
+use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, compat};
 use std::ffi::CString;
 use std::ptr::null_mut;
@@ -118,6 +120,7 @@ pub fn execute(
         } else {
             pg_sys::GetTransactionSnapshot()
         });
+        chunk_locks::check(aggregate, Ref::of(plan), Snap::new(pg_sys::GetActiveSnapshot())).or_raise();
         let destination = receiver.map_or(pg_sys::None_Receiver, Ref::raw);
         let query = pg_sys::CreateQueryDesc(
             plan,

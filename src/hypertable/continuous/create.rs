@@ -49,7 +49,7 @@ fn oid_of(name: &str) -> Oid {
 }
 
 /// Expression `each` for the columns of a relation.
-fn columns(relation: Oid, each: &str) -> Vec<String> {
+pub fn columns(relation: Oid, each: &str) -> Vec<String> {
     let query = format!(
         "SELECT array_agg({each} ORDER BY attnum) FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped"
     );

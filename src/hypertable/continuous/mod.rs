@@ -1,20 +1,24 @@
 //! Continuous aggregates (docs/guides/continuous-aggregates.md).
 //!
 //! Invariant: in every snapshot, a bucket is stored correctly, or is stale according to the state and the invalidation log, or is sealed.
-//! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why dumps,
+//! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why
 //! standbys, failover and shard moves need no code here.
 //!
 //! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
 //! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
-//! - [`scan`], [`pushdown`]: reads. [`refresh`], [`retention`]: materializing and sealing. Both use [`compute`].
+//! - [`scan`], [`pushdown`], [`chunk_locks`]: reads. [`refresh`], [`group_indexes`]: materializing. Both use [`compute`].
+//! - [`retention`], [`import`], [`restore`]: where history comes from. [`sealed`]: protects it.
 //! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
 
 mod aggregate;
 mod buckets;
 mod capture;
+pub mod chunk_locks;
 mod compute;
 mod create;
 mod distribute;
+mod group_indexes;
+mod import;
 mod options;
 mod parse_tree;
 mod privileges;
@@ -22,8 +26,10 @@ mod pushdown;
 mod ranges;
 mod refresh;
 mod replicated_truncate;
+pub mod restore;
 pub(super) mod retention;
 mod scan;
+mod sealed;
 mod shape;
 mod sql;
 mod state;

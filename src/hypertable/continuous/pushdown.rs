@@ -3,6 +3,8 @@
 //! The function's planner support appends three arguments for each: column number, operator and value. The conditions are still
 //! checked afterwards. SQL cannot pass these arguments, and queries without the function pay nothing.
 
+use super::aggregate::Aggregate;
+use super::chunk_locks;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog;
@@ -38,8 +40,33 @@ impl Filter {
         (DECLARED_ARGUMENTS..).step_by(3).map_while(read).collect()
     }
 
+    /// The filter of three arguments, with the value that the planner expects.
+    fn estimate(root: Planner, arguments: &[NodeRef]) -> Option<Self> {
+        let constant = |index: usize| {
+            // SAFETY: the planner is running, and the result is a new expression.
+            let estimated =
+                unsafe { NodeRef::new(pg_sys::estimate_expression_value(root.raw(), arguments[index].raw())) };
+            estimated?.cast::<pg_sys::Const>()
+        };
+        let (column, operator, value) =
+            (constant(0)?.constvalue.value(), constant(1)?.constvalue.value(), constant(2)?);
+        let value = Given { value: (!value.constisnull).then_some(value.constvalue), r#type: value.consttype };
+        Some(Self { column: column as AttrNumber, operator: OPERATORS.get(operator)?, value })
+    }
+
+    /// Includes every bucket that passes all filters.
+    pub fn buckets(aggregate: &Aggregate, filters: &[Self]) -> Span {
+        let shape = aggregate.shape();
+        let on_bucket = filters.iter().filter(|filter| filter.column == shape.bucket_column);
+        let starts = on_bucket.fold(Span::ALL, |span, filter| span.and(filter.span(shape.time.vartype)));
+        // The boundaries next to a type's first value may be out of its range.
+        let safe = shape.buckets.kind.limits().first / 2;
+        let first = if starts.first < safe { i64::MIN } else { starts.first };
+        shape.buckets.starting_in(Span { first, last: starts.last.max(safe) })
+    }
+
     /// Includes every tick that passes this filter on a column of a time type.
-    pub fn span(&self, column_type: Oid) -> Span {
+    fn span(&self, column_type: Oid) -> Span {
         const DAY: i64 = 86_400_000_000;
         let Some(value) = self.value.value else { return Span::NONE };
         let Some((column, given)) = Kind::of(column_type).zip(Kind::of(self.value.r#type)) else { return Span::ALL };
@@ -112,6 +139,14 @@ fn arguments(root: Planner, call: Ref<FuncExpr>) -> Option<Vec<NodeRef>> {
     Some(children!(call.args).into_iter().take(DECLARED_ARGUMENTS).chain(filters.take(MAX_FILTERS).flatten()).collect())
 }
 
+fn record_buckets(root: Planner, arguments: &[NodeRef]) -> Option<()> {
+    let aggregate = Aggregate::of_part(catalog::type_relation(arguments.first()?.result_type()))?;
+    let added = arguments.get(DECLARED_ARGUMENTS..).filter(|_| !aggregate.materialized_only)?;
+    let filters: Vec<_> = added.chunks_exact(3).filter_map(|filter| Filter::estimate(root, filter)).collect();
+    chunk_locks::record(root, &aggregate, Filter::buckets(&aggregate, &filters));
+    Some(())
+}
+
 /// The planner asks for a row estimate once it has given the function scan its conditions. The answer is always the default.
 #[pg_extern(sql = false)]
 fn continuous_rows_support(info: pg_sys::FunctionCallInfo) {
@@ -126,6 +161,7 @@ fn continuous_rows_support(info: pg_sys::FunctionCallInfo) {
         if let Some((root, call)) = field!(request.root).zip(child!(request.node).and_then(NodeRef::cast))
             && let Some(arguments) = arguments(root, call)
         {
+            record_buckets(root, &arguments);
             (*call.raw()).args = node::list_of(arguments);
         }
     }

@@ -47,12 +47,21 @@ impl Ranges {
         self.0.iter().copied()
     }
 
+    /// The tick after the last one.
+    pub fn end(&self) -> Option<i64> {
+        self.0.last().map(|span| span.last.saturating_add(1))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     pub fn contains(&self, tick: i64) -> bool {
-        self.0.get(self.0.partition_point(|span| span.last < tick)).is_some_and(|span| span.has(tick))
+        self.overlaps(Span { first: tick, last: tick })
+    }
+
+    pub fn overlaps(&self, other: Span) -> bool {
+        self.0.get(self.0.partition_point(|span| span.last < other.first)).is_some_and(|span| span.first <= other.last)
     }
 
     pub fn complement(&self) -> Self {

@@ -7,9 +7,9 @@
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
-use super::{capture, compute, fetch, run, table_ddl, triggers, unsupported};
+use super::{capture, compute, fetch, group_indexes, run, table_ddl, triggers, unsupported};
 use crate::cluster::definition::Distribution;
-use crate::cluster::map;
+use crate::cluster::map::{self, Version};
 use crate::cluster::snapshot::{self, Isolation};
 use crate::hypertable::definition::Definition;
 use crate::hypertable::span::Span;
@@ -71,7 +71,28 @@ pub fn materialize(aggregate: &Aggregate, buckets: &Ranges) -> u64 {
         }
         compute::execute(aggregate, &insert, &[], span, None)
     };
-    buckets.spans().map(replace).sum()
+    let any_row = |test: &str| {
+        let query = format!("SELECT FROM {} WHERE {test} LIMIT 1", compute::from_item(aggregate));
+        buckets.spans().any(|span| compute::execute(aggregate, &query, &[], span, None) > 0)
+    };
+    group_indexes::store(aggregate, || buckets.spans().map(replace).sum(), any_row)
+}
+
+/// Steps 1 and 2 within one transaction, which locks the state. False if other nodes may ignore an uncommitted threshold.
+pub fn track_uncommitted(aggregate: &Aggregate, boundary: i64) -> bool {
+    if Distribution::of(aggregate.state).is_some() && map::cluster_version() < Version::V2 {
+        return false;
+    }
+    let is_raised = State::update(aggregate, |state| {
+        state.threshold = state.threshold.max(aggregate.shape().threshold_for(boundary));
+        let is_raised = boundary > state.watermark;
+        state.watermark = state.watermark.max(boundary);
+        is_raised
+    });
+    if is_raised {
+        wait_on_all_nodes(aggregate, boundary);
+    }
+    true
 }
 
 impl Refresh {
@@ -115,6 +136,9 @@ impl Refresh {
         while !pending.is_empty() && batches_left > 0 {
             let rows = self.step(commit, |aggregate| {
                 State::update(aggregate, |state| {
+                    // A restore may have replaced the state since step 1.
+                    let raised =
+                        raised.filter(|boundary| aggregate.shape().threshold_for(*boundary) <= state.threshold);
                     state.watermark = state.watermark.max(raised.unwrap_or(i64::MIN));
                     let tracked = below(state.watermark);
                     // A materialized-only view also shows the open bucket, which stays stale.

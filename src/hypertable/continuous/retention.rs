@@ -3,12 +3,13 @@
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
-use super::{capture, refresh, run, triggers};
+use super::{capture, refresh, run, sealed, triggers};
 use crate::hypertable::span::Span;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::error::OrRaise;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
+use pgrx::PgSqlErrorCode;
 use std::rc::Rc;
 
 /// The aggregates that dropping a hypertable's chunks affects.
@@ -20,6 +21,13 @@ pub struct Dependents {
     readers: Vec<Rc<Aggregate>>,
     /// Those that join it.
     joiners: Vec<Rc<Aggregate>>,
+}
+
+/// What was found out about one reader's buckets before the table was locked.
+pub struct Precomputed {
+    materialized: Ranges,
+    /// Those that lose nothing with their chunks. They stay unsealed, so that a backfill reaches them.
+    empty: Ranges,
 }
 
 impl Dependents {
@@ -43,26 +51,39 @@ impl Dependents {
 
     /// Lowers a cutoff, so that no bucket is sealed that reaches beyond it or is still open.
     pub fn cutoff(&self, older_than: i64) -> i64 {
-        let grids = self.sealed().map(|aggregate| &aggregate.shape().buckets);
-        grids
-            .map(|buckets| buckets.floor(older_than.min(buckets.open().unwrap_or(i64::MAX))))
-            .fold(older_than, i64::min)
+        self.sealed().map(|aggregate| cutoff(aggregate, older_than)).fold(older_than, i64::min)
     }
 
-    /// Materializes the buckets of expiring chunks while the table is in use, and returns them for each reader.
-    ///
-    /// Writers do not log changes above the watermark, so those buckets are left to [`Self::seal`].
-    pub fn precompute(&self, chunks: &[Span]) -> Vec<Ranges> {
+    /// Reports the expired chunks that [`Self::cutoff`] keeps.
+    pub fn warn_of_kept(&self, older_than: i64, count: usize) {
+        let Some(widest) = self.sealed().min_by_key(|aggregate| cutoff(aggregate, older_than)) else { return };
+        OrochiError::NotDone {
+            what: format!("keeping {count} of the expired chunks of {}", sql_name(self.table)),
+            sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
+            detail: format!("Continuous aggregate {} needs them for a bucket that has not expired.", widest.name()),
+            hint: Some("To drop them sooner, stack that aggregate on one with shorter buckets."),
+        }
+        .warn();
+    }
+
+    /// Materializes the buckets of expiring chunks while the table is in use. Returns one result for each reader.
+    pub fn precompute(&self, chunks: &[Span]) -> Vec<Precomputed> {
         self.lock_states();
         let precompute = |aggregate: &Rc<Aggregate>| {
             refresh::require_read_committed(aggregate).or_raise();
             // Keeps the query from being redefined.
             drop(OpenRel::table(aggregate.definition, pg_sys::AccessShareLock));
-            let buckets: Ranges = chunks.iter().map(|chunk| aggregate.shape().buckets.covering(*chunk)).collect();
+            let mut spans: Vec<_> = chunks.iter().map(|chunk| aggregate.shape().buckets.covering(*chunk)).collect();
+            spans.sort_by_key(|span| span.first);
+            spans.dedup();
+            let buckets: Ranges = spans.iter().copied().collect();
+            refresh::track_uncommitted(aggregate, buckets.end().unwrap_or(i64::MIN));
             State::update(aggregate, |state| {
-                let tracked = buckets.within(below(state.watermark));
-                refresh::materialize(aggregate, &tracked.intersection(&state.stale()));
-                tracked
+                let materialized = buckets.within(below(state.watermark));
+                refresh::materialize(aggregate, &materialized.intersection(&state.stale()));
+                // A backfill cannot reach a stacked aggregate through expired buckets.
+                spans.retain(|span| self.stored.is_some() || has_history(aggregate, *span));
+                Precomputed { empty: materialized.minus(&spans.into_iter().collect()), materialized }
             })
         };
         self.readers.iter().map(precompute).collect()
@@ -75,27 +96,33 @@ impl Dependents {
     /// Locks out refreshes, and then the table's users on all nodes. A refresh takes its locks in the same order.
     pub fn lock(&self) {
         self.lock_states();
+        if self.stored.is_some() {
+            self.readers.iter().for_each(|reader| sealed::exclude_late_writers(reader));
+        }
         run(&format!("LOCK TABLE {}", sql_name(self.table)), &[]);
     }
 
     /// Before chunks expire. A write to a joined table since [`Self::precompute`] counts as later than the sealing.
-    pub fn seal(&self, chunks: &[Span], precomputed: &[Ranges]) {
+    pub fn seal(&self, chunks: &[Span], precomputed: &[Precomputed]) {
         for (index, aggregate) in self.sealed().enumerate() {
             refresh::require_read_committed(aggregate).or_raise();
             let (shape, is_stored) = (aggregate.shape(), aggregate.storage == self.table);
             let affected = |chunk: &Span| {
                 if is_stored { shape.buckets.starting_in(*chunk) } else { shape.buckets.covering(*chunk) }
             };
-            let buckets: Ranges = chunks.iter().map(affected).collect();
+            let mut buckets: Ranges = chunks.iter().map(affected).collect();
             State::update(aggregate, |state| {
                 if let Some(precomputed) = precomputed.get(index) {
-                    let current = precomputed.minus(&state.written);
+                    let current = precomputed.materialized.minus(&state.written);
                     refresh::materialize(aggregate, &buckets.intersection(&state.stale()).minus(&current));
+                    if !state.ignored.minus(&state.expired).intersection(&buckets).is_empty() {
+                        warn_of_ignored(aggregate);
+                    }
+                    buckets = buckets.minus(&precomputed.empty.minus(&state.written).minus(&state.sealed));
+                } else {
+                    state.expired = state.expired.union(&buckets);
                 }
-                state.sealed = state.sealed.union(&buckets);
-                state.ignored = state.ignored.minus(&buckets);
-                state.threshold =
-                    buckets.spans().map(|span| span.last.saturating_add(1)).fold(state.threshold, i64::max);
+                state.seal(aggregate, &buckets);
             });
         }
         self.joiners.iter().for_each(|joiner| state::invalidate(joiner, &Span::ALL.into(), None));
@@ -105,6 +132,29 @@ impl Dependents {
     pub fn invalidate(&self, chunks: &[Span]) {
         invalidate_chunks(self.table, &chunks.iter().copied().collect());
     }
+}
+
+fn cutoff(aggregate: &Aggregate, older_than: i64) -> i64 {
+    let buckets = &aggregate.shape().buckets;
+    buckets.floor(older_than.min(buckets.open().unwrap_or(i64::MAX)))
+}
+
+/// Whether source rows contribute to materialized buckets. Reads the storage if that can tell, since the source may be in S3.
+fn has_history(aggregate: &Aggregate, buckets: Span) -> bool {
+    let (shape, query) = (aggregate.shape(), relations::view_query(aggregate.definition));
+    let may_omit_groups = query.is_none_or(|query| !query.havingQual.is_null() || query.hasTargetSRFs);
+    sealed::has_rows(aggregate, aggregate.storage, shape.bucket_column, buckets)
+        || may_omit_groups && sealed::has_rows(aggregate, shape.hypertable, shape.hypertable_time, buckets)
+}
+
+fn warn_of_ignored(aggregate: &Aggregate) {
+    OrochiError::NotDone {
+        what: format!("dropping changes that continuous aggregate {} does not reflect", aggregate.name()),
+        sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
+        detail: "The rows were changed after their buckets had been sealed.".into(),
+        hint: None,
+    }
+    .warn();
 }
 
 /// [`Dependents`] are found by their triggers, which a restore creates last. Until then, retention would destroy their history.

@@ -4,7 +4,6 @@ use super::aggregate::Aggregate;
 use super::pushdown::Filter;
 use super::ranges::Ranges;
 use super::{compute, state};
-use crate::hypertable::span::Span;
 use crate::pg::catalog::relations;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -83,13 +82,8 @@ fn scan(
 ) -> Result<(), OrochiError> {
     let definition = OpenRel::table(aggregate.definition, pg_sys::AccessShareLock);
     let (shape, column) = (aggregate.shape(), |number| definition.rel().sql_column(number));
-    let (on_bucket, on_others): (Vec<_>, Vec<_>) =
-        filters.iter().partition(|filter| filter.column == shape.bucket_column);
-    let starts = on_bucket.iter().fold(Span::ALL, |span, filter| span.and(filter.span(shape.time.vartype)));
-    // The boundaries next to a type's first value may be out of its range.
-    let safe = shape.buckets.kind.limits().first / 2;
-    let starts = Span { first: if starts.first < safe { i64::MIN } else { starts.first }, last: starts.last.max(safe) };
-    let needed = stale.within(shape.buckets.starting_in(starts));
+    let on_others: Vec<_> = filters.iter().filter(|filter| filter.column != shape.bucket_column).collect();
+    let needed = stale.within(Filter::buckets(aggregate, filters));
     // Retention has committed since the snapshot, and DROP TABLE is not MVCC-safe.
     if !needed.intersection(&state::ranges(aggregate, "sealed")).is_empty() {
         return Err(OrochiError::NotDone {

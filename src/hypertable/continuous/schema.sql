@@ -46,3 +46,7 @@ COMMENT ON FUNCTION orochi.unseal_continuous_aggregate IS 'discards the history 
 CREATE FUNCTION orochi.redefine_continuous_aggregate(continuous_aggregate regclass, query text) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'redefine_continuous_aggregate_wrapper';
 COMMENT ON FUNCTION orochi.redefine_continuous_aggregate IS 'replaces the query of a continuous aggregate, and keeps its sealed history';
+
+CREATE FUNCTION orochi.import_continuous_aggregate(continuous_aggregate regclass, window_start "any", window_end "any", source regclass,
+    overwrite boolean DEFAULT false) RETURNS bigint LANGUAGE c AS 'MODULE_PATHNAME', 'import_continuous_aggregate_wrapper';
+COMMENT ON FUNCTION orochi.import_continuous_aggregate IS 'stores aggregated rows as the sealed history of a continuous aggregate';

@@ -1,6 +1,7 @@
 //! The SQL functions of continuous aggregates, and their health check.
 
 use super::aggregate::{self, Aggregate};
+use super::import::Import;
 use super::ranges::below;
 use super::refresh::{Batching, Refresh};
 use super::{create, retention, state, view_ddl};
@@ -74,6 +75,23 @@ fn unseal_continuous_aggregate(view: RegClass, info: pg_sys::FunctionCallInfo) {
 }
 
 #[pg_extern(sql = false)]
+fn import_continuous_aggregate(
+    view: RegClass,
+    _start: Option<pgrx::AnyElement>,
+    _end: Option<pgrx::AnyElement>,
+    source: RegClass,
+    overwrite: NotNull<bool>,
+    info: pg_sys::FunctionCallInfo,
+) -> i64 {
+    server::forbid_if_read_only(c"import_continuous_aggregate()");
+    let aggregate = Aggregate::owned(view.0, pg_sys::AccessShareLock);
+    // SAFETY: the frame of this call.
+    let window = window(&aggregate, unsafe { Frame::new(info) }).or_raise();
+    let import = Import { aggregate: &aggregate, source: source.0, window, overwrite: overwrite.0 };
+    error_fields::keep(|| server::with_system_names(|| import.run()).or_raise())
+}
+
+#[pg_extern(sql = false)]
 fn redefine_continuous_aggregate(view: RegClass, query: NotNull<&str>) {
     let aggregate = view_ddl::lock_for_ddl(view.0);
     let text = CString::new(query.0).unwrap_or_default();
@@ -138,8 +156,10 @@ fn aggregate_watermark(view: RegClass) -> Option<String> {
 pub fn check_health(rows: &mut Vec<HealthRow>) {
     for aggregate in Aggregate::all() {
         let Some(_state) = crate::pg::OpenRel::try_table(aggregate.state, pg_sys::AccessShareLock) else { continue };
-        if state::column_number(&aggregate, "ignored", pg_sys::INT8MULTIRANGEOID).is_some()
-            && !state::ranges(&aggregate, "ignored").is_empty()
+        if ["ignored", "materialized"]
+            .iter()
+            .all(|name| state::column_number(&aggregate, name, pg_sys::INT8MULTIRANGEOID).is_some())
+            && !state::ranges(&aggregate, "ignored").minus(&state::expired(&aggregate)).is_empty()
         {
             let detail = "Rows have changed in buckets that retention has sealed. The aggregate ignores these changes.";
             let hint = "Drop the late rows with drop_chunks(), or reload the whole buckets and call unseal_continuous_aggregate().";

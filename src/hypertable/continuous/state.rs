@@ -8,8 +8,8 @@ use crate::pg::access::row_scan;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Datum, Oid};
-use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::pg::{OpenRel, catalog, server};
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
+use crate::pg::{OpenRel, catalog, partition, server};
 use pgrx::datum::DatumWithOid;
 use std::ffi::{CStr, CString};
 
@@ -27,6 +27,8 @@ pub struct State {
     pub sealed: Ranges,
     /// Sealed buckets whose source rows have changed since.
     pub ignored: Ranges,
+    /// Sealed buckets whose own rows have expired, so that writes lose nothing. Stored as both materialized and ignored.
+    pub expired: Ranges,
     /// The log entries that this update has consumed, except those for all buckets. Not stored.
     pub written: Ranges,
 }
@@ -54,6 +56,19 @@ pub fn column_number(aggregate: &Aggregate, column: &str, expected: Oid) -> Opti
 
 /// The latest value of a column, at any isolation level. There is no row after a schema-only restore.
 fn latest<T>(aggregate: &Aggregate, column: &str, expected: Oid, read: impl Fn(Datum) -> T) -> Option<T> {
+    let mut found = None;
+    for_each_version(aggregate, column, expected, None, |value| found = Some(read(value)));
+    found
+}
+
+/// Without a snapshot, visits the latest version.
+fn for_each_version(
+    aggregate: &Aggregate,
+    column: &str,
+    expected: Oid,
+    snapshot: Option<Snap>,
+    each: impl FnMut(Datum),
+) {
     let open = OpenRel::table(aggregate.state, pg_sys::AccessShareLock);
     let Some(number) = column_number(aggregate, column, expected) else {
         OrochiError::WrongObject {
@@ -61,13 +76,54 @@ fn latest<T>(aggregate: &Aggregate, column: &str, expected: Oid, read: impl Fn(D
         }
         .raise();
     };
-    let (index, snapshot, mut found) = (number as usize - 1, LatestMvcc::take(), None);
-    row_scan::for_each_row(open.rel(), snapshot.snap(), None, |values, nulls| {
-        found = (!nulls[index]).then(|| read(values[index]));
+    for_each_value(&open, number, snapshot.unwrap_or(LatestMvcc::take().snap()), each);
+}
+
+fn for_each_value(table: &OpenRel, column: pg_sys::AttrNumber, snapshot: Snap, mut each: impl FnMut(Datum)) {
+    let index = column as usize - 1;
+    row_scan::for_each_row(table.rel(), snapshot, None, |values, nulls| {
+        if !nulls[index] {
+            each(values[index]);
+        }
         Ok(())
     })
     .or_raise();
-    found
+}
+
+/// The threshold for writers, which includes an uncommitted one. Logging too much is harmless.
+pub fn highest_threshold(aggregate: &Aggregate) -> i64 {
+    let mut highest = i64::MIN;
+    for_each_version(aggregate, "threshold", pg_sys::INT8OID, Some(Snap::any()), |value| {
+        highest = highest.max(value.value() as i64);
+    });
+    highest
+}
+
+pub fn expired(aggregate: &Aggregate) -> Ranges {
+    ranges(aggregate, "ignored").intersection(&ranges(aggregate, "materialized"))
+}
+
+/// Those of some buckets that the latest state and this node's part of the log make stale; all unsealed ones if the log is long.
+pub fn locally_stale(aggregate: &Aggregate, buckets: &Ranges) -> Ranges {
+    const MAX_LOG_ENTRIES: usize = 256;
+    let mut entries = Vec::new();
+    for table in partition::family(aggregate.log, pg_sys::AccessShareLock) {
+        let open = OpenRel::table(table, pg_sys::AccessShareLock);
+        // SAFETY: a system cache lookup, which returns an invalid type for a missing column.
+        let has_ranges = unsafe { pg_sys::get_atttype(table, 1) } == pg_sys::INT8MULTIRANGEOID;
+        if has_ranges && catalog::relation_kind(table) == pg_sys::RELKIND_RELATION {
+            for_each_value(&open, 1, LatestMvcc::take().snap(), |value| {
+                // SAFETY: the column's type was checked.
+                entries.extend((entries.len() < MAX_LOG_ENTRIES).then(|| unsafe { ranges_of(value) }));
+            });
+        }
+    }
+    let logged = if entries.len() < MAX_LOG_ENTRIES {
+        entries.iter().flat_map(Ranges::spans).collect()
+    } else {
+        Span::ALL.into()
+    };
+    buckets.minus(&ranges(aggregate, "materialized").minus(&logged)).minus(&ranges(aggregate, "sealed"))
 }
 
 pub fn tick(aggregate: &Aggregate, column: &str) -> i64 {
@@ -140,7 +196,9 @@ impl State {
             let [threshold, watermark] = ["threshold", "watermark"].map(|column| tick(aggregate, column));
             let [materialized, sealed, ignored] =
                 ["materialized", "sealed", "ignored"].map(|column| ranges(aggregate, column));
-            let mut state = Self { threshold, watermark, materialized, sealed, ignored, written: Ranges::default() };
+            let expired = ignored.intersection(&materialized);
+            let mut state =
+                Self { threshold, watermark, materialized, sealed, ignored, expired, written: Ranges::default() };
             state.consume_log(aggregate);
             let result = change(&mut state);
             state.save(aggregate);
@@ -166,12 +224,22 @@ impl State {
     }
 
     fn save(&self, aggregate: &Aggregate) {
-        let Self { threshold, watermark, materialized, sealed, ignored, .. } = self;
-        let (table, ignored) = (sql_name(aggregate.state), ignored.intersection(sealed));
+        let Self { threshold, watermark, materialized, sealed, ignored, expired, .. } = self;
+        let (table, ignored) = (sql_name(aggregate.state), ignored.union(expired).intersection(sealed));
+        let materialized = materialized.minus(&ignored).union(&expired.intersection(sealed));
         let statement = format!(
             "UPDATE {table} SET threshold = $1, watermark = $2, materialized = '{materialized}', sealed = '{sealed}', ignored = '{ignored}'"
         );
         run(&statement, &[(*threshold).into(), (*watermark).into()]);
+    }
+
+    /// Their writers must be locked out.
+    pub fn seal(&mut self, aggregate: &Aggregate, buckets: &Ranges) {
+        self.sealed = self.sealed.union(buckets);
+        self.ignored = self.ignored.minus(buckets);
+        if let Some(end) = buckets.end() {
+            self.threshold = self.threshold.max(aggregate.shape().threshold_for(end));
+        }
     }
 
     pub fn stale(&self) -> Ranges {

@@ -49,6 +49,7 @@ pub(super) fn object_name(part: Oid) -> String {
 enum Effect {
     /// The rows of a table or chunk that still exists have changed.
     Changed(Oid),
+    Attached(Oid),
     /// A table has lost the chunk with these times.
     Removed(Oid, Span),
     EnableTriggers(Oid),
@@ -200,7 +201,7 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
         }
         _ if is_here() => {}
         AT_AttachPartition if !validate::is_trackable(&relations::class(chunk()?)?) => forbid_child(Some(table)),
-        AT_AttachPartition => return chunk().map(Effect::Changed),
+        AT_AttachPartition => return chunk().map(Effect::Attached),
         AT_DetachPartition if partition?.concurrent => {
             forbid_if_tracked(Some(table), "DETACH PARTITION CONCURRENTLY", "Omit CONCURRENTLY.")
         }
@@ -268,6 +269,10 @@ pub(super) fn invalidate_relation(relation: Oid) {
 fn apply(effect: &Effect) {
     match effect {
         Effect::Changed(relation) => invalidate_relation(*relation),
+        Effect::Attached(chunk) => {
+            tracked_table(*chunk).inspect(|table| super::sealed::check_attached(*table, times(*table, *chunk)));
+            invalidate_relation(*chunk);
+        }
         Effect::Removed(table, times) => retention::invalidate_chunks(*table, &(*times).into()),
         Effect::Revoked(aggregate, role) if !privileges::can_read_token(*role, aggregate) => {
             state::replace_token(aggregate)

@@ -76,6 +76,21 @@ pub unsafe fn catalog_rows<T>(
     keys: &[(i16, u32, Datum)],
     read: impl Fn(pg_sys::HeapTuple) -> T,
 ) -> Vec<T> {
+    // SAFETY: both functions require the same of the keys.
+    unsafe { catalog_rows_at(None, catalog, index, keys, read) }
+}
+
+/// The same by another snapshot than the catalog's.
+///
+/// # Safety
+/// As for [`catalog_rows`].
+pub unsafe fn catalog_rows_at<T>(
+    snapshot: Option<Snap>,
+    catalog: Oid,
+    index: u32,
+    keys: &[(i16, u32, Datum)],
+    read: impl Fn(pg_sys::HeapTuple) -> T,
+) -> Vec<T> {
     let catalog = OpenRel::table(catalog, pg_sys::AccessShareLock);
     let mut scan_keys = vec![pg_sys::ScanKeyData::default(); keys.len()];
     // SAFETY: the keys outlive the scan. Rows are read while the scan has them.
@@ -88,7 +103,7 @@ pub unsafe fn catalog_rows<T>(
             relation,
             index.into(),
             true,
-            std::ptr::null_mut(),
+            snapshot.map_or(std::ptr::null_mut(), Snap::raw),
             count,
             scan_keys.as_mut_ptr(),
         );

@@ -1,11 +1,12 @@
 //! Catalog lookups about relations that need not be locked, and may have been dropped.
 
 use super::Object;
-use crate::pg::access::row_scan::catalog_rows;
+use crate::pg::access::row_scan::{catalog_rows, catalog_rows_at};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
-use crate::pg::{qualified_name, server};
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{OpenRel, qualified_name, server};
 use std::ffi::CStr;
 
 const PG_DEPEND: u32 = 2608;
@@ -37,6 +38,22 @@ pub fn class(relation: Oid) -> Option<pg_sys::FormData_pg_class> {
         pg_sys::ReleaseSysCache(row);
         Some(class)
     }
+}
+
+/// Whether another transaction has given a locked table a new file since an MVCC snapshot.
+pub fn is_rewritten_since(table: Oid, snapshot: Snap) -> bool {
+    let Some(current) = class(table).filter(|class| class.relkind as u8 == pg_sys::RELKIND_RELATION) else {
+        return false;
+    };
+    let keys = [(1, pg_sys::F_OIDEQ, table.into())];
+    // SAFETY: the key is the index's column, and only the fixed part of the row is read.
+    let files = unsafe {
+        catalog_rows_at(Some(snapshot), pg_sys::RelationRelationId, pg_sys::ClassOidIndexId, &keys, |row| {
+            (*pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_class>(row)).relfilenode
+        })
+    };
+    files.iter().any(|file| *file != current.relfilenode)
+        && !OpenRel::table(table, pg_sys::AccessShareLock).rel().is_new_in_transaction()
 }
 
 /// The qualified and quoted name. Raises an error if the relation is gone.

@@ -164,6 +164,16 @@ impl OrochiError {
         if let Self::Reported(report) = &self {
             report.raise();
         }
+        self.report(PgLogLevel::ERROR);
+        unreachable!("an ERROR report returned")
+    }
+
+    /// Reports it as a WARNING.
+    pub fn warn(&self) {
+        self.report(PgLogLevel::WARNING);
+    }
+
+    fn report(&self, level: PgLogLevel) {
         let mut report = ErrorReport::new(self.sqlstate(), self.to_string(), "orochi");
         if let Some(detail) = self.detail() {
             report = report.set_detail(detail);
@@ -171,8 +181,7 @@ impl OrochiError {
         if let Some(hint) = self.hint() {
             report = report.set_hint(hint);
         }
-        report.report(PgLogLevel::ERROR);
-        unreachable!("an ERROR report returned")
+        report.report(level);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::database;
 use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType};
+use crate::pg::storage::locks::Lock;
 use std::ffi::{CStr, c_char};
 
 /// The extension's description before 0.3.0, which older dumps contain.
@@ -48,4 +49,16 @@ pub unsafe extern "C-unwind" fn is_done(statement: *const Node, extension: *cons
 unsafe fn is(text: *const c_char, other: &CStr) -> bool {
     // SAFETY: the caller's promise.
     !text.is_null() && unsafe { CStr::from_ptr(text) } == other
+}
+
+/// Whether the session has the settings with which every restore begins. Raises nothing.
+pub fn has_dump_settings() -> bool {
+    // SAFETY: settings of this process; `search_path` is a terminated string.
+    unsafe { !pg_sys::check_function_bodies && *pg_sys::namespace_search_path == 0 }
+}
+
+/// Keeps a role's jobs from starting until this session ends. `orochi_internal.restoring_session()` looks for the lock.
+pub fn hold_back_jobs(owner: pg_sys::Oid) {
+    const LOCK_CLASS: u16 = 90;
+    Lock::advisory(LOCK_CLASS).with_key(owner).acquire_for_session(pg_sys::ShareLock);
 }

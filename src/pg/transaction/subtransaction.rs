@@ -1,7 +1,6 @@
 //! Runs code in a subtransaction and catches its errors.
 
 use crate::pg::pg_sys;
-use crate::pg::pg_sys::panic::CaughtError;
 use crate::pg::server::worker::Failure;
 use pgrx::PgTryBuilder;
 use pgrx::prelude::*;
@@ -11,7 +10,12 @@ use std::panic::AssertUnwindSafe;
 /// Runs `body` in a subtransaction, which an ERROR rolls back. A request to cancel the statement or to end the session is
 /// passed on.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
-    run(body, true)
+    run(body, true, is_no_interrupt)
+}
+
+/// The same for one SQLSTATE. Other errors are passed on.
+pub fn catch<R>(sqlstate: PgSqlErrorCode, body: impl FnOnce() -> R) -> Option<R> {
+    run(body, true, |found| found == sqlstate).ok()
 }
 
 /// How long somebody who only looks waits for a lock.
@@ -30,7 +34,7 @@ pub fn look<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
         // SAFETY: see above.
         unsafe { pg_sys::LockTimeout = before }
     };
-    PgTryBuilder::new(AssertUnwindSafe(|| run(body, false))).finally(restore).execute()
+    PgTryBuilder::new(AssertUnwindSafe(|| run(body, false, is_no_interrupt))).finally(restore).execute()
 }
 
 /// True if somebody else has what was looked at locked.
@@ -38,7 +42,7 @@ pub fn is_locked(failure: &Failure) -> bool {
     failure.sqlstate == PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE
 }
 
-fn run<R>(body: impl FnOnce() -> R, keep: bool) -> Result<R, Failure> {
+fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode) -> bool) -> Result<R, Failure> {
     // SAFETY: inside a transaction; what the subtransaction changes of the process is put back below.
     let (memory, owner) = unsafe {
         let before = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
@@ -65,14 +69,12 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool) -> Result<R, Failure> {
         pg_sys::CurrentResourceOwner = owner;
     }
     // What is passed on may be caught further up, where this subtransaction must have ended.
-    result.map_err(|caught| failure(*caught))
+    result.map_err(|caught| {
+        let failure = Failure::from(&*caught);
+        if catches(failure.sqlstate) { failure } else { caught.rethrow() }
+    })
 }
 
-fn failure(caught: CaughtError) -> Failure {
-    use PgSqlErrorCode::{ERRCODE_ADMIN_SHUTDOWN, ERRCODE_QUERY_CANCELED};
-    let found = Failure::from(&caught);
-    if [ERRCODE_QUERY_CANCELED, ERRCODE_ADMIN_SHUTDOWN].contains(&found.sqlstate) {
-        caught.rethrow();
-    }
-    found
+fn is_no_interrupt(sqlstate: PgSqlErrorCode) -> bool {
+    ![PgSqlErrorCode::ERRCODE_QUERY_CANCELED, PgSqlErrorCode::ERRCODE_ADMIN_SHUTDOWN].contains(&sqlstate)
 }

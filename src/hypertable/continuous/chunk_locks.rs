@@ -1,0 +1,101 @@
+//! Locks the chunks of stale buckets before a query's snapshot is final.
+//!
+//! These buckets are planned during execution. TRUNCATE and table rewrites are not MVCC-safe, so a query that waited for one
+//! at that point would miss the chunk's rows.
+
+use super::aggregate::Aggregate;
+use super::ranges::Ranges;
+use super::state;
+use crate::cluster::placement;
+use crate::cluster::snapshot::{self, Isolation};
+use crate::hypertable::definition::TimeColumn;
+use crate::hypertable::plan_notes::{self, Note};
+use crate::hypertable::span::Span;
+use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::node::{Planner, Ref, items};
+use crate::pg::pg_sys::{self, Oid, PlannedStmt, QueryDesc};
+use crate::pg::transaction::query_snapshot;
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{OpenRel, partition};
+use pgrx::{PgSqlErrorCode, pg_guard};
+
+/// Notes in a plan that it is expected to read these buckets.
+pub fn record(root: Planner, aggregate: &Aggregate, buckets: Span) {
+    let halves = [buckets.first, buckets.last].into_iter().flat_map(|tick| [(tick >> 32) as u32, tick as u32]);
+    for value in std::iter::once(aggregate.storage.to_u32()).chain(halves) {
+        // SAFETY: only the running planner refers to its list.
+        unsafe { plan_notes::append(&mut (*root.glob).invalItems, Note::AggregateRead, value) };
+    }
+}
+
+/// Returns this node's chunks that overlap `times`.
+fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
+    let (open, mut chunks) = (OpenRel::table(table, pg_sys::AccessShareLock), Vec::new());
+    if let Some(column) = TimeColumn::of(open.rel()) {
+        column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
+            let needed = |range: &partition::Range| times.overlaps(column.span(range.first, range.next));
+            chunks.extend(partition::ranges(parent).into_iter().filter(needed).map(|range| range.partition));
+        });
+    }
+    for chunk in &chunks {
+        // SAFETY: takes any OID, and reads the invalidations of the transaction that it has waited for.
+        unsafe { pg_sys::LockRelationOid(*chunk, pg_sys::AccessShareLock as _) };
+    }
+    chunks
+}
+
+fn lock_sources(aggregate: &Aggregate, buckets: &Ranges) -> Vec<Oid> {
+    let stale = if aggregate.materialized_only { Ranges::default() } else { state::locally_stale(aggregate, buckets) };
+    match &aggregate.shape().parent {
+        _ if stale.is_empty() => Vec::new(),
+        None => lock_chunks(aggregate.shape().hypertable, &stale),
+        Some(parent) => {
+            let below = stale.spans().map(|span| parent.shape().buckets.starting_in(span)).collect();
+            [lock_chunks(parent.storage, &stale), lock_sources(parent, &below)].concat()
+        }
+    }
+}
+
+/// # Safety
+/// `query` must be about to start.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
+    // SAFETY: the query has a plan, and a registered snapshot if it reads tables. Nothing has used that yet.
+    error_fields::keep(|| unsafe {
+        let notes: Vec<_> = plan_notes::values(Ref::of((*query).plannedstmt), Note::AggregateRead).collect();
+        if notes.is_empty() || snapshot::isolation() != Isolation::Statement || query_snapshot::is_shared(query) {
+            return;
+        }
+        let lock = |note: &[u32]| {
+            let tick = |index: usize| i64::from(note[index]) << 32 | i64::from(note[index + 1]);
+            let aggregate = Aggregate::of_part(note[0].into())?;
+            Some(lock_sources(&aggregate, &Span { first: tick(1), last: tick(3) }.into()))
+        };
+        // A newer snapshot may have more stale buckets. This ends, because a locked chunk is not rewritten again.
+        loop {
+            let mut chunks = notes.chunks_exact(5).filter_map(lock).flatten();
+            if !chunks.any(|chunk| relations::is_rewritten_since(chunk, Snap::new((*query).snapshot)))
+                || !placement::renew_snapshot(query)
+            {
+                break;
+            }
+        }
+    });
+}
+
+/// For a plan that computes stale buckets, in case [`before_start`] has not foreseen a chunk or could not renew the snapshot.
+pub fn check(aggregate: &Aggregate, plan: Ref<PlannedStmt>, snapshot: Snap) -> Result<(), OrochiError> {
+    // At the other levels, the defining query would see the same.
+    if snapshot::isolation() != Isolation::Statement {
+        return Ok(());
+    }
+    let mut tables = items!(plan.rtable, RangeTblEntry).map(|entry| entry.relid);
+    let Some(chunk) = tables.find(|table| relations::is_rewritten_since(*table, snapshot)) else { return Ok(()) };
+    Err(OrochiError::NotDone {
+        what: format!("could not read continuous aggregate {}", aggregate.name()),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: format!("{} was truncated or rewritten after the statement's snapshot.", sql_name(chunk)),
+        hint: Some("Retry the transaction."),
+    })
+}
