@@ -46,10 +46,11 @@ impl Report {
         let mut waits: BTreeSet<(Process, Process, bool, i64)> = self
             .waits
             .iter()
+            // Parallel workers are reported as their leader. Separate backends of one session do deadlock with each other.
+            .filter(|(waiter, blocker, _)| waiter != blocker)
             .map(|(waiter, blocker, begun)| {
                 (self.home(*waiter), self.home(*blocker), self.home(*waiter) != *waiter, *begun)
             })
-            .filter(|(waiter, blocker, ..)| waiter != blocker)
             .collect();
         while let Some(circle) = circle(&mut waits) {
             let victim = circle.iter().max_by_key(|(waiter, _, is_elsewhere, begun)| (*is_elsewhere, *begun, *waiter));
@@ -100,6 +101,12 @@ mod unit {
         let lines =
             [(1, "link 10 2 20"), (2, "link 30 1 40"), (2, "wait 30 20 9"), (1, "wait 40 10 4"), (1, "wait 10 40 7")];
         assert_eq!(report(&lines).victims(), BTreeSet::from([(2, 30)]));
+    }
+
+    #[test]
+    fn a_session_can_deadlock_with_itself() {
+        let lines = [(1, "link 10 2 20"), (2, "link 20 1 30"), (1, "wait 30 10 5"), (1, "wait 40 40 6")];
+        assert_eq!(report(&lines).victims(), BTreeSet::from([(1, 10)]));
     }
 
     #[test]
