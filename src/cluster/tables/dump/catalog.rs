@@ -3,7 +3,7 @@
 //! A query is recognized by the names of its result columns, and becomes the subquery `q` of one that replaces some columns and
 //! filters rows. The outer query has no join, so it preserves the order on which pg_dump relies.
 
-use super::{DUMP, Layout, guards, layout, transaction_start};
+use super::{DUMP, Layout, guards, layout, patterns, transaction_start};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::partitioning::convert::one;
@@ -19,7 +19,7 @@ use std::ffi::{CStr, CString};
 use std::ptr::{null, null_mut};
 
 /// The tables whose partitions are shards.
-const SHARDED: &str =
+pub(super) const SHARDED: &str =
     "SELECT l.objoid FROM pg_seclabel l JOIN pg_partitioned_table p ON p.partrelid = l.objoid AND p.partstrat = 'h'
     WHERE l.provider = 'orochi_cluster' AND l.objsubid = 0";
 
@@ -47,6 +47,17 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
     // SAFETY: column names are terminated, and live as long as the query.
     let names: Vec<_> = named.map(|column| unsafe { CStr::from_ptr(column.resname) }.to_string_lossy()).collect();
     let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    // SAFETY: checked for null above, and valid until the client's query ends.
+    let text = unsafe { CStr::from_ptr(pg_sys::debug_query_string) };
+    if names == ["oid"]
+        && let Some(text) = patterns::with_parts(text.to_bytes())
+    {
+        // The recursion is estimated at far more rows than it has.
+        server::set_for_transaction(c"jit", c"off");
+        // SAFETY: both queries return one OID column. pg_dump runs this one with the user's search_path.
+        server::with_system_names(|| unsafe { replace(query, text) });
+        return Ok(true);
+    }
     let has = |wanted: &[&str]| wanted.iter().all(|name| names.contains(name));
     let lists_tables = has(&["is_identity_sequence", "owning_tab", "relkind", "amname", "toast_reloptions"]);
     if lists_tables {
@@ -55,8 +66,7 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
     if layout() != Some(Layout::Logical) {
         return Ok(false);
     }
-    // SAFETY: checked for null above, and valid until the client's query ends.
-    let text = unsafe { CStr::from_ptr(pg_sys::debug_query_string) }.to_string_lossy();
+    let text = text.to_string_lossy();
     let rewrite = if lists_tables {
         // The rewritten queries would take longer to compile than to run.
         server::set_for_transaction(c"jit", c"off");
@@ -78,14 +88,21 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
     } else {
         return Ok(false);
     };
-    let text = CString::new(rewrite.around(&text, &names)).unwrap_or_default();
-    // SAFETY: the text is one SELECT, which is rewritten to one query with the same columns as the original.
+    // SAFETY: the outer query keeps the columns of the original.
+    unsafe { replace(query, rewrite.around(&text, &names).into()) };
+    Ok(true)
+}
+
+/// # Safety
+/// The planner must be free to change `query`, and `text` must be a SELECT with the same columns.
+unsafe fn replace(query: Ref<Query>, text: Vec<u8>) {
+    let text = CString::new(text).unwrap_or_default();
+    // SAFETY: a SELECT is rewritten to exactly one query.
     unsafe {
         let raw = pointers(pg_sys::pg_parse_query(text.as_ptr()))[0];
         let queries = pg_sys::pg_analyze_and_rewrite_fixedparams(raw, text.as_ptr(), null(), 0, null_mut());
         *query.raw() = *pointers::<Query>(queries)[0];
     }
-    Ok(true)
 }
 
 impl Rewrite {

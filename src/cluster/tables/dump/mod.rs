@@ -1,10 +1,11 @@
-//! pg_dump on a cluster.
+//! pg_dump of distributed tables and hypertables. [`patterns`] selects chunks and shards together with their table.
 //!
-//! [`catalog`] shows pg_dump each distributed table as an ordinary table, whose COPY reads all nodes in pg_dump's REPEATABLE READ
+//! On a cluster, [`catalog`] shows pg_dump each distributed table as an ordinary table, whose COPY reads all nodes in pg_dump's REPEATABLE READ
 //! transaction. [`restore`] distributes it again. [`guards`] refuses dumps that would be partial or inconsistent.
 
 pub mod catalog;
 mod guards;
+mod patterns;
 mod restore;
 
 pub use restore::is_restored;
