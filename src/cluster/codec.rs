@@ -3,10 +3,12 @@
 //! A value that a node sends is taken as it is. A domain's input function would reject the NULL of an outer join, or an old row under a
 //! NOT VALID constraint, and anonymous records have no input function at all.
 
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, child, children, items};
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid, TupleDesc};
 use crate::pg::types::exact_text::{ExactArrays, ExactText};
+use crate::pg::types::range;
 use crate::pg::{catalog, compat, server};
 use std::ffi::CStr;
 use std::ptr::null_mut;
@@ -52,6 +54,8 @@ enum Parts {
     Elements(Oid, Box<Decoder>),
     /// The descriptor of the result, and a decoder for each field that is not dropped.
     Fields(TupleDesc, Vec<Option<Decoder>>),
+    /// A range or multirange type, and the decoder of its bounds.
+    Bounds(Oid, Box<Decoder>),
 }
 
 impl Decoder {
@@ -65,10 +69,10 @@ impl Decoder {
         } else if catalog::type_kind(kind) == pg_sys::TYPTYPE_COMPOSITE {
             // SAFETY: a copy of the type's descriptor in the current memory context.
             unsafe { Self::of_fields(pg_sys::lookup_rowtype_tupdesc_copy(kind, -1), &[]) }
-        } else if [pg_sys::TYPTYPE_DOMAIN, pg_sys::TYPTYPE_COMPOSITE].contains(&catalog::type_kind(element))
-            && delimiter(element) == b','
-        {
+        } else if may_contain_domain(element) {
             Self::of_elements(element, Self::new(element, typmod))
+        } else if let Some(bound) = range::bound_type(kind).filter(|bound| may_contain_domain(*bound)) {
+            Self::with_input(pg_sys::CSTRINGOID, -1, Parts::Bounds(kind, Box::new(Self::new(bound, -1))))
         } else {
             Self::with_input(kind, typmod, Parts::None)
         }
@@ -112,7 +116,13 @@ impl Decoder {
     }
 
     fn of_elements(kind: Oid, element: Self) -> Self {
-        Self::with_input(pg_sys::CSTRINGARRAYOID, -1, Parts::Elements(kind, Box::new(element)))
+        let mut array = Self::with_input(pg_sys::CSTRINGARRAYOID, -1, Parts::Elements(kind, Box::new(element)));
+        if delimiter(kind) != b',' {
+            array.decode(c"{}");
+            // SAFETY: that call of array_in has cached an `ArrayMetaState`, from which later ones take the delimiter.
+            unsafe { (*array.input.fn_extra.cast::<pg_sys::ArrayMetaState>()).typdelim = delimiter(kind) as _ };
+        }
+        array
     }
 
     /// # Safety
@@ -150,6 +160,9 @@ impl Decoder {
                 pg_sys::InputFunctionCall(&mut self.input, text.as_ptr().cast_mut(), self.parameter, self.typmod);
             match &mut self.parts {
                 Parts::None => parsed,
+                Parts::Bounds(kind, decoder) => range::parse(*kind, text, &mut |bound| decoder.decode(bound))
+                    .ok_or_else(|| OrochiError::Internal("another node has sent a malformed range".into()))
+                    .or_raise(),
                 Parts::Elements(kind, decoder) => {
                     let decode = |part: Option<Datum>| Some(decoder.decode(CStr::from_ptr(part?.cast_mut_ptr())));
                     let (mut values, mut nulls) = split(array_elements(parsed).into_iter().map(decode).collect());
@@ -182,6 +195,13 @@ impl Decoder {
             }
         }
     }
+}
+
+fn may_contain_domain(kind: Oid) -> bool {
+    stack::check_depth();
+    !catalog::is_builtin(kind)
+        && ([pg_sys::TYPTYPE_DOMAIN, pg_sys::TYPTYPE_COMPOSITE].contains(&catalog::type_kind(kind))
+            || may_contain_domain(range::bound_type(kind).unwrap_or_else(|| catalog::element_type(kind))))
 }
 
 /// The result of `CASE WHEN condition THEN result END`.

@@ -171,6 +171,9 @@ unsafe extern "C-unwind" fn dispatch(
             }
         };
         match tag {
+            NodeTag::T_CopyStmt
+                if context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL
+                    && cluster::tables::relocation::receive(Statement::new(node.cast(), text, environment)) => {}
             NodeTag::T_CopyStmt => guard::names::translated(|| {
                 // A confined operation loads plain tables, and parallel workers would not be confined.
                 if owner_code::is_confined() || !copies(node.cast(), text, environment, completion) {

@@ -38,7 +38,7 @@ CREATE TABLE {t} (k int, at date, id int GENERATED ALWAYS AS IDENTITY, d positiv
     g {domain} GENERATED ALWAYS AS (spy('generated', k) + inlined(k)) STORED, UNIQUE (k, at) DEFERRABLE INITIALLY DEFERRED,
     CHECK (spy('check', k) + configured(k) > spy('folded check')));
 INSERT INTO {t} SELECT i, date '2024-01-01' + i FROM generate_series(1, 6) i;
-CREATE INDEX ON {t} ((spy('index', k) + spy('folded index'))) WHERE k > spy('predicate');
+CREATE INDEX ON {t} ((spy('index', k) + configured(k) + spy('folded index'))) WHERE k > spy('predicate');
 CREATE STATISTICS {t}_statistics ON (k + spy('statistics')) FROM {t};
 CREATE TRIGGER early BEFORE INSERT ON {t} FOR EACH ROW WHEN (spy('when') > 0) EXECUTE FUNCTION fired();
 CREATE CONSTRAINT TRIGGER late AFTER INSERT ON {t} INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION fired();
@@ -88,8 +88,8 @@ def test_conversions(cluster, admin, kind, user, domain):
     for call in CONVERSIONS[kind]:
         places |= observe(cluster, call, user)
         assert ok(admin, state) == before
-    assert {"check", "domain", "generated", "index", "configured", "inlined"} <= places
-    assert ("built-in" in places) == (domain == "checked")
+    assert {"folded check", "domain", "index", "configured", "inlined"} <= places
+    assert not {"check", "generated", "built-in"} & places, "stored rows were evaluated again"
 
 
 def test_partition_keys(cluster, admin):
@@ -144,11 +144,11 @@ def test_add_node_moves_and_drain(installation):
         ok(session, f"""SELECT {REFERENCE}; SELECT create_distributed_table(name, 'k', 1) FROM unnest('{{s,h,p}}'::regclass[]) name;
             SELECT create_hypertable('h', 'at', migrate_data => true); SET ROLE author; CREATE VIEW v AS SELECT '{{1}}'::positive[] FROM s;
             CREATE MATERIALIZED VIEW stored AS SELECT spy('materialized view'); RESET ROLE; {LOCK_OUT}; REVOKE CREATE ON SCHEMA lab FROM author""")
-        assert {"check", "built-in", "partition key"} <= observe(nodes, f"add_node('127.0.0.1', {nodes.servers[1].port})")
+        assert {"folded check", "index", "partition key"} <= observe(nodes, f"add_node('127.0.0.1', {nodes.servers[1].port})")
         assert nodes.query("SELECT (SELECT count(*) FROM lab.t), count(*) FROM lab.v", node=2) == [("6", "6")]
-        assert "check" in observe(nodes, "move_shard('s', 0, 2)")
+        assert "index" in observe(nodes, "move_shard('s', 0, 2)")
         ok(session, "REVOKE ALL ON SCHEMA lab FROM author")
-        assert "check" in observe(nodes, "drain_node(2)")
+        assert "index" in observe(nodes, "drain_node(2)")
         assert ok(session, "SELECT count(*) FROM s JOIN h USING (k) JOIN p USING (k)") == [("6",)]
         assert not nodes.disasters()
     finally:

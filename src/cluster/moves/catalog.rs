@@ -79,6 +79,8 @@ pub struct Definition {
     pub storage_parameters: Option<String>,
     /// Column, provider and label.
     pub labels: Vec<(Option<String>, String, String)>,
+    /// Versions before 0.4.0 neither send nor read it.
+    pub comment: Option<String>,
     obstacle: Option<String>,
 }
 

@@ -9,9 +9,12 @@ SELECT CASE WHEN starts_with(c.relname, p.relname || '_') THEN substr(c.relname,
         FROM (VALUES ('', c.reloptions), ('toast.', (SELECT reloptions FROM pg_class WHERE oid = c.reltoastrelid))) o (prefix, options), pg_options_to_table(options)),
     ARRAY(SELECT json_build_array(a.attname, l.provider, l.label) FROM pg_seclabel l LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = l.objsubid
         WHERE l.objoid = c.oid AND l.classoid = 'pg_class'::regclass),
+    obj_description(c.oid, 'pg_class'),
     CASE WHEN c.relkind = 'f' THEN 'is a foreign table'
         WHEN above.partdefid = c.oid THEN 'is a default partition'
         WHEN c.relkind = 'p' AND (above.partstrat <> 'h' OR k.partstrat <> 'r' OR k.partnatts <> 1 OR k.partattrs[0] = 0) THEN 'has partitions that are not chunks'
+        WHEN EXISTS (SELECT FROM pg_trigger g JOIN pg_trigger inherited ON inherited.oid = g.tgparentid
+            WHERE g.tgrelid = c.oid AND NOT g.tgisinternal AND g.tgenabled <> inherited.tgenabled) THEN 'has a trigger whose enabled state differs from the table''s'
         ELSE (SELECT 'has its own ' || pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = c.oid AND CASE d.classid
                 WHEN 'pg_class'::regclass THEN (SELECT relkind IN ('i', 'I') AND NOT relispartition FROM pg_class WHERE oid = d.objid)

@@ -25,11 +25,12 @@ const MAX_MESSAGE_BYTES: usize = 600;
 const TRANSIENT: [&str; 5] = ["08", "40", "57", "55P03", "53300"];
 
 /// For the whole transaction of a move. Other nodes get those that concern them.
-const SETTINGS: [(&CStr, &CStr); 9] = [
+const SETTINGS: [(&CStr, &CStr); 10] = [
     (c"search_path", c"pg_catalog, pg_temp"),
     (c"datestyle", c"ISO"),
     (c"intervalstyle", c"postgres"),
     (c"extra_float_digits", c"3"),
+    (c"lc_monetary", c"C"),
     (c"xmloption", c"content"),
     (c"jit", c"off"),
     (c"max_parallel_workers_per_gather", c"0"),

@@ -4,7 +4,7 @@ use super::catalog::{self, Definition};
 use crate::columnar::am;
 use crate::partitioning::convert::partition_table;
 use crate::partitioning::{identity, part};
-use crate::pg::catalog::{label, privileges};
+use crate::pg::catalog::{constraints, label, privileges};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
@@ -14,7 +14,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::identity::role_name;
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, Rel, server};
-use pgrx::spi::quote_identifier;
+use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::CString;
 
 /// The lock is weak enough to be held for the whole move.
@@ -50,11 +50,15 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
             Some(text),
         );
     }
-    // The owner loads the rows, because constraints and indexes run user code. `attach` restores the privileges.
+    inherit_not_valid(table.oid(), new);
+    // The owner replays deletions, because indexes run user code. `attach` restores the privileges.
     ddl::execute(&format!("ALTER TABLE {name} DISABLE ROW LEVEL SECURITY"));
     ddl::execute(&format!("GRANT ALL ON {name} TO {}", quote_identifier(role_name(table.owner()).unwrap_or_default())));
     if let Some(parameters) = &definition.storage_parameters {
         ddl::execute(&format!("ALTER TABLE {name} SET ({parameters})"));
+    }
+    if let Some(comment) = &definition.comment {
+        ddl::execute(&format!("COMMENT ON TABLE {name} IS {}", quote_literal(comment)));
     }
     if let Some(column) = &definition.time_column {
         done(partition_table(new, Strategy::Range, number(column), c"orochi.move_shard()"));
@@ -63,6 +67,16 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
         done(part::attach(open(shard).rel(), new, &definition.bound));
     }
     Ok((new.to_u32(), name))
+}
+
+/// CREATE TABLE ... LIKE marks all constraints as valid. The planner would trust them, and VALIDATE CONSTRAINT would skip the rows.
+fn inherit_not_valid(table: Oid, copy: Oid) {
+    let sql = "SELECT c.oid::bigint FROM pg_constraint c JOIN pg_constraint t USING (conname)
+        WHERE t.conrelid = $1 AND c.conrelid = $2 AND c.convalidated AND NOT t.convalidated";
+    for constraint in catalog::oids(sql, &[table.into(), copy.into()]) {
+        open(copy).rel().invalidate();
+        constraints::set_validated(constraint, false);
+    }
 }
 
 /// Runs a statement that writes to the copy of `leaf` as its owner. If the owner cannot name the table, only its code runs that way.

@@ -4,10 +4,9 @@ use super::catalog::{self, Definition};
 use super::progress::{self, Phase};
 use super::request::Request;
 use super::{capture, cold, restart, staging};
-use crate::cluster::codec::Encoder;
-use crate::cluster::connection::{self, copy_row};
+use crate::cluster::connection;
 use crate::cluster::map::NodeId;
-use crate::pg::access::row_scan;
+use crate::cluster::tables::relocation;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
@@ -16,7 +15,6 @@ use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use crate::pg::{OpenRel, Rel, partition, server};
 use std::collections::BTreeMap;
 
-const COPY_BATCH_BYTES: usize = 64 << 10;
 const REPLAY_BATCH_BYTES: usize = 4 << 20;
 
 /// Its state must be rolled back together with a subtransaction that has advanced it.
@@ -97,40 +95,12 @@ impl Transfer {
         tids: Option<&[ItemPointerData]>,
         to: &str,
     ) -> Result<(), OrochiError> {
-        let stored = catalog::columns(leaf).into_iter().filter(|column| column.attgenerated == 0);
-        let mut encoders: Vec<_> =
-            stored.map(|column| (column.attnum as usize - 1, Encoder::new(column.atttypid))).collect();
-        let link = connection::to(self.target)?;
-        let begin = || staging::as_loader(leaf, || link.begin_copy(&format!("COPY {to} FROM STDIN")));
+        let links = [connection::to(self.target)?];
+        let send = || relocation::send_rows(leaf, snapshot, tids, to, &links, progress::add_rows);
         // Only rows in stripes are compressed, and can go to the object store.
-        let copy = server::with_setting(c"orochi.row_store_rows", Some(c"0"), begin)?;
-        let (mut batch, mut rows) = (Vec::new(), 0);
-        let mut texts = pgrx::PgMemoryContexts::new("shard move rows");
-        row_scan::for_each_row(leaf, snapshot, tids, |values, nulls| {
-            // SAFETY: each encoder is that of its column, and the texts are copied before their memory is reset.
-            unsafe {
-                let previous = pg_sys::MemoryContextSwitchTo(texts.value());
-                copy_row(
-                    &mut batch,
-                    encoders
-                        .iter_mut()
-                        .map(|(index, encoder)| (!nulls[*index]).then(|| encoder.encode(values[*index]).to_bytes())),
-                );
-                pg_sys::MemoryContextSwitchTo(previous);
-            }
-            rows += 1;
-            if batch.len() >= COPY_BATCH_BYTES {
-                link.copy(&batch)?;
-                batch.clear();
-                progress::add_rows(std::mem::take(&mut rows));
-                // SAFETY: nothing refers to the texts any more.
-                unsafe { texts.reset() };
-            }
-            Ok(())
-        })?;
-        link.copy(&batch)?;
-        progress::add_rows(rows);
-        link.copied(copy).map(drop)
+        server::with_setting(c"orochi.row_store_rows", Some(c"0"), || {
+            if relocation::is_verbatim(leaf) { send() } else { staging::as_loader(leaf, send) }
+        })
     }
 
     fn replay(&self, oid: Oid, leaf: &Leaf, position: String) -> Result<Leaf, OrochiError> {

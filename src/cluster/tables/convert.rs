@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::group::GroupRequest;
-use super::{AIM, dependents, here, hypertable, key, pending_keys, shard, storage, waiting};
+use super::{AIM, SYSTEM, attachments, dependents, here, hypertable, key, pending_keys, shard, storage, waiting};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
@@ -143,6 +143,9 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
         let run = || statements.as_deref().map_or(Ok(()), Spi::run);
         owner_code::confine_table(*member, || server::with_portable_settings(run))?;
     }
+    if let Some(nodes) = layout.nodes {
+        nodes.run(&attachments::statements(&members)?, SYSTEM).or_raise();
+    }
     waiting::guard()?;
     dependents::share(&members)
 }
@@ -205,7 +208,7 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
         split_rows(rows.open(), table, layout.column_in(table), &parts);
         rows.discard();
     }
-    (0..).zip(parts).try_for_each(|(number, part)| elsewhere.create_shard(number, method, part))?;
+    (0..).zip(parts).for_each(|(number, part)| elsewhere.create_shard(number, method, part));
     elsewhere.finish();
     Ok(())
 }

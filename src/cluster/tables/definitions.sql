@@ -21,7 +21,8 @@ objects (step, number, name, class, target, definition, owner) AS (
             WHEN 'd' THEN concat(format('CREATE DOMAIN %s AS %s', t.oid::regtype, format_type(t.typbasetype, t.typtypmod)),
                 (SELECT ' COLLATE ' || t.typcollation::regcollation FROM pg_type b WHERE b.oid = t.typbasetype AND b.typcollation <> t.typcollation),
                 ' DEFAULT ' || pg_get_expr(t.typdefaultbin, 0), CASE WHEN t.typnotnull THEN ' NOT NULL' END,
-                (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.conname) FROM pg_constraint k WHERE k.contypid = t.oid AND k.contype = 'c'))
+                (SELECT string_agg(format('%s CONSTRAINT %I %s', CASE WHEN NOT k.convalidated THEN format('; ALTER DOMAIN %s ADD', t.oid::regtype) END,
+                    k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.convalidated DESC, k.conname) FROM pg_constraint k WHERE k.contypid = t.oid AND k.contype = 'c'))
             WHEN 'r' THEN (SELECT concat(format('CREATE TYPE %s AS RANGE (SUBTYPE = %s, SUBTYPE_OPCLASS = %I.%I, MULTIRANGE_TYPE_NAME = %s', t.oid::regtype, r.rngsubtype::regtype,
                     s.nspname, o.opcname, r.rngmultitypid::regtype), ', COLLATION = ' || nullif(r.rngcollation, 0)::regcollation, ', SUBTYPE_DIFF = ' || nullif(r.rngsubdiff::oid, 0)::regproc, ')')
                 FROM pg_range r JOIN pg_opclass o ON o.oid = r.rngsubopc JOIN pg_namespace s ON s.oid = o.opcnamespace WHERE r.rngtypid = t.oid AND r.rngcanonical = 0)

@@ -3,7 +3,7 @@
 use super::convert::Layout;
 use super::ddl_propagation::{AllNodes, ask};
 use super::table_ddl::{self, TableDdl};
-use super::{AIM, SYSTEM, obstacles, rows, sequences};
+use super::{AIM, SYSTEM, obstacles, relocation, sequences};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
@@ -61,14 +61,13 @@ impl<'a> Elsewhere<'a> {
     }
 
     /// Creates a shard if it belongs to another node. Its rows come from `part`, unless that is invalid.
-    pub fn create_shard(&self, shard: u32, method: &str, part: Oid) -> Result<(), spi::Error> {
-        let Some(link) = self.link(shard) else { return Ok(()) };
+    pub fn create_shard(&self, shard: u32, method: &str, part: Oid) {
+        let Some(link) = self.link(shard) else { return };
         let created = self.call(link, "create_shard($1, $3, $2)", shard, &[Some(method)]);
         if part != pg_sys::InvalidOid {
-            hand_over(part, &created, link)?;
+            hand_over(part, &created, link);
         }
         self.call(link, "attach_shard($1, $3, $2)", shard, &[Some(&created)]);
-        Ok(())
     }
 
     /// Calls an internal function on a node. `$1` is the table, `$2` the shard.
@@ -89,8 +88,9 @@ impl<'a> Elsewhere<'a> {
 }
 
 /// Sends the rows of a staging table to the table `to` of another node, and drops it.
-pub fn hand_over(part: Oid, to: &str, link: &Rc<Link>) -> Result<(), spi::Error> {
-    rows::send(part, to, std::slice::from_ref(link)).map(|()| stand_in::drop_table(part))
+pub fn hand_over(part: Oid, to: &str, link: &Rc<Link>) {
+    relocation::send_table(part, to, std::slice::from_ref(link)).or_raise();
+    stand_in::drop_table(part);
 }
 
 /// The statement that says how a table is distributed.

@@ -35,13 +35,9 @@ const OBSTACLES: [Obstacle; 3] = [
         hint: "Detach it, and insert its rows afterwards.",
     },
     Obstacle {
-        query: "SELECT name::text FROM pg_inherits i, LATERAL (
-                SELECT c.relname FROM pg_index x JOIN pg_class c ON c.oid = x.indexrelid WHERE x.indrelid = i.inhrelid AND NOT c.relispartition
-                UNION ALL SELECT conname FROM pg_constraint WHERE conrelid = i.inhrelid AND coninhcount = 0 AND conparentid = 0 AND contype IN ('c', 'f')
-                UNION ALL SELECT tgname FROM pg_trigger WHERE tgrelid = i.inhrelid AND tgparentid = 0 AND NOT tgisinternal) own (name)
-            WHERE i.inhparent = $1 AND $2 >= 0",
-        problem: "is an index, constraint or trigger of a single chunk",
-        hint: "Drop it, or create it on the hypertable.",
+        query: super::obstacles::OBJECT_OF_PARTITION,
+        problem: "is an index, constraint, trigger or trigger state of a single chunk",
+        hint: "Drop it, or apply it to the whole hypertable.",
     },
     Obstacle {
         query: "SELECT conname::text FROM pg_constraint WHERE confrelid = $1 AND $2 >= 0 AND conparentid = 0",
@@ -83,7 +79,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     let elsewhere = Elsewhere::create(table, layout)?;
     for number in 0..layout.shards {
         match elsewhere.link(number) {
-            Some(_) => elsewhere.create_shard(number, "heap", pg_sys::InvalidOid)?,
+            Some(_) => elsewhere.create_shard(number, "heap", pg_sys::InvalidOid),
             None => shard::attach(table, shard::create(table, "heap", number), layout.shards, number)?,
         }
     }
@@ -122,7 +118,7 @@ fn split_chunk(
             continue;
         };
         let created = elsewhere.call(link, "create_shard_chunk($1, $2, $3, $4)", shard, &[Some(method), Some(suffix)]);
-        hand_over(part, &created, link)?;
+        hand_over(part, &created, link);
         if let Some(text) = &created_at {
             let statement =
                 format!("SECURITY LABEL FOR orochi_hypertable ON TABLE {created} IS {}", quote_literal(text));

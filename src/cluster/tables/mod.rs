@@ -7,7 +7,7 @@
 //!   distribution at CREATE TABLE.
 //! - [`pending_keys`], [`dependents`]: foreign keys, views and functions of a converted table. [`waiting`]: local
 //!   tables that reference distributed ones.
-//! - [`elsewhere`], [`rows`]: create and load a table on other nodes, with DDL from [`table_ddl`].
+//! - [`elsewhere`], [`relocation`]: create and load a table on other nodes, with DDL from [`table_ddl`] and [`attachments`].
 //! - [`sequences`]: interleaved sequences. [`sequence_statements`], [`setval`]: changes to them.
 //! - [`ddl_propagation`]: transactional DDL on all nodes, for tables ([`statements`], [`named`]), [`views`] and other
 //!   [`objects`].
@@ -27,6 +27,7 @@ mod adapt;
 mod added;
 mod alter_index;
 pub mod alter_table;
+mod attachments;
 mod convert;
 mod database;
 mod ddl_propagation;
@@ -55,8 +56,8 @@ pub mod others;
 pub mod partitions;
 mod pending_keys;
 mod reference;
+pub mod relocation;
 mod retyped;
-mod rows;
 mod schema_sync;
 mod sequence_statements;
 mod sequences;

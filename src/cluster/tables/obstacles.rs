@@ -22,14 +22,25 @@ const OBSTACLES: [Obstacle; 4] = [
         problem: "is a publication of the table, which would publish only one node's rows",
         hint: "Remove the table from the publication.",
     },
-    Obstacle {
-        query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
-                SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
-            WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
-        problem: "has granted privileges on the table without owning it",
-        hint: "Grant the privileges as the table owner instead.",
-    },
+    OTHER_GRANTOR,
 ];
+
+/// Recreated privileges would have the owner as their grantor.
+pub const OTHER_GRANTOR: Obstacle = Obstacle {
+    query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
+            SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
+        WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
+    problem: "has granted privileges on the table without owning it",
+    hint: "Grant the privileges as the table owner instead.",
+};
+
+/// Finds an index, constraint, trigger or trigger state that a partition does not inherit from its table.
+pub const OBJECT_OF_PARTITION: &str = "SELECT name::text FROM pg_inherits i, LATERAL (
+        SELECT c.relname FROM pg_index x JOIN pg_class c ON c.oid = x.indexrelid WHERE x.indrelid = i.inhrelid AND NOT c.relispartition
+        UNION ALL SELECT conname FROM pg_constraint WHERE conrelid = i.inhrelid AND coninhcount = 0 AND conparentid = 0 AND contype IN ('c', 'f')
+        UNION ALL SELECT tgname FROM pg_trigger g WHERE tgrelid = i.inhrelid AND NOT tgisinternal
+            AND tgenabled IS DISTINCT FROM (SELECT tgenabled FROM pg_trigger WHERE oid = g.tgparentid)) own (name)
+    WHERE i.inhparent = $1 AND $2 >= 0";
 
 /// A row and the one that it names have to be on the same node: all have those of reference tables, and tables that lie together have equal keys together.
 /// A pending key is checked when its referenced table is converted, which removes the TRUNCATE trigger there.

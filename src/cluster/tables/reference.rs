@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
 use super::table_ddl::{self, TableDdl};
-use super::{SYSTEM, convert, dependents, obstacles, pending_keys, rows, sequences, waiting};
+use super::{SYSTEM, attachments, convert, dependents, obstacles, pending_keys, relocation, sequences, waiting};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::columnar::am;
@@ -37,10 +37,12 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     let ddl = TableDdl::of(table, clauses(table))?;
     let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
     nodes.run(&ddl.table, SYSTEM).or_raise();
-    rows::send(table, &name, &links)?;
+    relocation::send_table(table, &name, &links).or_raise();
     // With the label, rows would be for all nodes.
     let label = label(&name, &Distribution::Reference);
-    nodes.run(&format!("{}{}{label}", ddl.links, ddl.restrictions), SYSTEM).or_raise();
+    nodes
+        .run(&format!("{}{}{}{label}", ddl.links, ddl.restrictions, attachments::statements(&[table])?), SYSTEM)
+        .or_raise();
     Distribution::Reference.set(table);
     sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
     table_ddl::compare(nodes, table).or_raise();

@@ -22,12 +22,15 @@ thread_local! {
 /// The step that creates owned sequences. Other nodes get them from [`super::sequences`], since tables may share them.
 const SEQUENCES: i32 = -1;
 
-/// The first step of STATEMENTS that looks at rows.
-const CONSTRAINTS: i32 = 5;
+/// The first step that builds indexes. Check and not-null constraints precede it.
+const KEYS: i32 = 6;
 
 /// The steps that may have to wait: for other tables, and for rows.
 const LINKS: i32 = 7;
 const ROW_SECURITY: i32 = 12;
+
+/// The step that sets security labels, and with them columnar options.
+const LABELS: i32 = 16;
 
 /// The first step that sets privileges.
 const PRIVILEGES: i32 = 17;
@@ -57,7 +60,7 @@ impl TableDdl {
 /// The statements that make a table: those before it has its rows, and those after.
 pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::Error> {
     let (first, rest): (Vec<_>, Vec<_>) =
-        creation_statements(table, clauses)?.0.into_iter().partition(|(step, _)| *step < CONSTRAINTS);
+        creation_statements(table, clauses)?.0.into_iter().partition(|(step, _)| *step < KEYS || *step == LABELS);
     let text = |some| script(table, some);
     Ok((text(first), text(rest)))
 }

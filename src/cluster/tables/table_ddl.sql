@@ -33,7 +33,7 @@ SELECT step, statement FROM (
         -- Some servers keep notes of their own among the options.
         FROM t, columns a, LATERAL (SELECT ARRAY(SELECT o FROM unnest(a.attoptions) o WHERE split_part(o, '=', 1) IN ('n_distinct', 'n_distinct_inherited')) AS known) o
         WHERE o.known <> '{}'
-    UNION ALL SELECT CASE k.contype WHEN 'n' THEN 5 WHEN 'f' THEN 7 ELSE 6 END, k.oid::bigint, format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, k.conname, pg_get_constraintdef(k.oid))
+    UNION ALL SELECT CASE k.contype WHEN 'n' THEN 5 WHEN 'c' THEN 5 WHEN 'f' THEN 7 ELSE 6 END, k.oid::bigint, format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, k.conname, pg_get_constraintdef(k.oid))
         FROM t, constraints k WHERE k.contype IN ('c', 'n', 'p', 'u', 'f', 'x')
     UNION ALL SELECT 7, 0, format('ALTER TABLE %s ATTACH PARTITION %s %s', i.inhparent::regclass, t.name, pg_get_expr(t.relpartbound, t.oid))
         FROM t JOIN pg_inherits i ON i.inhrelid = t.oid WHERE t.relispartition

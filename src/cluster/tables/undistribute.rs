@@ -3,9 +3,9 @@
 use super::convert::{self, ConversionHook};
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
-use super::{dependents, key, others, partitions, storage, table_ddl};
+use super::{attachments, dependents, key, obstacles, others, partitions, relocation, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
-use crate::partitioning::convert::one;
+use crate::partitioning::convert::{oids, one};
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -54,6 +54,21 @@ const OBSTACLES: [Obstacle; 6] = [
     },
 ];
 
+/// What would be lost when the table and its shards are dropped.
+const NOT_RECREATED: [Obstacle; 3] = [
+    obstacles::OTHER_GRANTOR,
+    Obstacle {
+        query: obstacles::OBJECT_OF_PARTITION,
+        problem: "is an index, constraint, trigger or trigger state of a single shard",
+        hint: "Drop it, or apply it to the whole table.",
+    },
+    Obstacle {
+        query: "SELECT s.subname::text FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid WHERE r.srrelid = $1 AND $2 >= 0",
+        problem: "is a subscription that would stop replicating into the table",
+        hint: "Drop the subscription first, or remove the table from it.",
+    },
+];
+
 static HOOK: OnceLock<ConversionHook> = OnceLock::new();
 
 /// The hook is also called for each partition, and for a single-shard table that is about to be converted. Once, in `_PG_init`.
@@ -84,13 +99,16 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
     let numbers: String =
         sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect();
+    let mut members = partition::family(table, pg_sys::NoLock);
+    members.retain(|member| matches!(Distribution::of(*member), Some(Distribution::Hash { .. })));
+    let attachments = attachments::statements(&members)?;
     dependents::withdraw(table)?;
     match Distribution::of(table) {
         Some(Distribution::Reference) => keep_local_copy(table, &name, nodes),
         _ if partitions::is_parent(table) => gather_partitions(table, &name, nodes)?,
-        _ => gather(table, &name)?,
+        _ => relocation::with_exact_text(|| gather(table, &name))?,
     }
-    here(|| Spi::run(&numbers))
+    here(|| server::with_portable_text(|| Spi::run(&(numbers + &attachments))))
 }
 
 /// For a table of which the other nodes have no rows of their own.
@@ -124,10 +142,9 @@ fn gather_partitions(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result
 
 /// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.
 fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
-    let columns = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_catalog.pg_attribute
-        WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = ''";
-    let columns = one(columns, &[table.into()])?.unwrap_or_default();
-    // After the rows come constraints and indexes, and last who may see the rows.
+    check_all(&NOT_RECREATED, table, 0, &AIM)?;
+    let columns = relocation::column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
+    // Checks are added while the table is empty. Indexes, foreign keys and privileges follow the rows.
     let is_columnar = others::has_columnar_shards(table);
     let (made, later) = table_ddl::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
     let parameters =
@@ -140,14 +157,16 @@ fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
     server::with_setting(c"row_security", Some(c"off"), || {
         Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed AS SELECT {columns} FROM {name}"))
     })?;
+    let find =
+        |name: &str| oids("SELECT $1::regclass::oid", &[name.into()]).map(|mut found| found.pop().unwrap_or_default());
+    let rows = OpenRel::table(find("pg_temp.orochi_undistributed")?, pg_sys::AccessShareLock);
     Spi::run(&format!("DROP TABLE {name}"))?;
     here(|| {
         Spi::run(&made)?;
         parameters.iter().try_for_each(|parameters| Spi::run(&format!("ALTER TABLE {name} SET ({parameters})")))?;
-        let insert = format!(
-            "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_temp.orochi_undistributed"
-        );
-        owner_code::restricted_statement(|| Spi::run(&insert))?;
+        let new = OpenRel::owned(find(name)?, pg_sys::AccessExclusiveLock).rel().oid();
+        relocation::copy_locally(rows.rel(), new).or_raise();
+        drop(rows);
         Spi::run("DROP TABLE pg_temp.orochi_undistributed")?;
         Spi::run(&later)
     })

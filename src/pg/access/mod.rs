@@ -8,6 +8,7 @@ pub mod keyscan;
 pub mod leaves;
 pub mod page;
 pub mod page_delete;
+pub mod raw_insert;
 pub mod relation;
 pub mod row_scan;
 pub mod sample;

@@ -253,6 +253,17 @@ impl CopyInput {
         }
     }
 
+    /// Reads the fields of a line of text, `None` for NULL. Unlike [`Self::next_line`], it keeps the line out of errors.
+    pub fn next_fields(&mut self) -> Option<impl ExactSizeIterator<Item = Option<&CStr>>> {
+        let (mut fields, mut count): (*mut *mut c_char, c_int) = (std::ptr::null_mut(), 0);
+        // SAFETY: the input is open. COPY returns `count` null or terminated fields, and keeps them until the next line is read.
+        unsafe {
+            let found = pg_sys::NextCopyFromRawFields(self.state, &mut fields, &mut count);
+            let fields = (0..count as usize).map(move |index| *fields.add(index));
+            found.then_some(fields.map(|field| (!field.is_null()).then(|| CStr::from_ptr(field))))
+        }
+    }
+
     /// Frees what reading lines has left behind.
     pub fn tidy(&mut self) {
         // SAFETY: made in `begin`; nothing in it is used between lines.

@@ -3,6 +3,7 @@
 pub mod encoding;
 pub mod exact_text;
 pub mod jsonb;
+pub mod range;
 pub mod regclass;
 pub mod time_zone;
 pub mod varlena;

@@ -55,6 +55,11 @@ pub fn is_internal() -> bool {
     ORIGIN.get() == Some(Origin::Internal)
 }
 
+/// Whether the coordinator has written the current top-level statement on behalf of its client. Raises nothing.
+pub fn is_for_client() -> bool {
+    is_active() && ORIGIN.get() == Some(Origin::Client)
+}
+
 /// Restricts an operation that changes only this node to coordinators and superusers.
 pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
     if is_internal() || server::is_superuser() { Ok(()) } else { Err(reserved(operation)) }

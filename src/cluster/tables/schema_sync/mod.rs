@@ -11,7 +11,7 @@ use super::definitions::Definitions;
 use super::elsewhere::label;
 use super::sequences::Sequence;
 use super::table_ddl::TableDdl;
-use super::{SYSTEM, obstacles, reference, rows, sequences, waiting};
+use super::{SYSTEM, attachments, obstacles, reference, relocation, sequences, waiting};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
@@ -120,9 +120,11 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     shared.iter().for_each(|(_, sequence)| sequence.create_on(&link, |table| Distribution::of(table).is_some()));
     let remaining = create_tables(node, &mut definitions);
     definitions.create_on(node, false);
+    let attachments = done(attachments::statements(&Vec::from_iter(remaining.iter().map(|(table, _)| *table))));
     for (table, statements) in remaining {
         owner_code::confine_table(table, || run_on(&*connection::to(node)?, &statements, SYSTEM))?;
     }
+    run_on(&link, &attachments, SYSTEM)?;
     for (oid, sequence) in shared {
         if sequences::has_label(oid) && !was_alone {
             sequence.extend_to(&nodes, &link);
@@ -183,7 +185,7 @@ fn create_table(node: NodeId, table: Oid, partition_by: &str) -> String {
     owner_code::confine_table(table, || {
         run_on(&link, &ddl.table, SYSTEM).or_raise();
         if is_reference(table) {
-            done(rows::send(table, &name, &[link]));
+            relocation::send_table(table, &name, &[link]).or_raise();
         }
     });
     let label = Distribution::of(table).map(|distribution| label(&name, &distribution)).unwrap_or_default();

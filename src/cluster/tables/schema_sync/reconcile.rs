@@ -6,15 +6,15 @@ use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::cluster::snapshot::{self, Isolation};
-use crate::cluster::tables::ddl_propagation::{ask, ask_rows, here};
+use crate::cluster::tables::ddl_propagation::{ask_rows, here};
 use crate::cluster::tables::definitions::DEFINITIONS;
+use crate::cluster::tables::relocation::{self, Loader};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::cluster::tables::{maintenance::name_of, table_ddl};
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
@@ -147,37 +147,38 @@ fn compare_definitions(source: &Link) -> Result<(), OrochiError> {
 
 /// Replaces this node's rows, without firing triggers or foreign key actions.
 fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
-    const COLUMNS: &str = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum), string_agg(quote_ident(attname), ', ') FILTER (WHERE attgenerated = '')
-        FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped";
     const TRIGGERS: &str = "SELECT string_agg(format('ALTER TABLE %s %s TRIGGER %I;', tgrelid::regclass,
             CASE WHEN NOT $2 THEN 'DISABLE' WHEN tgenabled = 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, tgname), '')
         FROM pg_trigger WHERE tgrelid = $1 AND tgenabled IN ('A', 'R')";
-    let (all, stored) = done(Spi::get_two_with_args::<String, String>(COLUMNS, &[table.into()]));
-    let (all, stored) = (all.unwrap_or_default(), stored.unwrap_or_default());
     let [disable, enable] = [false, true].map(|enabled| done(one(TRIGGERS, &[table.into(), enabled.into()])));
-    let link = connection::to(source).or_raise();
-    link.execute(&format!("DECLARE orochi_reference NO SCROLL CURSOR FOR SELECT ROW({all}) FROM {name}"), &[])
-        .or_raise();
     // Without its label, writes to the table stay on this node. No other transaction sees that.
     label::set(table, 0, PROVIDER, None);
     OpenRel::table(table, pg_sys::RowExclusiveLock).rel().invalidate();
     // SAFETY: within a transaction that writes.
     unsafe { pg_sys::CommandCounterIncrement() };
-    let insert =
-        format!("INSERT INTO {name} ({stored}) OVERRIDING SYSTEM VALUE SELECT {stored} FROM unnest($1::{name}[])");
     server::with_setting(c"session_replication_role", Some(c"replica"), || {
         disable.iter().for_each(|statements| done(Spi::run(statements)));
         done(owner_code::restricted_statement(|| Spi::run(&format!("DELETE FROM {name}"))));
-        loop {
-            let _scratch = ScratchContext::enter();
-            let rows = ask(&link, &format!("FETCH {BATCH_ROWS} FROM orochi_reference"), &[]).or_raise();
-            if rows.is_empty() {
-                break;
-            }
-            done(owner_code::restricted_statement(|| Spi::run_with_args(&insert, &[rows.into()])));
-        }
         enable.iter().for_each(|statements| done(Spi::run(statements)));
     });
-    link.execute("CLOSE orochi_reference", &[]).or_raise();
+    relocation::with_exact_text(|| fetch_rows(source, table, name)).or_raise();
     Distribution::Reference.set(table);
+}
+
+fn fetch_rows(source: NodeId, table: Oid, name: &str) -> Result<(), OrochiError> {
+    let columns = relocation::column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
+    let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
+    link.execute(&format!("DECLARE orochi_reference NO SCROLL CURSOR FOR SELECT {columns} FROM {name}"), &[])?;
+    let mut fetched = BATCH_ROWS;
+    while std::mem::take(&mut fetched) == BATCH_ROWS {
+        let reply = link.query(&format!("FETCH {BATCH_ROWS} FROM orochi_reference"), &[])?;
+        while let Some(answer) = reply.next()? {
+            fetched += answer.rows();
+            for row in 0..answer.rows() {
+                loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))?;
+            }
+        }
+    }
+    loader.finish();
+    link.execute("CLOSE orochi_reference", &[]).map(drop)
 }

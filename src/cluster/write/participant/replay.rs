@@ -6,8 +6,9 @@
 use crate::cluster::codec::Decoder;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
+use crate::cluster::tables::relocation::stored_columns;
 use crate::cluster::write::reference::row_finder::RowFinder;
-use crate::cluster::write::reference::row_format::{TextRow, stored_columns};
+use crate::cluster::write::reference::row_format::TextRow;
 use crate::cluster::write::target;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;

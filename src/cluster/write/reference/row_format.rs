@@ -1,22 +1,14 @@
 //! Replicated rows as text.
 
 use crate::cluster::codec::Encoder;
+use crate::cluster::tables::relocation::stored_columns;
 use crate::cluster::write::row_store::Row;
-use crate::cluster::write::tree;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, FormData_pg_attribute, Oid};
 use crate::pg::{OpenRel, Rel};
 
 /// A value for each of the [`stored_columns`].
 pub type TextRow = Vec<Option<String>>;
-
-/// Without dropped and virtual columns. Their order is the same on all nodes, but their numbers may differ.
-pub fn stored_columns(table: Rel) -> Vec<FormData_pg_attribute> {
-    tree::table_columns(table)
-        .into_iter()
-        .filter(|column| !column.attisdropped && column.attgenerated as u8 != b'v')
-        .collect()
-}
 
 /// The primary key, if it is a B-tree that is unique at every moment. Otherwise all columns identify a row.
 pub fn identity_index(table: Rel) -> Option<Oid> {
