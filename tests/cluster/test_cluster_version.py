@@ -85,3 +85,18 @@ def test_finalizing_needs_every_member(installation, copies):
         audit.await_events(session, [("finalize_upgrade",)], "action", "result = 'succeeded' AND details->>'from' = '1'")
     for function in ("add_node", "add_witness"):
         check_refusal(candidate, "too old", f"SELECT orochi.{function}('127.0.0.1', {candidate.port})")
+
+
+@pytest.mark.slow
+def test_rows_move_by_ordinary_copy_at_version_1(installation, copies):
+    copies.extend(Server(installation, {**CONFIG, "log_statement": "mod"}, name=name) for name in "ab")
+    first, second = copies
+    for server in copies:
+        server.init().start().query("CREATE EXTENSION orochi")
+        label_extension(server, "0.3.0")
+    first.query("""CREATE TABLE r (k int, g int GENERATED ALWAYS AS (k * 2) STORED); CREATE TABLE t (LIKE r INCLUDING ALL);
+        INSERT INTO r VALUES (1); INSERT INTO t VALUES (2); SELECT orochi.create_reference_table('r'), orochi.create_distributed_table('t', 'k', 1)""")
+    first.query("SELECT orochi.add_node('127.0.0.1', %s)", (second.port,))
+    first.query("SELECT orochi.move_shard('t', 0, 2)")
+    assert second.query("SELECT orochi.cluster_version(), r.g, t.g FROM r, t") == [("1", "2", "4")]
+    assert "(k) FROM STDIN" in second.log_text() and "orochi_stored_columns" not in second.log_text()
