@@ -6,6 +6,7 @@ use super::interval::Unit;
 use super::key::Kind;
 use super::span::Place;
 use crate::monitor::health::{self, HealthRow, Status};
+use crate::pg::error::OrochiError;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, Rel, pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -96,8 +97,17 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
             let Some(table) = OpenRel::try_table(oid, pg_sys::AccessShareLock) else { return false };
             let Some(definition) = Definition::of(table.rel()) else { return false };
             let Some(tick) = due(table.rel(), &definition, PART) else { return false };
+            // A lock holder may be waiting for S3, as ANALYZE of a cold chunk does. The next run tries again.
+            server::set_for_transaction(c"lock_timeout", c"250ms");
             // Never here: what PostgreSQL evaluates meanwhile is the owner's, and this process works for others, too.
-            chunk::order(table.rel(), definition.column, &[tick])
+            match subtransaction::attempt(|| chunk::order(table.rel(), definition.column, &[tick])) {
+                Err(failure) if !subtransaction::is_locked(&failure) => {
+                    let detail = failure.detail.unwrap_or_default();
+                    OrochiError::NotDone { what: failure.message, sqlstate: failure.sqlstate, detail, hint: None }
+                        .raise()
+                }
+                made => made.unwrap_or(false),
+            }
         });
         report.work_done += u64::from(made == Some(true));
         context.progress();

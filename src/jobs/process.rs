@@ -3,18 +3,16 @@
 use super::as_keeper;
 use crate::pg::pg_sys;
 use crate::pg::server::{self, top_level, worker};
+use crate::workers::JOB_KIND;
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;
 use std::ffi::CString;
-
-/// What `pg_stat_activity` calls the process; `schema.sql` looks for it.
-const KIND: &str = "orochi job";
 
 /// Starts the process of a run in this database, which connects as the owner, or as a superuser if that is 0. False if `max_worker_processes` leaves no room.
 pub fn start(run: i64, owner: pg_sys::Oid) -> bool {
     let database = u64::from(server::database::current().to_u32());
     let argument = database << 32 | u64::from(owner.to_u32());
-    let spec = worker::WorkerSpec { kind: KIND, function: "orochi_job_main", argument };
+    let spec = worker::WorkerSpec { kind: JOB_KIND, function: "orochi_job_main", argument };
     spec.start_now_with(&run.to_string())
 }
 

@@ -2,9 +2,10 @@
 
 use super::blob::{BlobId, Block, Downloads};
 use super::fault::Fault;
+use super::wait_policy::WaitPolicy;
 use super::{SERVICE, settings};
 use crate::pg::server::process::{self, ExternalFile};
-use crate::workers::services;
+use crate::workers::{hold, services};
 use orochi_objects::Object;
 use orochi_objects::message::{self, Answer, PREFIX, Request, SOCKET};
 use orochi_objects::self_test::Outcome;
@@ -20,10 +21,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The worker sends heartbeats during a slow request, so a longer silence means that it is stuck.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same for `orochi.health()`, which has to be quick.
+/// Time limit of the self-test, because `orochi.health()` has to be quick.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
 /// The worker closes all connections when it restarts or its configuration changes.
 const CONNECTION_ATTEMPTS: usize = 3;
+/// How often a waiting job asks about an outage. Cached reads finish sooner, so they succeed during one.
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A job's request that takes this long has the worker test the object store.
+const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
 /// The socket, and its place among the files that PostgreSQL counts.
 struct Link(UnixStream, #[allow(dead_code, reason = "held")] ExternalFile);
@@ -37,12 +42,18 @@ thread_local! {
 #[derive(Debug, Clone, Default)]
 pub struct Objects {
     bucket: Option<String>,
+    deadline: Option<Instant>,
 }
 
 impl Objects {
     /// Those of another bucket. Whoever lets users name one has to know that the keys are the server's.
     pub fn in_bucket(name: &str) -> Self {
-        Self { bucket: Some(name.to_owned()) }
+        Self { bucket: Some(name.to_owned()), deadline: None }
+    }
+
+    /// Those of the configured bucket. Requests fail with a transient fault once `deadline` has passed.
+    pub fn until(deadline: Instant) -> Self {
+        Self { bucket: None, deadline: Some(deadline) }
     }
 
     /// Reads an object, or a range of it that is not empty, at most [`super::client::MAX_TRANSFER_BYTES`].
@@ -56,37 +67,33 @@ impl Objects {
     }
 
     fn download(&self, key: &str, range: Option<Range<u64>>, etag: Option<String>) -> Result<Vec<u8>, Fault> {
-        ask(&Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range, etag }, &[])
+        ask(&Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range, etag }, &[], self.deadline)
             .map(|(_, bytes)| bytes)
     }
 
     /// Stores an object of at most [`super::client::MAX_TRANSFER_BYTES`].
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Fault> {
-        ask(&Request::Put { bucket: self.bucket.clone(), key: key.to_owned() }, bytes).map(drop)
+        ask(&Request::Put { bucket: self.bucket.clone(), key: key.to_owned() }, bytes, self.deadline).map(drop)
     }
 
     /// Deletes an object, which need not be there.
     pub fn delete(&self, key: &str) -> Result<(), Fault> {
-        ask(&Request::Delete { bucket: self.bucket.clone(), key: key.to_owned() }, &[]).map(drop)
+        ask(&Request::Delete { bucket: self.bucket.clone(), key: key.to_owned() }, &[], self.deadline).map(drop)
     }
 
     /// Up to 1,000 objects whose keys begin with a prefix and follow `after`, in the order of their keys. None is left when none comes.
     pub fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Object>, Fault> {
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        objects(&Request::List { bucket: self.bucket.clone(), prefix, after, limit: 1_000 })
-    }
-}
-
-fn objects(request: &Request) -> Result<Vec<Object>, Fault> {
-    match ask(request, &[])?.0 {
-        Answer::Objects(objects) => Ok(objects),
-        _ => Err(Fault::NoWorker),
+        match ask(&Request::List { bucket: self.bucket.clone(), prefix, after, limit: 1_000 }, &[], self.deadline)?.0 {
+            Answer::Objects(objects) => Ok(objects),
+            _ => Err(Fault::NoWorker),
+        }
     }
 }
 
 /// Reads a block through the shared cache, with some of the adjacent blocks in `window`. Returns their offset and bytes.
 pub fn read(blob: BlobId, block: Block, window: Vec<Block>) -> Result<(u64, Vec<u8>, Downloads), Fault> {
-    match ask(&Request::Read { blob, block, window }, &[])? {
+    match ask(&Request::Read { blob, block, window }, &[], None)? {
         (Answer::Blocks { offset, downloads }, bytes) => Ok((offset, bytes, downloads)),
         _ => Err(Fault::NoWorker),
     }
@@ -94,7 +101,7 @@ pub fn read(blob: BlobId, block: Block, window: Vec<Block>) -> Result<(u64, Vec<
 
 /// Starts loading blocks, in ascending order, into the shared cache.
 pub fn prefetch(blob: BlobId, blocks: Vec<Block>) -> Result<Downloads, Fault> {
-    match ask(&Request::Prefetch { blob, blocks }, &[])?.0 {
+    match ask(&Request::Prefetch { blob, blocks }, &[], None)?.0 {
         Answer::Prefetching(downloads) => Ok(downloads),
         _ => Err(Fault::NoWorker),
     }
@@ -102,37 +109,72 @@ pub fn prefetch(blob: BlobId, blocks: Vec<Block>) -> Result<Downloads, Fault> {
 
 /// Checks that the bucket can be listed.
 pub fn probe() -> Result<(), Fault> {
-    ask(&Request::Probe, &[]).map(drop)
+    ask(&Request::Probe, &[], None).map(drop)
 }
 
 /// Tests every operation. Also returns why the disk cache cannot be written.
 pub fn self_test() -> Result<(Outcome, Option<String>), Fault> {
-    match ask(&Request::SelfTest, &[])?.0 {
+    match ask(&Request::SelfTest, &[], Some(Instant::now() + HEALTH_TIMEOUT))?.0 {
         Answer::Tested { outcome, disk_problem } => Ok((outcome, disk_problem)),
         _ => Err(Fault::NoWorker),
     }
 }
 
-fn ask(request: &Request, bytes: &[u8]) -> Result<(Answer, Vec<u8>), Fault> {
+fn ask(request: &Request, bytes: &[u8], deadline: Option<Instant>) -> Result<(Answer, Vec<u8>), Fault> {
     if !settings::are_complete() {
         return Err(Fault::NotSet);
     }
-    let timeout = if matches!(request, Request::SelfTest) { HEALTH_TIMEOUT } else { SILENCE_TIMEOUT };
+    if WaitPolicy::current() == WaitPolicy::Never {
+        return Err(Fault::InMaintenance);
+    }
+    let limits = Limits { started: Instant::now(), deadline };
     for _ in 0..CONNECTION_ATTEMPTS {
-        let link = LINK.take().map_or_else(|| connect(Instant::now() + timeout), Ok)?;
-        match exchange(link, request, bytes, timeout) {
-            Ok((Answer::Failed(fault), _)) => return Err(fault),
+        limits.check()?;
+        let link = LINK.take().map_or_else(|| connect(deadline), Ok)?;
+        match exchange(link, request, bytes, limits).map_err(io::Error::downcast) {
+            Ok((Answer::Failed(fault), _)) | Err(Ok(fault)) => return Err(fault),
             Ok(answer) => return Ok(answer),
-            Err(error) if error.kind() == ErrorKind::TimedOut => break,
-            Err(_) => {}
+            Err(Err(_disconnected)) => {}
         }
     }
     Err(Fault::NoWorker)
 }
 
+/// When to abandon a request that the worker is still working on.
+#[derive(Clone, Copy)]
+struct Limits {
+    started: Instant,
+    deadline: Option<Instant>,
+}
+
+impl Limits {
+    /// Returns the time until the next check.
+    fn check(self) -> Result<Duration, Fault> {
+        if let Some(deadline) = self.deadline {
+            let expired = || Fault::timeout(Duration::from_secs(self.started.elapsed().as_secs_f64().round() as u64));
+            return deadline.checked_duration_since(Instant::now()).ok_or_else(expired);
+        }
+        if WaitPolicy::current() != WaitPolicy::UntilOutage {
+            return Ok(SILENCE_TIMEOUT);
+        }
+        let waited = self.started.elapsed();
+        if waited >= SLOW_REQUEST && hold::is_held() {
+            return Err(Fault::Preempted);
+        }
+        let request = Request::Outage { investigate: waited >= SLOW_REQUEST };
+        if waited >= OUTAGE_POLL_INTERVAL
+            && let (Answer::Outage(Some(outage)), _) = ask(&request, &[], Some(Instant::now() + START_TIMEOUT))?
+            && outage.duration >= settings::outage_timeout()
+        {
+            return Err(outage.fault);
+        }
+        Ok(OUTAGE_POLL_INTERVAL)
+    }
+}
+
 /// Connects to the worker, and has it started if need be.
-fn connect(until: Instant) -> Result<Link, Fault> {
-    let until = until.min(Instant::now() + START_TIMEOUT);
+fn connect(deadline: Option<Instant>) -> Result<Link, Fault> {
+    let until = deadline.unwrap_or_else(|| Instant::now() + START_TIMEOUT);
     loop {
         if let Ok(stream) = UnixStream::connect(SOCKET)
             && stream.set_nonblocking(true).is_ok()
@@ -148,19 +190,19 @@ fn connect(until: Instant) -> Result<Link, Fault> {
     }
 }
 
-fn exchange(mut link: Link, request: &Request, bytes: &[u8], timeout: Duration) -> io::Result<(Answer, Vec<u8>)> {
-    let (stream, until) = (&mut link.0, || Instant::now() + timeout);
-    send(stream, &message::head(request, bytes.len())?, until())?;
-    send(stream, bytes, until())?;
+fn exchange(mut link: Link, request: &Request, bytes: &[u8], limits: Limits) -> io::Result<(Answer, Vec<u8>)> {
+    let stream = &mut link.0;
+    send(stream, &message::head(request, bytes.len())?, limits)?;
+    send(stream, bytes, limits)?;
     loop {
         let mut prefix = [0; PREFIX];
-        receive(stream, &mut prefix, until())?;
+        receive(stream, &mut prefix, limits)?;
         let (header_len, len) = message::lengths(prefix)?;
         let (mut header, mut bytes) = (vec![0; header_len], Vec::new());
         bytes.try_reserve_exact(len)?;
         bytes.resize(len, 0);
-        receive(stream, &mut header, until())?;
-        receive(stream, &mut bytes, until())?;
+        receive(stream, &mut header, limits)?;
+        receive(stream, &mut bytes, limits)?;
         let answer = message::parse(&header)?;
         if !matches!(answer, Answer::Working) {
             LINK.set(Some(link));
@@ -169,38 +211,40 @@ fn exchange(mut link: Link, request: &Request, bytes: &[u8], timeout: Duration) 
     }
 }
 
-fn send(stream: &mut UnixStream, mut rest: &[u8], until: Instant) -> io::Result<()> {
+fn send(stream: &mut UnixStream, mut rest: &[u8], limits: Limits) -> io::Result<()> {
+    let until = Instant::now() + SILENCE_TIMEOUT;
     while !rest.is_empty() {
         match stream.write(rest) {
             Ok(written) => rest = rest.get(written..).unwrap_or_default(),
-            Err(error) => wait(stream, &error, true, until)?,
+            Err(error) => wait(stream, &error, true, until, limits)?,
         }
     }
     Ok(())
 }
 
-fn receive(stream: &mut UnixStream, into: &mut [u8], until: Instant) -> io::Result<()> {
+fn receive(stream: &mut UnixStream, into: &mut [u8], limits: Limits) -> io::Result<()> {
+    let until = Instant::now() + SILENCE_TIMEOUT;
     let mut done = 0;
     while let Some(rest) = into.get_mut(done..).filter(|rest| !rest.is_empty()) {
         match stream.read(rest) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => done += count,
-            Err(error) => wait(stream, &error, false, until)?,
+            Err(error) => wait(stream, &error, false, until, limits)?,
         }
     }
     Ok(())
 }
 
-/// Waits after an error that only says that there is nothing to do yet.
-fn wait(stream: &UnixStream, error: &io::Error, to_write: bool, until: Instant) -> io::Result<()> {
+/// Waits after an error that only says that there is nothing to do yet. An error that wraps a [`Fault`] ends the request.
+fn wait(stream: &UnixStream, error: &io::Error, to_write: bool, until: Instant, limits: Limits) -> io::Result<()> {
     let left = until.saturating_duration_since(Instant::now());
     match error.kind() {
         ErrorKind::Interrupted => Ok(()),
         ErrorKind::WouldBlock if !left.is_zero() => {
-            process::wait_for_socket(stream.as_raw_fd(), to_write, left);
+            process::wait_for_socket(stream.as_raw_fd(), to_write, left.min(limits.check().map_err(io::Error::other)?));
             Ok(())
         }
-        ErrorKind::WouldBlock => Err(ErrorKind::TimedOut.into()),
+        ErrorKind::WouldBlock => Err(io::Error::other(Fault::NoWorker)),
         kind => Err(kind.into()),
     }
 }

@@ -38,6 +38,8 @@ static CHECKSUM: GucSetting<Checksum> = GucSetting::<Checksum>::new(Checksum::Cr
 static ENCRYPTION: GucSetting<Encryption> = GucSetting::<Encryption>::new(Encryption::None);
 static TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
 static RETRY_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
+/// Outlasts a restart of the object store or a burst of throttling.
+static OUTAGE_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(10_000);
 static CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(128);
 /// Off, because chunks are made cold to free the disk.
 static DISK_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(0);
@@ -285,6 +287,16 @@ fn define_numbers() {
         GucFlags::UNIT_MS,
     );
     GucRegistry::define_int_guc(
+        c"orochi.s3_outage_timeout",
+        c"Duration of an S3 outage after which jobs and autovacuum stop waiting for S3.",
+        c"They fail and are retried later, which frees their slots and locks.",
+        &OUTAGE_TIMEOUT_MS,
+        0,
+        3_600_000,
+        GucContext::Sighup,
+        GucFlags::UNIT_MS,
+    );
+    GucRegistry::define_int_guc(
         c"orochi.object_keep_minutes",
         c"Grace period before unreferenced S3 objects are deleted.",
         c"A backup restored within this period can still read its cold chunks.",
@@ -353,6 +365,11 @@ pub fn place() -> Option<BucketConfig> {
         timeout: Duration::from_millis(number(&TIMEOUT_MS)),
         retry_timeout: Duration::from_millis(number(&RETRY_TIMEOUT_MS)),
     })
+}
+
+/// `orochi.s3_outage_timeout`.
+pub fn outage_timeout() -> Duration {
+    Duration::from_millis(number(&OUTAGE_TIMEOUT_MS))
 }
 
 /// `orochi.s3_prefix`.

@@ -17,10 +17,14 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::horizon;
 use crate::pg::{OpenRel, server};
+use crate::workers::detached;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::prelude::*;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+const JOB: &str = "objects";
+/// After deleting for this long, the cleaner yields to other databases.
+const TIME_SLICE: Duration = Duration::from_secs(10);
 /// A request may take a minute, and one is made at a time.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Objects that are deleted in one transaction.
@@ -30,39 +34,56 @@ const RETENTION_MARKER: &str = "retained";
 
 /// Registers the job. Once, in `_PG_init`.
 pub fn register() {
-    jobs::register(JobSpec { name: "objects", interval: objects::cleanup_interval, stall_limit: STALL_LIMIT, run });
+    jobs::register(JobSpec { name: JOB, interval: objects::cleanup_interval, stall_limit: STALL_LIMIT, run: schedule });
+    detached::register(JOB, clean);
 }
 
-fn run(context: &JobContext) -> Result<JobReport, JobError> {
+/// The maintenance worker's part, which makes no request.
+fn schedule(_context: &JobContext) -> Result<JobReport, JobError> {
+    if objects::are_complete() && server::transaction(has_work) {
+        detached::request(JOB);
+    }
+    Ok(JobReport::default())
+}
+
+fn has_work() -> bool {
+    holders::table().is_some()
+        && (!groups().is_empty() || publisher::unvisited().iter().any(|other| !other.connectable))
+}
+
+fn clean(context: &JobContext) -> JobReport {
     let mut report = JobReport::default();
-    // Without an object store there is nothing to do, and health() says why it cannot be reached.
-    if !objects::are_complete() || server::transaction(holders::table).is_none() {
-        return Ok(report);
+    // health() says why the object store cannot be reached.
+    if !server::transaction(has_work) || crate::objects::ask::probe().is_err() {
+        return report;
     }
     publisher::publish_others(context, |other| !other.connectable);
-    if server::transaction(groups).is_empty() || crate::objects::ask::probe().is_err() {
-        return Ok(report);
+    if server::transaction(groups).is_empty() {
+        return report;
     }
     for group in server::transaction(groups) {
         if context.should_stop() {
-            return Ok(report);
+            return report;
         }
         context.attempt("looking for unused objects", || look(&group));
         context.progress();
     }
     // Others have to know what is needed here before anything is deleted.
     if !publisher::publish_own(context) {
-        return Ok(report);
+        return report;
     }
+    let started = Instant::now();
     while !context.should_stop()
+        && !report.more
         && server::transaction(has_expired_objects)
         && publisher::publish_others(context, |_| true)
         && let Some(deleted @ 1..) = context.attempt("deleting unused objects", || delete_some(context))
     {
         report.work_done += deleted;
+        report.more = started.elapsed() >= TIME_SLICE;
         context.progress();
     }
-    Ok(report)
+    report
 }
 
 /// Objects that one move has stored.

@@ -25,6 +25,7 @@ use crate::pg::{OpenRel, partition, server};
 /// Registers the job that deletes objects, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {
     cleaner::register();
+    server::shmem::register(&publisher::VISITS);
     custom_scan::on_explain_node(fetches::explain);
 }
 

@@ -8,19 +8,40 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::database::{self, Database};
-use crate::workers::jobs::JobContext;
+use crate::pg::server::shmem::Area;
+use crate::workers::{self, jobs::JobContext};
 use pgrx::prelude::*;
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 
 const PUBLISHER: BackgroundTask =
     BackgroundTask { kind: c"orochi tier publisher", function: c"orochi_publish_holder_main" };
-/// A worker publishes the list of each other database at most this often.
-const VISIT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Microseconds for which a visit to a database is not repeated: an hour.
+const VISIT_INTERVAL: i64 = 3_600_000_000;
+/// With more databases than this, some are visited more often.
+const MAX_VISITS: usize = 1024;
 
-thread_local! {
-    static VISITED: RefCell<HashMap<Oid, Instant>> = RefCell::default();
+pub static VISITS: Area<Visits> = Area::new(c"orochi holder visits");
+
+/// The database and time of the latest visits. Only the detached worker writes them.
+pub struct Visits([(AtomicU32, AtomicI64); MAX_VISITS]);
+
+impl Default for Visits {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Default::default()))
+    }
+}
+
+fn visits() -> impl Iterator<Item = &'static (AtomicU32, AtomicI64)> {
+    VISITS.get().into_iter().flat_map(|visits| &visits.0)
+}
+
+/// The other databases that are due for a visit. Only in a transaction.
+pub fn unvisited() -> Vec<Database> {
+    let (mut others, now) = (database::list(), workers::now());
+    let recent = visits().filter(|(_, at)| (0..VISIT_INTERVAL).contains(&(now - at.load(Relaxed))));
+    let recent = Vec::from_iter(recent.map(|(database, _)| Oid::from(database.load(Relaxed))));
+    others.retain(|other| other.may_have_data && other.oid != database::current() && !recent.contains(&other.oid));
+    others
 }
 
 /// The transactions that publish this database's list.
@@ -82,14 +103,8 @@ pub fn publish_own(context: &JobContext) -> bool {
 
 /// Publishes the lists of the selected other databases of this server; false if one may be missing.
 pub fn publish_others(context: &JobContext, is_selected: impl Fn(&Database) -> bool) -> bool {
-    VISITED.with_borrow_mut(|visited| visited.retain(|_, at| at.elapsed() < VISIT_INTERVAL));
-    let is_pending = |other: &Database| {
-        other.may_have_data
-            && other.oid != database::current()
-            && !VISITED.with_borrow(|visited| visited.contains_key(&other.oid))
-    };
     let mut is_complete = true;
-    for other in server::transaction(database::list).into_iter().filter(is_pending).filter(is_selected) {
+    for other in server::transaction(unvisited).into_iter().filter(is_selected) {
         is_complete &= !context.should_stop()
             && context.attempt("publishing the holder list of another database", || visit(other.oid)).is_some();
         context.progress();
@@ -104,5 +119,8 @@ fn visit(other: Oid) {
     {
         failure.raise_as(format!("could not publish the holder list of database \"{name}\""));
     }
-    VISITED.with_borrow_mut(|visited| visited.insert(other, Instant::now()));
+    if let Some((database, at)) = visits().min_by_key(|(_, at)| at.load(Relaxed)) {
+        database.store(other.to_u32(), Relaxed);
+        at.store(workers::now(), Relaxed);
+    }
 }

@@ -24,7 +24,15 @@ const OWN: usize = 2;
 /// Worker processes that chunks, jobs and parallel queries want.
 const TRANSIENT: usize = 2;
 /// Those that come and go, by their kind.
-const TRANSIENT_KINDS: [&str; 4] = ["parallel worker", "orochi chunk maker", "orochi chunk compactor", "orochi job"];
+const TRANSIENT_KINDS: [&str; 7] = [
+    "parallel worker",
+    "orochi chunk maker",
+    "orochi chunk compactor",
+    "orochi tier publisher",
+    "orochi aggregate probe",
+    super::JOB_KIND,
+    super::detached::KIND,
+];
 
 /// Checks the workers of the server, and the free worker slots.
 pub fn check(rows: &mut Vec<HealthRow>) {

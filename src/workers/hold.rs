@@ -25,7 +25,7 @@ pub struct Hold {
     database: u32,
 }
 
-/// Stops the maintenance worker of `database`, waits until it is gone, and keeps it away until the hold is dropped.
+/// Stops the maintenance and detached workers of `database`, waits until they are gone, and keeps them away until the hold is dropped.
 /// Without a preloaded library there is no worker, and nothing to do.
 pub fn stop_for_database(database: pg_sys::Oid) -> Result<Hold, WorkerError> {
     let number = database.to_u32();
@@ -36,8 +36,17 @@ pub fn stop_for_database(database: pg_sys::Oid) -> Result<Hold, WorkerError> {
     Ok(hold)
 }
 
+/// Whether a command is waiting for exclusive access to this database, or has it.
+pub fn is_held() -> bool {
+    registry::get().is_some_and(|registry| registry.held().contains(&server::database::current().to_u32()))
+}
+
 fn worker_of(registry: &Registry, database: u32) -> Option<View> {
-    registry.views().into_iter().find(|view| view.database == database && view.state.is_live())
+    registry
+        .views()
+        .into_iter()
+        .chain([registry.detached_view()])
+        .find(|view| view.database == database && view.state.is_live())
 }
 
 fn wait_until_gone(registry: &Registry, database: u32) -> Result<(), WorkerError> {

@@ -8,7 +8,7 @@ use super::process::{self, PERIOD};
 use super::registry::{self, LAUNCHER, Registry};
 use super::slot::{State, View};
 use super::watcher::Watcher;
-use super::{Argument, clock, maintenance, services, xid_history};
+use super::{Argument, clock, detached, maintenance, services, xid_history};
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database};
 use crate::workers::settings;
@@ -105,6 +105,7 @@ impl Launcher {
                 Action::Start { database, slot } => self.start(database, slot),
             }
         }
+        detached::start_next(self.registry, &self.databases);
     }
 
     /// Says in the log that a database has waited for a process since some time.

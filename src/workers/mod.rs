@@ -4,10 +4,12 @@
 //! - [`plan`], [`watch`]: decisions, free of PostgreSQL.
 //! - [`launcher`], [`maintenance`], [`watcher`], [`process`]: the processes.
 //! - [`jobs`]: what maintenance workers do, and [`needs`], when they are needed; subsystems register both.
+//! - [`detached`]: the parts of jobs that wait for external services.
 //! - [`services`]: long-running workers of subsystems, such as the one that talks to S3.
 //! - [`hold`]: for commands that need a database without a worker.
 
 mod clock;
+pub mod detached;
 mod entry;
 mod health;
 pub mod hold;
@@ -30,6 +32,7 @@ pub mod xid_history;
 pub use crate::pg::server::utility::may_claim as may_need_database_alone;
 pub use clock::now;
 pub use hold::hold_for_statement;
+pub use maintenance::KIND as MAINTENANCE_KIND;
 
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server::{self, shmem};
@@ -40,6 +43,8 @@ use std::ffi::CStr;
 
 /// Name of the extension.
 pub const EXTENSION: &CStr = c"orochi";
+/// `backend_type` of the processes that run user jobs and policies; `jobs/schema.sql` looks for it.
+pub const JOB_KIND: &str = "orochi job";
 
 /// Has the launcher started with the server, and reports on workers. Call once, in `_PG_init`.
 pub fn init() {
@@ -49,6 +54,7 @@ pub fn init() {
     }
     shmem::register(&registry::AREA);
     shmem::register(&registry::LOCK);
+    shmem::register(&detached::QUEUE);
     shmem::register(&mover_xids::AREA);
     shmem::register(&xid_history::AREA);
     crate::monitor::health::register(health::check);
@@ -105,6 +111,7 @@ impl WorkerError {
 pub fn describe(view: &View) -> String {
     match view.slot {
         registry::LAUNCHER => "orochi launcher".to_owned(),
+        registry::DETACHED => detached::KIND.to_owned(),
         registry::SLOTS.. => services::of(view).map_or_else(String::new, |service| service.process.to_owned()),
         _ => format!("orochi maintenance worker of database with OID {}", view.database),
     }

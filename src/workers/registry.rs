@@ -14,6 +14,8 @@ const ORDER: Ordering = Ordering::SeqCst;
 pub const SLOTS: usize = 64;
 /// The launcher's slot.
 pub const LAUNCHER: usize = 0;
+/// The slot of the detached worker, after those of the services.
+pub const DETACHED: usize = SLOTS + SERVICES;
 /// Sessions that can hold back the worker of a database at the same time.
 const HOLDS: usize = 32;
 /// Databases that can wait for the launcher's attention one by one; with more, it looks at all.
@@ -37,6 +39,7 @@ pub struct Registry {
     slots: [Slot; SLOTS],
     /// Their indexes follow those of the slots above.
     services: [Slot; SERVICES],
+    detached: Slot,
     holds: [Hold; HOLDS],
     kicks: [AtomicU32; KICKS],
     kick_all: AtomicBool,
@@ -57,6 +60,7 @@ impl Default for Registry {
         Self {
             slots: std::array::from_fn(|_| Slot::default()),
             services: std::array::from_fn(|_| Slot::default()),
+            detached: Slot::default(),
             holds: std::array::from_fn(|_| Hold::default()),
             kicks: std::array::from_fn(|_| AtomicU32::new(0)),
             kick_all: AtomicBool::new(false),
@@ -77,7 +81,17 @@ pub fn get() -> Option<&'static Registry> {
 impl Registry {
     /// A slot by index.
     pub fn slot(&self, index: usize) -> Option<&Slot> {
-        self.slots.get(index).or_else(|| self.services.get(index.checked_sub(SLOTS)?))
+        match index {
+            ..SLOTS => self.slots.get(index),
+            DETACHED => Some(&self.detached),
+            _ => self.services.get(index - SLOTS),
+        }
+    }
+
+    /// Values of the detached worker's slot.
+    pub fn detached_view(&self) -> View {
+        let _lock = LOCK.shared();
+        self.detached.view(DETACHED)
     }
 
     /// The launcher's slot.
@@ -112,7 +126,7 @@ impl Registry {
     pub fn prepare(&self, index: usize, database: u32) -> Option<u32> {
         let _lock = LOCK.exclusive();
         let held = index != LAUNCHER && self.holds.iter().any(|hold| hold.database.load(ORDER) == database);
-        (!held).then(|| self.slots[index].prepare(database, clock::now()))
+        self.slot(index).filter(|_| !held).map(|slot| slot.prepare(database, clock::now()))
     }
 
     /// Since when a launcher that was never there has been missed, by those who ask.

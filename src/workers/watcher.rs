@@ -32,7 +32,7 @@ impl Watcher {
 /// Tells the silent ones among the workers that `mine` selects to end, and gives up lost starts.
 pub fn look(registry: &Registry, now: i64, mine: impl Fn(&View) -> bool) {
     let timeout = settings::worker_heartbeat_timeout();
-    let views = registry.views().into_iter().chain(services::views(registry));
+    let views = registry.views().into_iter().chain(services::views(registry)).chain([registry.detached_view()]);
     for view in &views.filter(|view| mine(view)).collect::<Vec<_>>() {
         let Some(slot) = registry.slot(view.slot) else { continue };
         let verdict = watch::judge(view, now, timeout);

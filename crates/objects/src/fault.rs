@@ -13,6 +13,10 @@ pub enum Fault {
     Misconfigured { why: String },
     #[error("the object store worker is not responding")]
     NoWorker,
+    #[error("the maintenance worker does not access the object store")]
+    InMaintenance,
+    #[error("the request was canceled, because a command needs exclusive access to the database")]
+    Preempted,
     #[error("bucket \"{bucket}\" does not exist")]
     NoBucket { bucket: String },
     #[error("could not obtain S3 credentials: {why}")]
@@ -52,6 +56,7 @@ impl Fault {
         matches!(
             self,
             Self::NoWorker
+                | Self::Preempted
                 | Self::Unreachable { .. }
                 | Self::Unavailable { .. }
                 | Self::NoCredentials { is_transient: true, .. }
@@ -72,6 +77,8 @@ impl Fault {
             }
             Self::Misconfigured { .. } => "Correct the file, or correct the setting and reload the configuration.",
             Self::NoWorker => "Check orochi.workers() and the server log.",
+            Self::InMaintenance => "Run the operation in a session.",
+            Self::Preempted => "Retry when the command has finished.",
             Self::NoBucket { .. } => "Create the bucket, or correct orochi.s3_bucket.",
             Self::NoCredentials { .. } => {
                 "Check the endpoint of the provider in orochi.s3_credentials, and the role's trust policy."

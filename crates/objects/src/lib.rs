@@ -4,7 +4,7 @@
 //! compiled here, at a lower optimization level than the extension.
 //!
 //! - [`config`]: the configuration. [`fault`]: errors. [`message`]: the protocol that backends speak.
-//! - `client`, `credentials`, `retry`: requests to S3. [`self_test`]: the health check.
+//! - `client`, `credentials`, `retry`: requests to S3. [`self_test`]: the health check. [`outage`]: outage detection.
 //! - [`blob`]: how cold stripes map to objects. [`cache`]: the shared read cache, with prefetching.
 
 #![forbid(unsafe_code)]
@@ -16,6 +16,7 @@ pub mod config;
 mod credentials;
 pub mod fault;
 pub mod message;
+pub mod outage;
 mod retry;
 pub mod self_test;
 pub mod serve;

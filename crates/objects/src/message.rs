@@ -3,6 +3,7 @@
 use super::blob::{BlobId, Block, Downloads};
 use super::client::Object;
 use super::fault::Fault;
+use super::outage::Outage;
 use super::self_test::Outcome;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -55,6 +56,10 @@ pub enum Request {
     /// Whether the bucket can be listed.
     Probe,
     SelfTest,
+    /// Is answered at once with what is known. `investigate` also starts testing the object store.
+    Outage {
+        investigate: bool,
+    },
 }
 
 /// What came of it.
@@ -73,6 +78,7 @@ pub enum Answer {
         outcome: Outcome,
         disk_problem: Option<String>,
     },
+    Outage(Option<Outage>),
     /// A heartbeat: another answer follows.
     Working,
     Failed(Fault),

@@ -6,7 +6,8 @@ use super::client::Bucket;
 use super::config::{BucketConfig, CacheConfig};
 use super::fault::Fault;
 use super::message::{self, Answer, PREFIX, Request, SOCKET};
-use super::self_test::SelfTest;
+use super::outage::Detector;
+use super::self_test::{Outcome, SelfTest};
 use bytes::Bytes;
 use std::fs::{self, Permissions};
 use std::io;
@@ -94,6 +95,7 @@ fn serve(
             transfers: Semaphore::new(CONCURRENT_TRANSFERS),
             reads: Semaphore::new(CONCURRENT_READS),
             self_test: Mutex::new(SelfTest::new()),
+            detector: Detector::default(),
             served,
         });
         tokio::select! {
@@ -123,6 +125,7 @@ struct Shared {
     transfers: Semaphore,
     reads: Semaphore,
     self_test: Mutex<SelfTest>,
+    detector: Detector,
     served: Arc<AtomicU64>,
 }
 
@@ -157,7 +160,7 @@ impl Shared {
         input.read_exact(&mut header).await?;
         let request = message::parse(&header)?;
         let permit = match request {
-            Request::Prefetch { .. } | Request::SelfTest => None,
+            Request::Prefetch { .. } | Request::SelfTest | Request::Outage { .. } => None,
             Request::Read { .. } => self.reads.acquire().await.ok(),
             _ => self.transfers.acquire().await.ok(),
         };
@@ -191,15 +194,28 @@ impl Shared {
             }
             Request::Probe => own.probe().await.map(|()| Answer::Done)?,
             Request::SelfTest => {
-                // In its own task, so that a canceled test still deletes its object.
                 let (shared, bucket) = (self.clone(), own.clone());
-                let test = tokio::spawn(async move { shared.self_test.lock().await.outcome(&bucket).await });
-                Answer::Tested {
-                    outcome: test.await.map_err(|_| Fault::NoWorker)?,
-                    disk_problem: self.cache.disk_problem(),
+                let outcome = match self.detector.outage() {
+                    Some(outage) => Err((outage.step, outage.fault)),
+                    // In its own task, so that a canceled test still deletes its object.
+                    None => {
+                        tokio::spawn(async move { shared.test(&bucket).await }).await.map_err(|_| Fault::NoWorker)?
+                    }
+                };
+                Answer::Tested { outcome, disk_problem: self.cache.disk_problem() }
+            }
+            Request::Outage { investigate } => {
+                if investigate {
+                    let (shared, bucket) = (self.clone(), own.clone());
+                    tokio::spawn(async move { shared.detector.investigate(|| shared.test(&bucket)).await });
                 }
+                Answer::Outage(self.detector.outage())
             }
         };
         Ok((answer, Bytes::new()))
+    }
+
+    async fn test(&self, bucket: &Bucket) -> Outcome {
+        self.self_test.lock().await.outcome(bucket).await
     }
 }

@@ -98,6 +98,18 @@ pub fn is_parallel_worker() -> bool {
     unsafe { pg_sys::ParallelWorkerNumber >= 0 }
 }
 
+/// The process that a parallel worker or background task works for; otherwise this one.
+pub fn leader_pid() -> i32 {
+    // SAFETY: PGPROC entries are never freed, and a leader's is not reused while its group has members.
+    let leader = unsafe { pg_sys::MyProc.as_ref().and_then(|process| process.lockGroupLeader.as_ref()) };
+    leader.map_or_else(super::my_pid, |leader| leader.pid)
+}
+
+pub fn is_autovacuum_worker() -> bool {
+    // SAFETY: set once when the process starts.
+    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_AUTOVAC_WORKER }
+}
+
 /// True if `pid` is a process of this server that is connected: a process that has just been started is not yet.
 pub fn is_server_process(pid: i32) -> bool {
     // SAFETY: looks the pid up under ProcArrayLock; only the null test is used.
