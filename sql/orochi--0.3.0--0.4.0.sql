@@ -22,6 +22,10 @@ CREATE FUNCTION orochi_internal.restoring_session(owner oid) RETURNS int
         WHERE l.locktype = 'advisory' AND l.objsubid = 90 AND l.objid = owner AND d.datname = pg_catalog.current_database());
 REVOKE EXECUTE ON FUNCTION orochi_internal.restoring_session(oid) FROM PUBLIC;
 
+ALTER TABLE orochi_internal.object_group
+    ADD COLUMN location jsonb NOT NULL DEFAULT pg_catalog.jsonb_build_object('orochi.s3_endpoint', pg_catalog.current_setting('orochi.s3_endpoint', true),
+        'orochi.s3_bucket', pg_catalog.current_setting('orochi.s3_bucket', true), 'orochi.s3_prefix', pg_catalog.current_setting('orochi.s3_prefix', true));
+
 CREATE OR REPLACE FUNCTION orochi_internal.next_job() RETURNS SETOF orochi_internal.job
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

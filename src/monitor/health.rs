@@ -1,6 +1,9 @@
 //! Health checks. Subsystems register them, and each finding has a cause and a repair.
 
+pub mod indexes;
+mod memory;
 mod postgres;
+mod sequences;
 pub mod settings;
 
 use crate::pg::server::{self, shmem, worker::Failure};
@@ -93,7 +96,7 @@ pub fn run_local() -> Vec<HealthRow> {
     // Copied, so that a check that raises does not leave the list locked.
     let checks = CHECKS.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut rows = Vec::new();
-    for check in checks.into_iter().chain([postgres::check as Check]) {
+    for check in checks.into_iter().chain([postgres::check as Check, indexes::check, sequences::check, memory::check]) {
         // One failing check must not hide the findings of the others.
         if let Err(failure) = subtransaction::attempt(|| check(&mut rows)) {
             let cause = format!(" Error: {}. {}", failure.message, failure.detail.unwrap_or_default());
@@ -127,7 +130,7 @@ pub fn findings(text: &str) -> Vec<[String; 3]> {
 }
 
 /// Finds nothing if the query would have to wait for a lock.
-fn rows<R>(text: &str, read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>) -> Vec<R> {
+pub fn rows<R>(text: &str, read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>) -> Vec<R> {
     // The retry covers objects that were dropped concurrently.
     let found = try_rows(text, &read)
         .or_else(|failure| if subtransaction::is_locked(&failure) { Err(failure) } else { try_rows(text, &read) });

@@ -5,6 +5,7 @@ pub mod counters;
 pub mod health;
 pub mod metrics;
 pub mod prometheus;
+pub mod read_failures;
 mod sql;
 
 use crate::pg::server::shmem;
@@ -12,6 +13,7 @@ use crate::pg::server::shmem;
 /// Registers the reports of the module itself. Call once, in `_PG_init`.
 pub fn init() {
     shmem::register(&counters::AREA);
+    read_failures::register_lock();
     health::register(health::check_server);
     metrics::register(metrics::measure_counters);
 }

@@ -6,16 +6,27 @@ use crate::monitor::health::{HealthRow, Status};
 use crate::pg::executor::select;
 use crate::pg::{pg_sys, server};
 use orochi_objects::self_test::WRITE_STEP;
+use std::cell::Cell;
 
 const CHECK: &str = "object store";
 
+thread_local!(static WAS_UNREACHABLE: Cell<bool> = const { Cell::new(false) });
+
+/// Whether this session's latest [`check`] found an outage, for which later checks should not wait again.
+pub fn was_unreachable() -> bool {
+    WAS_UNREACHABLE.get()
+}
+
 /// Adds a row if an object store is configured, even in part.
 pub fn check(rows: &mut Vec<HealthRow>) {
+    WAS_UNREACHABLE.set(false);
     if let Some(setting) = settings::what_is_missing() {
         let detail = format!("The object store cannot be used, because {setting} is not set.");
         rows.push(HealthRow::new(CHECK, Status::Warn, detail).hint("Set it and reload the configuration."));
     } else if settings::are_complete() {
-        rows.push(match ask::self_test() {
+        let outcome = ask::self_test();
+        WAS_UNREACHABLE.set(matches!(&outcome, Err(fault) | Ok((Err((_, fault)), _)) if fault.is_transient()));
+        rows.push(match outcome {
             Ok((Ok(()), None)) => {
                 HealthRow::new(CHECK, Status::Ok, "Objects can be listed, written, read and deleted.")
             }

@@ -2,12 +2,13 @@
 //! `orochi.read_frozen`).
 //!
 //! - [`moving`]: `move_chunk_to_tier`. `schema.sql` has the move history and the object groups.
-//! - [`status`]: each chunk's tier. `policy.sql`: tiering by age and last [`access`]. [`verify`]: integrity checks.
+//! - [`status`]: each chunk's tier. `policy.sql`: tiering by age and last [`access`]. [`verify`], [`health`]: integrity checks.
 //! - [`cleaner`]: garbage collection. [`holders`]: references from copies of the database.
 //! - [`retention`]: retention for backups and standbys. [`publisher`]: publishing holder lists.
 
 mod access;
 mod cleaner;
+mod health;
 mod holders;
 mod moving;
 mod publisher;
@@ -22,9 +23,10 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, partition, server};
 
-/// Registers the job that deletes objects, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
+/// Registers the job that deletes objects, the health check, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {
     cleaner::register();
+    health::register();
     server::shmem::register(&publisher::VISITS);
     custom_scan::on_explain_node(fetches::explain);
 }

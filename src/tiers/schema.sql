@@ -6,7 +6,10 @@ CREATE TABLE orochi_internal.object_group (
     chunk      oid NOT NULL,
     made_at    timestamptz NOT NULL DEFAULT now(),
     live       bigint[],
-    unused_at  timestamptz
+    unused_at  timestamptz,
+    -- The settings at the time of the move. Only health() reads them, to explain missing objects.
+    location   jsonb NOT NULL DEFAULT pg_catalog.jsonb_build_object('orochi.s3_endpoint', pg_catalog.current_setting('orochi.s3_endpoint', true),
+        'orochi.s3_bucket', pg_catalog.current_setting('orochi.s3_bucket', true), 'orochi.s3_prefix', pg_catalog.current_setting('orochi.s3_prefix', true))
 );
 
 -- Objects that no stripe needs any more.

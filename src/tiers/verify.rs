@@ -3,6 +3,7 @@
 use super::tables_of;
 use crate::columnar::am;
 use crate::columnar::store::Store;
+use crate::columnar::stripe::far::failures::{self, Access};
 use crate::columnar::stripe::{self, Described, far};
 use crate::objects::ask::Objects;
 use crate::objects::blob::{self, Block, PART};
@@ -84,6 +85,9 @@ fn verify_stripe(store: &Store, described: Described, checksums: bool) -> Result
         }
         while let Some(block) = blocks.next_if(|block| block.range().end <= range.end) {
             if block.offset >= start && !block.is_intact(start, &pending) {
+                let fault =
+                    Fault::ChecksumMismatch { key: settings::prefix() + &far::key(&source, block.offset / PART) };
+                failures::record(store.table().oid(), far::blob_id(&source), Access::Block(block), &fault);
                 objects.iter_mut().skip((block.offset / PART) as usize).for_each(|object| object.status = CORRUPTED);
             }
         }

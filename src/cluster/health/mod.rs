@@ -4,6 +4,7 @@
 //! ([`drift`]) and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
 
 mod drift;
+mod index_builds;
 mod login;
 mod node;
 mod probe;
@@ -62,6 +63,7 @@ fn run() -> Vec<HealthRow> {
     if let Some(cluster) = Membership::current().filter(|_| settings::covers_cluster()) {
         let mut sessions = login::check(&cluster, &cluster.others, &mut rows);
         report::collect(&cluster, &mut sessions, &mut rows);
+        index_builds::exclude(&mut sessions, &mut rows);
         drift::check(&cluster, sessions, &mut rows);
     }
     rows

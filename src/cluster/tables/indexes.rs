@@ -14,6 +14,7 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{self, IndexStmt, Oid, PlannedStmt, ProcessUtilityContext};
+use crate::pg::storage::locks::Lock;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OpenRel, server};
 use pgrx::prelude::*;
@@ -104,6 +105,9 @@ unsafe fn create_partitioned(
         define(statement, text, table, pg_sys::ShareRowExclusiveLock)
     };
     let Some(index) = made else { return Ok(()) };
+    // Tells health() that the invalid index is being built.
+    let in_progress = Lock::object(pg_sys::IndexRelationId, index);
+    in_progress.acquire_for_session(pg_sys::AccessShareLock);
     // Without partitions it would be valid at once.
     partition_index::set_valid(index, false)?;
     let others: Vec<_> = nodes.map_or_else(Vec::new, |nodes| nodes.others().map(|link| link.node().id).collect());
@@ -125,6 +129,7 @@ unsafe fn create_partitioned(
     // SAFETY: as above.
     unsafe { partition_index::build(index) };
     elsewhere.iter().try_for_each(Maintenance::execute)?;
+    in_progress.release_with_transaction(pg_sys::AccessShareLock);
     server::with_snapshot(|| {
         let nodes = if is_distributed { AllNodes::begin()? } else { None };
         partition_index::set_valid(index, true)?;

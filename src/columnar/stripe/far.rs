@@ -3,6 +3,7 @@
 //! A lookup downloads only the vectors that it needs. The more often a statement misses in one column, the more neighbors it reads
 //! along with each. Scans know what they need and [`prefetch`] it.
 
+pub mod failures;
 pub mod lookahead;
 pub mod usage;
 
@@ -132,7 +133,9 @@ pub fn read(
         usage::record(store, stripe, 1, Downloads::default());
         return Ok(());
     };
-    let (start, bytes, downloads) = ask::read(blob, wanted, window).map_err(ReadError::Far)?;
+    let (start, bytes, downloads) = ask::read(blob, wanted, window)
+        .inspect_err(|fault| failures::record(store.table().oid(), blob, failures::Access::Block(wanted), fault))
+        .map_err(ReadError::Far)?;
     usage::record(store, stripe, 1, downloads);
     copy(start, &bytes).ok_or(ReadError::Far(Fault::NoWorker))?;
     SESSION.with_borrow_mut(|session| {

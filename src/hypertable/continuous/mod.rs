@@ -20,6 +20,7 @@ mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
+mod readability;
 mod refresh;
 mod replicated_truncate;
 pub(super) mod retention;
@@ -45,6 +46,7 @@ use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 pub(super) fn register() {
     crate::monitor::health::register(sql::check_health);
     crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
+    readability::register();
     replicated_truncate::register();
 }
 

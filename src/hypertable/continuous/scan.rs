@@ -38,9 +38,11 @@ fn continuous_rows(info: pg_sys::FunctionCallInfo) {
             Aggregate::of_part(storage).filter(|found| found.storage == storage).ok_or_else(wrong).or_raise();
         let receiver = materialized_result(info, row_type);
         if !stale.is_empty() {
-            authorize(&aggregate, token)
-                .and_then(|()| scan(&aggregate, &stale, &Filter::all(call), receiver))
-                .or_raise();
+            authorize(&aggregate, token).or_raise();
+            let filters = Filter::all(call);
+            super::readability::observe(&aggregate, filters.is_empty(), || {
+                scan(&aggregate, &stale, &filters, receiver).or_raise()
+            });
         }
     });
 }

@@ -9,6 +9,7 @@ pub mod guc;
 pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;
+pub mod memory_limit;
 pub mod owner_code;
 pub mod process;
 pub mod random;

@@ -151,6 +151,15 @@ pub fn start_heartbeat(period: Duration, beat: unsafe extern "C-unwind" fn()) {
     }
 }
 
+/// Terminates this worker after `limit`. Unlike a statement timeout, user code cannot catch that.
+pub fn terminate_after(limit: Duration) {
+    unsafe extern "C-unwind" fn terminate() {
+        // SAFETY: `raise` is async-signal-safe.
+        unsafe { libc::raise(libc::SIGTERM) };
+    }
+    start_heartbeat(limit, terminate);
+}
+
 /// Reads the configuration files again if the server was told to.
 pub fn reload_settings() {
     // SAFETY: plain flags of this process; the reload happens outside a transaction, as it should.

@@ -24,12 +24,24 @@ impl Lock {
         })
     }
 
+    /// An entry of a system catalog.
+    pub fn object(catalog: Oid, object: Oid) -> Self {
+        Self(LOCKTAG {
+            locktag_field1: database::current().to_u32(),
+            locktag_field2: catalog.to_u32(),
+            locktag_field3: object.to_u32(),
+            locktag_type: pg_sys::LockTagType::LOCKTAG_OBJECT as u8,
+            locktag_lockmethodid: pg_sys::DEFAULT_LOCKMETHOD as u8,
+            ..Default::default()
+        })
+    }
+
     /// One of many advisory locks of a class. The key is `objid` in `pg_locks`.
     pub fn with_key(self, key: Oid) -> Self {
         Self(LOCKTAG { locktag_field3: key.to_u32(), ..self.0 })
     }
 
-    /// Until the session ends or runs DISCARD ALL. Only for advisory locks, which an abort does not release.
+    /// Until the session ends or runs DISCARD ALL. An abort releases it too, unless it is advisory.
     pub fn acquire_for_session(self, mode: u32) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
         unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, true, false) };
@@ -39,6 +51,22 @@ impl Lock {
     pub fn acquire(self, mode: u32) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
         unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, false) };
+    }
+
+    /// The same without waiting; false if another transaction has a conflicting lock.
+    pub fn try_acquire(self, mode: u32) -> bool {
+        // SAFETY: the tag is complete, and PostgreSQL checks the mode.
+        unsafe {
+            pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, true)
+                != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+        }
+    }
+
+    /// Makes a session lock end with the current transaction.
+    pub fn release_with_transaction(self, mode: u32) {
+        self.acquire(mode);
+        // SAFETY: releasing a lock that is not held is only a warning.
+        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, true) };
     }
 
     pub fn release(self, mode: u32) {

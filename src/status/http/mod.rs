@@ -7,6 +7,7 @@
 mod access;
 mod collection;
 mod collector;
+mod health;
 mod listener;
 mod routes;
 mod settings;
@@ -14,5 +15,6 @@ mod worker;
 
 pub fn init() {
     settings::define();
+    health::register();
     worker::register();
 }

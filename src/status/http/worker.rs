@@ -74,6 +74,7 @@ impl Endpoint {
     /// Logs each error once.
     fn reconfigure(&mut self) {
         let error = self.listen().err();
+        super::health::beat(error.as_ref());
         let previous = std::mem::replace(&mut self.last_error, error.as_ref().map(ToString::to_string));
         if let Some(error) = error.filter(|_| previous != self.last_error) {
             ErrorReport::new(
