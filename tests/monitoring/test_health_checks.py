@@ -104,7 +104,7 @@ def test_invalid_indexes(admin):
 def paused_build(builder, server, database, table):
     """A concurrent build that waits for an old snapshot on `server`."""
     with ThreadPoolExecutor() as pool, contextlib.closing(server.connect(database)) as reader:
-        ok(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        ok(reader, "BEGIN; DECLARE c CURSOR FOR SELECT FROM pg_class")
         build = pool.submit(ok, builder, f"CREATE INDEX CONCURRENTLY ON {table} (id)")
         process.wait_until(lambda: server.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'virtualxid'"), 60, "the build waits")
         yield
