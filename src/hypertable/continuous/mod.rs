@@ -24,6 +24,7 @@ mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
+mod readability;
 mod refresh;
 mod replicated_truncate;
 pub mod restore;
@@ -51,6 +52,7 @@ use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 pub(super) fn register() {
     crate::monitor::health::register(sql::check_health);
     crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
+    readability::register();
     replicated_truncate::register();
 }
 
