@@ -91,6 +91,7 @@ thread_local! {
 /// Registers the callbacks of this process, and who knows what queries read. Once, in `_PG_init`.
 pub fn register(reader: Reader) {
     let _ = READER.set(reader);
+    query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
     crate::pg::server::shmem::register(&orphans::AREA);
     // SAFETY: the callback lives as long as the process.

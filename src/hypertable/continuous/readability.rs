@@ -121,6 +121,5 @@ fn compute_stale(aggregate: &Aggregate) {
     let query =
         format!("SELECT count(*) FROM orochi_internal.continuous_rows(NULL::{storage}, $1, $2, $3, NULL, {stale})");
     let parts = [aggregate.definition, aggregate.state, aggregate.log].map(Into::into);
-    // A distributed read replaces the active snapshot, so that must belong to this subtransaction.
     done(server::with_snapshot(|| aggregate.as_owner(|| select::one::<i64>(&query, &parts))));
 }

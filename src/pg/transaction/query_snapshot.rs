@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::ptr::null_mut;
 
 use crate::pg::pg_sys::{self, QueryDesc, SnapshotData};
+use crate::pg::server;
 
 /// A snapshot that lasts until the transaction ends, or it is [let go](Self::release).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,6 +13,57 @@ pub struct KeptSnapshot(pg_sys::Snapshot);
 thread_local! {
     /// What snapshots are taken into before they are copied. The server allocates its arrays once and keeps them.
     static SCRATCH: RefCell<SnapshotData> = RefCell::default();
+    /// The top of the active snapshot stack when each subtransaction began, from nesting level 2. Ended ones stay until overwritten.
+    static INHERITED: RefCell<Vec<StackTop>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The active snapshot, and how often it is on the stack.
+type StackTop = Option<(pg_sys::Snapshot, u32)>;
+
+fn stack_top() -> StackTop {
+    // SAFETY: the active snapshot is read only if there is one.
+    unsafe {
+        pg_sys::ActiveSnapshotSet().then(|| pg_sys::GetActiveSnapshot()).map(|active| (active, (*active).active_count))
+    }
+}
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    #[pgrx::pg_guard]
+    extern "C-unwind" fn on_event(
+        event: pg_sys::SubXactEvent::Type,
+        _own: pg_sys::SubTransactionId,
+        _parent: pg_sys::SubTransactionId,
+        _argument: *mut std::ffi::c_void,
+    ) {
+        if event == pg_sys::SubXactEvent::SUBXACT_EVENT_START_SUB {
+            INHERITED.with_borrow_mut(|inherited| {
+                inherited.resize(server::transaction_level() as usize - 2, None);
+                inherited.push(stack_top());
+            });
+        }
+    }
+    // SAFETY: the callback lives as long as the process.
+    unsafe { pg_sys::RegisterSubXactCallback(Some(on_event), null_mut()) };
+}
+
+/// Replaces the active snapshot at the nesting level that pushed it. A STABLE function runs its queries on its caller's entry, which
+/// must survive the rollback of the function's EXCEPTION block.
+///
+/// # Safety
+/// A snapshot must be active, and `snapshot` must be registered.
+unsafe fn replace_active(snapshot: pg_sys::Snapshot) {
+    INHERITED.with_borrow_mut(|inherited| {
+        inherited.resize(server::transaction_level() as usize - 1, None);
+        let replaced = stack_top();
+        let depth = inherited.iter().position(|top| *top == replaced).unwrap_or(inherited.len());
+        // SAFETY: the new entry has the level of the one that it replaces, so the stack stays ordered.
+        unsafe {
+            pg_sys::PopActiveSnapshot();
+            pg_sys::PushActiveSnapshotWithLevel(snapshot, depth as i32 + 1);
+        }
+        inherited[depth..].fill(stack_top());
+    });
 }
 
 impl KeptSnapshot {
@@ -56,11 +108,12 @@ impl KeptSnapshot {
     /// # Safety
     /// `query` must be valid, and not have started.
     pub unsafe fn give_to(self, query: *mut QueryDesc) {
-        // SAFETY: the caller's promise. The query's snapshot is the active one, as its caller has made sure; so is the new one.
+        // SAFETY: the snapshot of a query that is about to start is active and registered, and so is the copy that replaces it.
         unsafe {
-            pg_sys::PopActiveSnapshot();
             pg_sys::PushCopiedSnapshot(self.0);
             let snapshot = pg_sys::RegisterSnapshot(pg_sys::GetActiveSnapshot());
+            pg_sys::PopActiveSnapshot();
+            replace_active(snapshot);
             pg_sys::UnregisterSnapshot((*query).snapshot);
             (*query).snapshot = snapshot;
         }
