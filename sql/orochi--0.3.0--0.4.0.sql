@@ -10,6 +10,38 @@ REVOKE EXECUTE ON FUNCTION @extschema@.finalize_upgrade() FROM PUBLIC;
 COMMENT ON FUNCTION @extschema@.cluster_version() IS 'protocol version that all servers of the cluster use';
 COMMENT ON FUNCTION @extschema@.finalize_upgrade() IS 'raises the cluster version once all servers are upgraded; prevents downgrades';
 
+CREATE OR REPLACE FUNCTION orochi_internal.leaves(relation regclass) RETURNS SETOF oid
+    LANGUAGE sql STABLE PARALLEL SAFE
+BEGIN ATOMIC
+    WITH RECURSIVE part AS (
+        SELECT c.oid, c.relkind FROM pg_catalog.pg_class c WHERE c.oid = (SELECT orochi_internal.aggregate_storage(relation))
+        UNION ALL
+        SELECT c.oid, c.relkind FROM part p JOIN pg_catalog.pg_inherits i ON i.inhparent = p.oid JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+            WHERE p.relkind = 'p' AND NOT i.inhdetachpending)
+    SELECT p.oid FROM part p WHERE p.relkind <> 'p';
+END;
+
+CREATE FUNCTION orochi_internal.chunk_storage(relation regclass, all_nodes boolean) RETURNS bytea
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'chunk_storage_wrapper';
+
+CREATE FUNCTION orochi.compression_stats(relation regclass)
+    RETURNS TABLE (node int, shard int, chunk regclass, chunk_schema name, chunk_name name, access_method name, tier text,
+        uncompressed_bytes bigint, stored_bytes bigint, object_bytes bigint, index_bytes bigint, ratio float8)
+    LANGUAGE sql STRICT ROWS 100
+BEGIN ATOMIC
+    SELECT s.*, s.uncompressed_bytes::float8 / nullif(s.stored_bytes, 0)
+    FROM json_to_recordset(convert_from(orochi_internal.chunk_storage(orochi_internal.aggregate_storage(relation), true), 'UTF8')::json)
+        s (node int, shard int, chunk regclass, chunk_schema name, chunk_name name, access_method name, tier text,
+            uncompressed_bytes bigint, stored_bytes bigint, object_bytes bigint, index_bytes bigint)
+    ORDER BY s.shard, s.chunk_name;
+END;
+COMMENT ON FUNCTION orochi.compression_stats(regclass) IS 'uncompressed and stored size of each chunk or shard of a table, on all nodes';
+
+CREATE FUNCTION orochi.compression_ratio(relation regclass) RETURNS float8
+    LANGUAGE sql STRICT
+    RETURN (SELECT sum(s.uncompressed_bytes)::float8 / nullif(sum(s.stored_bytes), 0)::float8 FROM orochi.compression_stats(relation) s);
+COMMENT ON FUNCTION orochi.compression_ratio(regclass) IS 'uncompressed size of a table divided by its stored size';
+
 -- Earlier versions left chunks and shards behind in ALTER TABLE ... SET SCHEMA.
 CREATE FUNCTION orochi_internal.gather_stray_parts() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'gather_stray_parts_wrapper';
 SELECT orochi_internal.gather_stray_parts();

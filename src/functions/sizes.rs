@@ -4,12 +4,12 @@ use pgrx::prelude::*;
 
 extension_sql!(
     r#"
--- The relations that hold the rows of a table: itself, or its partitions and theirs. They are not locked, and may be gone when they are looked at.
+-- The relations that hold the rows of a table or continuous aggregate. They are not locked, and may be dropped concurrently.
 CREATE FUNCTION orochi_internal.leaves(relation regclass) RETURNS SETOF oid
     LANGUAGE sql STABLE PARALLEL SAFE
 BEGIN ATOMIC
     WITH RECURSIVE part AS (
-        SELECT c.oid, c.relkind FROM pg_catalog.pg_class c WHERE c.oid = relation
+        SELECT c.oid, c.relkind FROM pg_catalog.pg_class c WHERE c.oid = (SELECT orochi_internal.aggregate_storage(relation))
         UNION ALL
         SELECT c.oid, c.relkind FROM part p JOIN pg_catalog.pg_inherits i ON i.inhparent = p.oid JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
             WHERE p.relkind = 'p' AND NOT i.inhdetachpending)
@@ -50,5 +50,6 @@ CREATE FUNCTION orochi.hypertable_size(hypertable regclass) RETURNS bigint
     RETURN (SELECT s.total_bytes FROM orochi.hypertable_detailed_size(hypertable) s);
 COMMENT ON FUNCTION orochi.hypertable_size(regclass) IS 'total disk usage of a hypertable, including chunks and indexes, in bytes';
 "#,
-    name = "sizes"
+    name = "sizes",
+    requires = ["continuous_aggregates"]
 );

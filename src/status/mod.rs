@@ -1,5 +1,6 @@
 //! The state of all subsystems, for operators: [`reports`] read it, [`gauges`] and the status [`page`] present it, and [`http`] serves both.
 
+mod compression;
 mod gauges;
 mod http;
 mod page;

@@ -10,7 +10,7 @@ use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, check_for_interrupts};
 use serde_json::{Value, json};
 
-const TIERS: [&str; 4] = ["hot", "warm", "cold", "frozen"];
+pub const TIERS: [&str; 4] = ["hot", "warm", "cold", "frozen"];
 
 /// Each table with its leaf partitions. Unlike `pg_partition_tree`, this locks none of them.
 const TABLES: &str = "WITH RECURSIVE tree(root, member) AS (
@@ -24,18 +24,19 @@ const TABLES: &str = "WITH RECURSIVE tree(root, member) AS (
     ORDER BY name";
 
 #[derive(Default)]
-struct Chunk {
+pub struct Chunk {
     /// An index into [`TIERS`].
-    tier: usize,
-    local_bytes: u64,
-    object_bytes: u64,
-    compressed_bytes: u64,
-    uncompressed_bytes: u64,
+    pub tier: usize,
+    pub local_bytes: u64,
+    pub object_bytes: u64,
+    pub compressed_bytes: u64,
+    pub uncompressed_bytes: u64,
+    pub stripe_rows: u64,
 }
 
 impl Chunk {
     /// `None` if it is locked exclusively or has been dropped.
-    fn measure(oid: Oid) -> Option<Self> {
+    pub fn measure(oid: Oid) -> Option<Self> {
         let table = OpenRel::try_table(oid, pg_sys::AccessShareLock)?;
         // SAFETY: the function takes an OID and returns a bigint or null.
         let size = unsafe { pgrx::direct_function_call::<i64>(pg_sys::pg_total_relation_size, &[Some(oid.into())]) };
@@ -47,6 +48,7 @@ impl Chunk {
             for meta in stripes.iter().flatten().map(|described| described.meta) {
                 chunk.compressed_bytes += meta.len();
                 chunk.uncompressed_bytes += meta.plain_bytes;
+                chunk.stripe_rows += u64::from(meta.row_count);
                 if let Some(object) = meta.far {
                     chunk.object_bytes += object.len;
                     chunk.tier = if object.frozen { 3 } else { 2 };
