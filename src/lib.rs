@@ -17,6 +17,7 @@ mod pg;
 mod pipelines;
 mod planner;
 mod status;
+mod summaries;
 mod tiers;
 mod workers;
 

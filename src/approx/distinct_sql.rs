@@ -116,14 +116,14 @@ COMMENT ON TYPE orochi.hyperloglog IS 'mergeable sketch for approximate distinct
     requires = [hyperloglog_in, hyperloglog_out, hyperloglog_recv, hyperloglog_send]
 );
 
-/// Adds a value, the second argument, to a state that is made with a precision if need be.
+/// Adds the argument at `position` to a state that is made with a precision if need be.
 ///
 /// # Safety
-/// The call has a state and a value as its first arguments.
-unsafe fn add(info: FunctionCallInfo, precision: impl FnOnce() -> u8) -> Internal {
+/// The call has a state as its first argument, and a value at `position`.
+unsafe fn add(info: FunctionCallInfo, position: usize, precision: impl FnOnce() -> u8) -> Internal {
     // SAFETY: states come from here, and values are of the type that the call says.
     unsafe {
-        let value = frame::argument(info, 1);
+        let value = frame::argument(info, position);
         let state = get::<Counting>(info, 0);
         if value.isnull {
             return Internal::from(state.map(datum));
@@ -131,7 +131,7 @@ unsafe fn add(info: FunctionCallInfo, precision: impl FnOnce() -> u8) -> Interna
         let state =
             state.unwrap_or_else(|| keep(info, Counting { distinct: Distinct::new(precision()), hasher: None }));
         let hasher = state.hasher.get_or_insert_with(|| {
-            Hasher::new(pg_sys::get_fn_expr_argtype((*info).flinfo, 1), (*info).fncollation).or_raise()
+            Hasher::new(pg_sys::get_fn_expr_argtype((*info).flinfo, position as i32), (*info).fncollation).or_raise()
         });
         state.distinct.add(&[hasher.hash(value.value).0]);
         Internal::from(Some(datum(state)))
@@ -144,7 +144,7 @@ CREATE FUNCTION orochi_internal.hyperloglog_add(state internal, value "any") RET
 "#)]
 fn hyperloglog_add(info: FunctionCallInfo) -> Internal {
     // SAFETY: declared with these arguments.
-    unsafe { add(info, || DEFAULT_PRECISION) }
+    unsafe { add(info, 1, || DEFAULT_PRECISION) }
 }
 
 #[pg_extern(sql = r#"
@@ -171,7 +171,22 @@ fn hyperloglog_add_precise(info: FunctionCallInfo) -> Internal {
         })
     };
     // SAFETY: declared with these arguments.
-    unsafe { add(info, precision) }
+    unsafe { add(info, 1, precision) }
+}
+
+/// For `hyperloglog(buckets, value)` of the alias extension `timescaledb_toolkit`. Rounds up to a power of two.
+#[pg_extern(sql = false)]
+fn hyperloglog_add_buckets(_state: Option<Internal>, buckets: Option<i32>, info: FunctionCallInfo) -> Internal {
+    let precision = || {
+        let (least, most) = (1 << *PRECISIONS.start(), 1 << *PRECISIONS.end());
+        let valid = buckets.filter(|count| (least..=most).contains(count)).ok_or_else(|| OrochiError::InvalidOption {
+            what: "hyperloglog size is out of range".into(),
+            hint: format!("Use between {least} and {most} buckets."),
+        });
+        valid.or_raise().unsigned_abs().next_power_of_two().ilog2() as u8
+    };
+    // SAFETY: the alias declares the value as the third argument.
+    unsafe { add(info, 2, precision) }
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"

@@ -116,6 +116,17 @@ fn tdigest_add(_state: Option<Internal>, value: Option<f64>, size: Option<i32>, 
     unsafe { add(info, value, made) }
 }
 
+/// For `tdigest(buckets, value)` of the alias extension `timescaledb_toolkit`.
+#[pg_extern(sql = false)]
+fn tdigest_add_buckets(
+    state: Option<Internal>,
+    size: Option<i32>,
+    value: Option<f64>,
+    info: FunctionCallInfo,
+) -> Internal {
+    tdigest_add(state, value, size, info)
+}
+
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_union(state internal, value orochi.tdigest) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

@@ -70,6 +70,11 @@ VALUES = {
     "halfvec": values("public.halfvec", "[1]", "[1,2,3]", "[65504,0,-65504]"),
     "hyperloglog": ("NULL::orochi.hyperloglog", "(SELECT orochi.hyperloglog_agg(i) FROM generate_series(1, 3) i)"),
     "tdigest": ("NULL::orochi.tdigest", "(SELECT orochi.tdigest_agg(i) FROM generate_series(1, 3) i)", "(SELECT orochi.tdigest_agg('NaN'))"),
+    **{kind: (f"NULL::orochi.{kind}", *(f"(SELECT orochi.{call} FROM (VALUES {rows}) p (at, v))"
+                                        for rows in ("(now(), float8 'NaN')", "(timestamptz '4714-11-25 BC', 1e308), ('294276-12-30', -1e308)")))
+       for kind, call in {"timeweightsummary": "time_weight('linear', at, v)", "countersummary": "counter_agg(at, v)", "statssummary1d": "stats_agg(v)",
+                          "statssummary2d": "stats_agg(v, v)", "candlestick": "candlestick_agg(at, v, v)", "timevector": "timevector(at, v)"}.items()},
+    "tstzrange": values("tstzrange", "empty", "(,)", "[-infinity,infinity]", "[2024-01-01,2024-01-02)"),
     "real": values("real", "0", "NaN", "3e38"),
     "record": ("NULL::record", "(1, 2)", "ROW()", "(now(), 'x')", "(1, NULL)::pair"),
     "anycompatible": ("NULL::int", "1", "1.5::float8", "'x'::text"),

@@ -130,6 +130,15 @@ def wait_for_cleaner(session, store):
 
 
 @pytest.mark.slow
+def test_compression_stats_include_objects(tiers):
+    query = "SELECT tier, object_bytes, stored_bytes - pg_table_size(chunk), uncompressed_bytes FROM orochi.compression_stats('{}')"
+    cold, warm = (ok(tiers, query.format(table))[0] for table in ("cold", "warm"))
+    assert cold[0] == "cold" and int(cold[1]) == int(cold[2]) > 0
+    assert int(cold[3]) == pytest.approx(int(warm[3]), rel=0.3)
+    move(tiers, "frozen")
+    assert ok(tiers, query.format("cold"))[0][:2] == ("frozen", cold[1])
+
+
 def test_statements(tiers, shared, store):
     """Reads, writes and maintenance of a cold chunk give what they give on a warm one, and new rows join it."""
     tier, stripes, cold = status(tiers)

@@ -1,5 +1,6 @@
 //! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
 
+pub mod context_buffer;
 pub mod exhaustion;
 #[cfg(not(test))]
 mod libc_wrappers;
