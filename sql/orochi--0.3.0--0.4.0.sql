@@ -36,3 +36,131 @@ BEGIN
                 WHERE r.status IN ('starting', 'running') AND (k.job_id = j.job_id OR k.hypertable = j.hypertable))
         ORDER BY o.taken, j.next_start, j.job_id LIMIT 1 FOR UPDATE OF j SKIP LOCKED;
 END $$;
+
+-- Policies by the creation time of chunks.
+CREATE FUNCTION orochi_internal.age_option(action text, config jsonb) RETURNS text
+    LANGUAGE sql IMMUTABLE
+    RETURN action || CASE WHEN config ? (action || '_created_before') AND NOT config ? (action || '_after') THEN '_created_before' ELSE '_after' END;
+
+CREATE OR REPLACE FUNCTION orochi_internal.age_problem(option text, age jsonb) RETURNS text
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    least_number int := CASE WHEN option LIKE 'drop%' THEN 1 ELSE 0 END;
+    length interval;
+BEGIN
+    IF option = 'thresholds' THEN
+        RETURN orochi_internal.thresholds_problem(age);
+    ELSIF jsonb_typeof(age) = 'number' AND age::numeric >= least_number AND option NOT LIKE '%created_before' THEN
+        RETURN NULL;
+    ELSIF jsonb_typeof(age) = 'string' THEN
+        length := age #>> '{}';
+        -- With a part that is negative it would be one in some months and not in others.
+        IF isfinite(length) AND length >= least_number * interval '1 microsecond' AND extract(year FROM length) >= 0 AND extract(month FROM length) >= 0
+            AND extract(day FROM length) >= 0 AND length - date_trunc('day', length) >= interval '0' AND now() - length IS NOT NULL
+        THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    RETURN format('invalid %s', option);
+EXCEPTION WHEN data_exception THEN
+    RETURN format('invalid %s', option);
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.bind_policy() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    option text := CASE NEW.proc WHEN 'orochi.policy_retention' THEN orochi_internal.age_option('drop', NEW.config)
+        WHEN 'orochi.policy_compression' THEN orochi_internal.age_option('compress', NEW.config)
+        WHEN 'orochi.policy_tiering' THEN 'thresholds' WHEN 'orochi.policy_refresh_continuous_aggregate' THEN 'start_offset' END;
+    target regclass := orochi_internal.policy_hypertable(NEW.config);
+    author regrole := NEW.owner;
+    problem text;
+BEGIN
+    IF option IS NULL THEN
+        NEW.hypertable := NULL;
+        RETURN NEW;
+    ELSIF TG_OP = 'UPDATE' THEN
+        target := CASE WHEN NEW.config ? 'hypertable' THEN target ELSE OLD.hypertable END;
+        author := orochi_internal.job_owner(OLD);
+    END IF;
+    problem := CASE WHEN target IS NULL THEN format('hypertable %s does not exist', NEW.config ->> 'hypertable')
+        WHEN NOT pg_has_role(author, (SELECT c.relowner FROM pg_class c WHERE c.oid = target), 'USAGE')
+            THEN format('role "%s" is not the owner of hypertable %s', pg_get_userbyid(author), target)
+        WHEN option <> 'start_offset' THEN orochi_internal.age_problem(option, NEW.config -> option) END;
+    IF problem IS NULL THEN
+        NEW.hypertable := target;
+        NEW.config := NEW.config - 'hypertable';
+        NEW.owner := orochi_internal.job_owner(NEW);
+        RETURN NEW;
+    ELSIF TG_OP = 'UPDATE' THEN
+        RAISE invalid_parameter_value USING MESSAGE = problem;
+    END IF;
+    RAISE WARNING 'skipping job for %: %', NEW.proc, problem;
+    RETURN NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.add_policy(policy text, hypertable regclass, option text, age jsonb, if_not_exists boolean, schedule_interval interval,
+    initial_start timestamptz, timezone text) RETURNS int
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known int;
+BEGIN
+    PERFORM orochi_internal.require_owner(hypertable);
+    hypertable := orochi_internal.aggregate_storage(hypertable);
+    PERFORM orochi_internal.check_age(option, age);
+    known := orochi_internal.policy_job(policy, hypertable);
+    -- Says what is wrong with the table before a job finds out.
+    IF option LIKE '%created_before' THEN
+        PERFORM orochi.show_chunks(hypertable);
+    ELSE
+        PERFORM orochi_internal.old_chunks(hypertable, age);
+    END IF;
+    -- Each node sees to its own chunks.
+    PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.add_policy(%L, %L, %L, %L, %L, %L, %L, %L)', policy, hypertable, option, age,
+        if_not_exists, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
+    IF known IS NULL THEN
+        RETURN orochi.add_job('orochi.policy_' || policy, schedule_interval, jsonb_build_object(option, age, 'hypertable', hypertable::oid::bigint),
+            initial_start, timezone => timezone);
+    ELSIF if_not_exists IS NOT TRUE THEN
+        RAISE duplicate_object USING MESSAGE = format('hypertable "%s" already has a %s policy', hypertable, policy);
+    END IF;
+    RETURN known;
+END $$;
+
+CREATE OR REPLACE PROCEDURE orochi.policy_retention(job_id int, config jsonb)
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+    ago bigint;
+    option text := orochi_internal.age_option('drop', config);
+BEGIN
+    PERFORM orochi_internal.check_age(option, config -> option);
+    IF hypertable IS NULL THEN
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+    ELSIF option = 'drop_created_before' THEN
+        PERFORM orochi.drop_chunks(hypertable, created_before => (config ->> option)::interval);
+    ELSIF jsonb_typeof(config -> 'drop_after') = 'number' THEN
+        ago := orochi_internal.integer_ago(hypertable, config -> 'drop_after');
+        IF ago IS NOT NULL THEN
+            PERFORM orochi.drop_chunks(hypertable, older_than => ago);
+        END IF;
+    ELSE
+        PERFORM orochi.drop_chunks(hypertable, older_than => (config ->> 'drop_after')::interval);
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.chunks_to_compress(config jsonb) RETURNS SETOF regclass
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+    option text := orochi_internal.age_option('compress', config);
+BEGIN
+    PERFORM orochi_internal.check_age(option, config -> option);
+    IF hypertable IS NULL THEN
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+    ELSIF option = 'compress_created_before' THEN
+        RETURN QUERY SELECT orochi.show_chunks(hypertable, created_before => (config ->> option)::interval);
+    ELSE
+        RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> option);
+    END IF;
+END $$;

@@ -18,6 +18,7 @@ mod pipelines;
 mod planner;
 mod status;
 mod tiers;
+mod timescale;
 mod workers;
 
 pgrx::pg_module_magic!(name, version);
@@ -62,6 +63,7 @@ fn define_settings() {
     pipelines::settings::init();
     planner::settings::init();
     tiers::settings::init();
+    timescale::settings::init();
     workers::settings::init();
 }
 

@@ -21,7 +21,7 @@ use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
-use crate::{ann, pipelines, workers};
+use crate::{ann, pipelines, timescale, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -108,6 +108,14 @@ unsafe extern "C-unwind" fn dispatch(
         if ann::alias::may_concern(original) {
             reserve::require();
             if ann::alias::intercept(original) {
+                return;
+            }
+        }
+        if timescale::statements::may_concern((*original).type_) {
+            reserve::require();
+            let execute =
+                |plain| dispatch(plain, text, read_only, context, params, environment, destination, completion);
+            if timescale::statements::intercept(statement, &timescale::statements::Execute(&execute)) {
                 return;
             }
         }

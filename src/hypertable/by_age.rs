@@ -69,14 +69,16 @@ impl Choice {
         others::ask(hypertable, &query, &ticks.map(|tick| tick.map(|tick| tick.to_string())))
     }
 
-    /// The times of the chosen chunks on all nodes.
+    /// The times of the chosen chunks on all nodes, in the ticks of aggregates' buckets.
     fn spans(&self, hypertable: Oid) -> Vec<Span> {
+        let kind = look_at(hypertable, |_, column| column.kind);
         let ticks: Vec<i64> =
             self.on_other_nodes(hypertable, "chunk_bounds").iter().filter_map(|tick| tick.parse().ok()).collect();
         ticks
             .chunks_exact(2)
             .map(|pair| Span { first: pair[0], last: pair[1] })
             .chain(self.local_spans(hypertable))
+            .map(|span| kind.bucket_span(span))
             .collect()
     }
 
@@ -88,7 +90,9 @@ impl Choice {
         }
         let Some(dependents) = Dependents::of(hypertable) else { return true };
         if is_retention {
-            self.older_than = Some(dependents.cutoff(self.older_than.unwrap_or(i64::MAX)));
+            let kind = look_at(hypertable, |_, column| column.kind);
+            let cutoff = dependents.cutoff(kind.bucket_tick(self.older_than.unwrap_or(i64::MAX)));
+            self.older_than = Some(kind.from(kind.bucket_kind(), cutoff));
         }
         let spans = self.spans(hypertable);
         if spans.is_empty() {

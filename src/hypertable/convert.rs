@@ -177,8 +177,11 @@ impl Parts for Chunks {
             }
             .raise();
         }
-        let time =
-            if self.column.kind == Kind::Uuid { "a UUID that contains no timestamp" } else { "an infinite time" };
+        let time = match self.column.kind {
+            Kind::Uuid => "a UUID that contains no timestamp",
+            Kind::Cuid => "an invalid CUID",
+            _ => "an infinite time",
+        };
         let what = format!("cannot make table {name} a hypertable because it has a row with {time}");
         OrochiError::Unsupported { what, hint: Some("Delete the row or update its time column.") }.raise()
     }

@@ -38,7 +38,8 @@ pub struct TimeColumn {
 impl TimeColumn {
     /// That of a table which is partitioned by time.
     pub fn of(table: Rel) -> Option<Self> {
-        let column = |number, in_shards| Some(Self { number, kind: Kind::of(table.column_type(number))?, in_shards });
+        let column =
+            |number, in_shards| Some(Self { number, kind: Kind::of_column(table.column_type(number))?, in_shards });
         if let Some(number) = partition::range_column(table) {
             return column(number, false);
         }
@@ -197,7 +198,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     if let Ok(column @ 1..) = pg_sys::AttrNumber::try_from(object.objectSubId)
         && has_shards
         && text == TIME
-        && Kind::of(table.rel().column_type(column)).is_some()
+        && Kind::of_column(table.rel().column_type(column)).is_some()
     {
         return table.rel().invalidate();
     }

@@ -1,9 +1,11 @@
 //! Converts between time column values and ticks.
 
+use super::cuid;
 use super::interval::Unit;
 use super::span::Span;
 use crate::calendar;
 use crate::pg::pg_sys;
+use pgrx::{FromDatum, IntoDatum};
 
 /// Types that a time column may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,6 +18,8 @@ pub enum Kind {
     BigInt,
     /// Version 7: it begins with the time (RFC 9562).
     Uuid,
+    /// A string that begins with the time ([`cuid`]).
+    Cuid,
 }
 
 /// Julian day of 1 January 2000, and the days and microseconds from then to which PostgreSQL's dates and timestamps reach (datatype/timestamp.h).
@@ -44,13 +48,18 @@ impl Kind {
         }
     }
 
+    /// The kind of a hypertable's time column, in which strings are CUIDs.
+    pub fn of_column(r#type: pg_sys::Oid) -> Option<Self> {
+        Self::of(r#type).or([pg_sys::TEXTOID, pg_sys::VARCHAROID].contains(&r#type).then_some(Self::Cuid))
+    }
+
     /// What its ticks are.
     pub fn unit(self) -> Unit {
         match self {
             Self::TimestampTz | Self::Timestamp => Unit::Microsecond,
             Self::Date => Unit::Day,
             Self::Uuid => Unit::Millisecond,
-            Self::SmallInt | Self::Integer | Self::BigInt => Unit::Number,
+            Self::SmallInt | Self::Integer | Self::BigInt | Self::Cuid => Unit::Number,
         }
     }
 
@@ -63,6 +72,7 @@ impl Kind {
             Self::Integer => Span { first: i32::MIN.into(), last: i32::MAX.into() },
             Self::BigInt => Span::ALL,
             Self::Uuid => UUID_TIMES,
+            Self::Cuid => cuid::SECONDS,
         }
     }
 
@@ -78,6 +88,8 @@ impl Kind {
             Self::SmallInt => i64::from(value.value() as i16),
             // SAFETY: the caller's promise; a UUID has 16 bytes.
             Self::Uuid => unsafe { (u64::from_be_bytes(*value.cast_mut_ptr::<[u8; 8]>()) >> 16) as i64 },
+            // SAFETY: a value of this kind is a string.
+            Self::Cuid => unsafe { cuid_second(value) }.unwrap_or_default(),
         }
     }
 
@@ -86,8 +98,39 @@ impl Kind {
     /// # Safety
     /// As for [`Self::tick`].
     pub unsafe fn has_time(self, value: pg_sys::Datum) -> bool {
-        // SAFETY: the caller's promise.
-        self != Self::Uuid || unsafe { (*value.cast_mut_ptr::<[u8; 16]>())[6] >> 4 == 7 }
+        match self {
+            // SAFETY: a UUID has 16 bytes.
+            Self::Uuid => unsafe { (*value.cast_mut_ptr::<[u8; 16]>())[6] >> 4 == 7 },
+            // SAFETY: a value of this kind is a string.
+            Self::Cuid => unsafe { cuid_second(value) }.is_some(),
+            _ => true,
+        }
+    }
+
+    /// The kind of the buckets of a continuous aggregate on such a column.
+    pub fn bucket_kind(self) -> Self {
+        if self == Self::Uuid { Self::TimestampTz } else { self }
+    }
+
+    /// The first tick of [`Self::bucket_kind`] within a tick. Unbounded ends stay unbounded.
+    #[inline]
+    pub fn bucket_tick(self, tick: i64) -> i64 {
+        if self == Self::Uuid { tick.saturating_sub(UNIX_EPOCH).saturating_mul(1_000) } else { tick }
+    }
+
+    /// A span in ticks of [`Self::bucket_kind`].
+    pub fn bucket_span(self, span: Span) -> Span {
+        let rest = self.bucket_tick(1) - self.bucket_tick(0) - 1;
+        Span { first: self.bucket_tick(span.first), last: self.bucket_tick(span.last).saturating_add(rest) }
+    }
+
+    /// The first value of a tick; `None` for CUIDs, which cannot be bucketed.
+    pub fn datum(self, tick: i64) -> Option<pg_sys::Datum> {
+        match self {
+            Self::Uuid => pgrx::Uuid::from_bytes(((tick as u128) << 80).to_be_bytes()).into_datum(),
+            Self::Cuid => None,
+            _ => Some(tick.into()),
+        }
     }
 
     /// The tick that has the time of one of another kind, which is the same or, for UUIDs, that of `timestamptz`.
@@ -108,6 +151,7 @@ impl Kind {
             Self::Integer => "int4send",
             Self::BigInt => "int8send",
             Self::Uuid => "uuid_send",
+            Self::Cuid => "textsend",
         }
     }
 
@@ -116,6 +160,7 @@ impl Kind {
         let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
         match self {
             Self::Uuid => bytes.iter().take(6).fold(0, |tick, byte| tick << 8 | i64::from(*byte)),
+            Self::Cuid => cuid::second(bytes).unwrap_or_default(),
             _ => bytes.iter().take(8).fold(sign, |tick, byte| tick << 8 | i64::from(*byte)),
         }
     }
@@ -124,6 +169,7 @@ impl Kind {
     pub fn literal(self, tick: i64) -> String {
         match self {
             Self::SmallInt | Self::Integer | Self::BigInt => format!("'{tick}'"),
+            Self::Cuid => format!("'{}'", cuid::boundary(tick)),
             Self::Uuid => {
                 let digits = format!("{tick:012x}");
                 format!("'{}-{}-0000-0000-000000000000'", &digits[..8], &digits[8..])
@@ -155,6 +201,14 @@ impl Kind {
         };
         format!("{}{:04}{month:02}{day:02}{time}", if year < 0 { "m" } else { "" }, year.abs())
     }
+}
+
+/// # Safety
+/// `value` must be a string, and not null.
+#[inline(never)]
+unsafe fn cuid_second(value: pg_sys::Datum) -> Option<i64> {
+    // SAFETY: a string has the layout of `bytea`.
+    cuid::second(unsafe { <&[u8]>::from_datum(value, false) }?)
 }
 
 /// A date as ISO 8601 has it, with the era at the end where PostgreSQL wants it: there is no year 0.

@@ -1,7 +1,7 @@
 //! Hypertables: tables partitioned by time into chunks, which are created on first insert (docs/guides/hypertables.md).
 //!
 //! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
-//! - [`key`], [`definition`]: the time column and hypertable metadata.
+//! - [`key`], [`cuid`], [`definition`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
 //! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
@@ -19,6 +19,7 @@ pub mod continuous;
 mod convert;
 pub mod copy;
 mod created;
+mod cuid;
 mod definition;
 mod earliest;
 pub mod guard;

@@ -17,7 +17,7 @@ pub fn tick(name: &str, given: Given, kind: Kind) -> Result<Option<i64>, OrochiE
         Kind::Uuid | Kind::TimestampTz => (Kind::TimestampTz, "timestamptz"),
         Kind::Timestamp => (kind, "timestamp"),
         Kind::Date => (kind, "date"),
-        Kind::SmallInt | Kind::Integer | Kind::BigInt => (Kind::BigInt, "int8"),
+        Kind::SmallInt | Kind::Integer | Kind::BigInt | Kind::Cuid => (Kind::BigInt, "int8"),
     };
     let is_number = kind.unit() == Unit::Number;
     let text = given.text();

@@ -20,10 +20,13 @@ use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
+/// Decides which types a time column may have.
+type KindOf = fn(pg_sys::Oid) -> Option<Kind>;
+
 /// The number and kind of the column that is to be the time column.
-fn time_column(table: Rel, name: &str) -> Result<(pg_sys::AttrNumber, Kind), OrochiError> {
+fn time_column(table: Rel, name: &str, kind_of: KindOf) -> Result<(pg_sys::AttrNumber, Kind), OrochiError> {
     let column = table.column_number(name);
-    let kind = Kind::of(table.column_type(column)).ok_or_else(|| {
+    let kind = kind_of(table.column_type(column)).ok_or_else(|| {
         let what = format!("column \"{name}\" cannot be the time column of a hypertable");
         let hint = "Use a column of type timestamptz, timestamp, date, smallint, integer, bigint or uuid (version 7).";
         OrochiError::Unsupported { what, hint: Some(hint) }
@@ -69,7 +72,7 @@ fn column(call: Frame) -> (String, Option<Length>) {
     (required("time_column_name", text(place::COLUMN).or_else(|| text(place::OLD[1]))), None)
 }
 
-fn create(call: Frame) -> bool {
+fn create(call: Frame, kind_of: KindOf) -> bool {
     server::forbid_if_read_only(c"orochi.create_hypertable()");
     if !shmem::is_preloaded() {
         OrochiError::NotPreloaded.raise();
@@ -94,7 +97,7 @@ fn create(call: Frame) -> bool {
         pgrx::notice!("table \"{}\" is already a hypertable, skipping", open.rel().name());
         return false;
     }
-    let (column, kind) = time_column(open.rel(), &column).or_raise();
+    let (column, kind) = time_column(open.rel(), &column, kind_of).or_raise();
     drop(open);
     let default = || match kind.unit() {
         Unit::Number => Err(length::needs_number()),
@@ -120,14 +123,21 @@ COMMENT ON FUNCTION orochi.create_hypertable(regclass, text, "any", boolean, boo
 "#)]
 fn create_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
     // SAFETY: the frame of this call.
-    create(unsafe { Frame::new(info) })
+    create(unsafe { Frame::new(info) }, Kind::of)
 }
 
 /// What 0.1.0 called if the interval was a number.
 #[pg_extern(sql = false)]
 fn create_hypertable_number(info: pg_sys::FunctionCallInfo) -> bool {
     // SAFETY: the frame of this call.
-    create(unsafe { Frame::new(info) })
+    create(unsafe { Frame::new(info) }, Kind::of)
+}
+
+/// For the `timescaledb` alias, whose `time_partitioning_func` says that a string column holds CUIDs.
+#[pg_extern(sql = false)]
+fn create_cuid_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
+    // SAFETY: the frame of this call.
+    create(unsafe { Frame::new(info) }, Kind::of_column)
 }
 
 /// Partitions the shards that this node has of a table by time, for the node that makes it a hypertable.

@@ -20,12 +20,12 @@ END $$;
 CREATE FUNCTION orochi_internal.age_problem(option text, age jsonb) RETURNS text
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    least_number int := CASE option WHEN 'drop_after' THEN 1 ELSE 0 END;
+    least_number int := CASE WHEN option LIKE 'drop%' THEN 1 ELSE 0 END;
     length interval;
 BEGIN
     IF option = 'thresholds' THEN
         RETURN orochi_internal.thresholds_problem(age);
-    ELSIF jsonb_typeof(age) = 'number' AND age::numeric >= least_number THEN
+    ELSIF jsonb_typeof(age) = 'number' AND age::numeric >= least_number AND option NOT LIKE '%created_before' THEN
         RETURN NULL;
     ELSIF jsonb_typeof(age) = 'string' THEN
         length := age #>> '{}';
@@ -51,6 +51,11 @@ BEGIN
     END IF;
 END $$;
 
+-- The key of a config that has the age at which to `drop` or `compress` chunks: since the end of their range, or since their creation.
+CREATE FUNCTION orochi_internal.age_option(action text, config jsonb) RETURNS text
+    LANGUAGE sql IMMUTABLE
+    RETURN action || CASE WHEN config ? (action || '_created_before') AND NOT config ? (action || '_after') THEN '_created_before' ELSE '_after' END;
+
 -- The hypertable that the config of a policy names, or has the OID of; NULL if it is gone.
 CREATE FUNCTION orochi_internal.policy_hypertable(config jsonb) RETURNS regclass
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
@@ -62,7 +67,8 @@ CREATE FUNCTION orochi_internal.policy_hypertable(config jsonb) RETURNS regclass
 CREATE FUNCTION orochi_internal.bind_policy() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    option text := CASE NEW.proc WHEN 'orochi.policy_retention' THEN 'drop_after' WHEN 'orochi.policy_compression' THEN 'compress_after'
+    option text := CASE NEW.proc WHEN 'orochi.policy_retention' THEN orochi_internal.age_option('drop', NEW.config)
+        WHEN 'orochi.policy_compression' THEN orochi_internal.age_option('compress', NEW.config)
         WHEN 'orochi.policy_tiering' THEN 'thresholds' WHEN 'orochi.policy_refresh_continuous_aggregate' THEN 'start_offset' END;
     target regclass := orochi_internal.policy_hypertable(NEW.config);
     author regrole := NEW.owner;
@@ -109,7 +115,11 @@ BEGIN
     PERFORM orochi_internal.check_age(option, age);
     known := orochi_internal.policy_job(policy, hypertable);
     -- Says what is wrong with the table before a job finds out.
-    PERFORM orochi_internal.old_chunks(hypertable, age);
+    IF option LIKE '%created_before' THEN
+        PERFORM orochi.show_chunks(hypertable);
+    ELSE
+        PERFORM orochi_internal.old_chunks(hypertable, age);
+    END IF;
     -- Each node sees to its own chunks.
     PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi_internal.add_policy(%L, %L, %L, %L, %L, %L, %L, %L)', policy, hypertable, option, age,
         if_not_exists, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
@@ -175,10 +185,13 @@ CREATE PROCEDURE orochi.policy_retention(job_id int, config jsonb)
 DECLARE
     hypertable regclass := orochi_internal.policy_hypertable(config);
     ago bigint;
+    option text := orochi_internal.age_option('drop', config);
 BEGIN
-    PERFORM orochi_internal.check_age('drop_after', config -> 'drop_after');
+    PERFORM orochi_internal.check_age(option, config -> option);
     IF hypertable IS NULL THEN
         RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+    ELSIF option = 'drop_created_before' THEN
+        PERFORM orochi.drop_chunks(hypertable, created_before => (config ->> option)::interval);
     ELSIF jsonb_typeof(config -> 'drop_after') = 'number' THEN
         ago := orochi_internal.integer_ago(hypertable, config -> 'drop_after');
         IF ago IS NOT NULL THEN
@@ -230,13 +243,16 @@ CREATE FUNCTION orochi_internal.chunks_to_compress(config jsonb) RETURNS SETOF r
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     hypertable regclass := orochi_internal.policy_hypertable(config);
+    option text := orochi_internal.age_option('compress', config);
 BEGIN
-    PERFORM orochi_internal.check_age('compress_after', config -> 'compress_after');
+    PERFORM orochi_internal.check_age(option, config -> option);
     IF hypertable IS NULL THEN
         RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
-        RETURN;
+    ELSIF option = 'compress_created_before' THEN
+        RETURN QUERY SELECT orochi.show_chunks(hypertable, created_before => (config ->> option)::interval);
+    ELSE
+        RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> option);
     END IF;
-    RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> 'compress_after');
 END $$;
 
 -- Compresses a chunk, unless it is gone. False if others use it.

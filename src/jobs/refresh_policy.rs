@@ -27,11 +27,7 @@ fn add_continuous_aggregate_policy(info: pg_sys::FunctionCallInfo) -> Option<i32
         }
         .raise();
     }
-    let arguments: [DatumWithOid; ARGUMENTS] = std::array::from_fn(|number| match call.given(number) {
-        given if given.r#type == pg_sys::UNKNOWNOID => given.text().into(),
-        // SAFETY: the value has the type that the call reports, and lives as long as the call.
-        given => unsafe { DatumWithOid::new(given.value, given.r#type) },
-    });
+    let arguments: [DatumWithOid; ARGUMENTS] = std::array::from_fn(|number| call.spi_argument(number));
     done(server::with_portable_settings(|| Spi::get_one_with_args(ADD, &arguments)))
 }
 

@@ -1,4 +1,4 @@
-"""A private PostgreSQL installation, in which a test can install and remove the extension `vector` without disturbing others."""
+"""A private PostgreSQL installation, in which a test can install and remove the alias extensions without disturbing others."""
 
 import contextlib
 import os
@@ -19,7 +19,7 @@ def install_tools(installation):
 
 @contextlib.contextmanager
 def server_with_alias(original):
-    """A started server whose installation has the alias, even if `original` has pgvector."""
+    """A started server whose installation has the aliases, even if `original` has the real extensions."""
     with tempfile.TemporaryDirectory(prefix="orochi-alias-") as root:
         Path(root).chmod(0o755)
         for directory in (original.bindir, original.sharedir, original.libdir):
@@ -30,7 +30,8 @@ def server_with_alias(original):
             shutil.copy(program, f"{root}{program}")
         private = Installation(f"{root}{original.bindir}/pg_config")
         assert private.sharedir.is_relative_to(Path(root).resolve())
-        (private.sharedir / "extension/vector.control").unlink(missing_ok=True)
+        for control in ROOT.glob("sql/*/*.control"):
+            (private.sharedir / "extension" / control.name).unlink(missing_ok=True)
         install_tools(private)
         server = Server(private, name="alias")
         try:

@@ -13,14 +13,16 @@ pub struct Buckets {
 }
 
 fn with_parameter(node: NodeRef) -> NodeRef {
-    let Some(column) = node.cast::<pg_sys::Var>() else { return node.map_children(&mut with_parameter) };
+    if super::shape::time_column(node).is_none() {
+        return node.map_children(&mut with_parameter);
+    }
     let (xpr, paramkind) = (pg_sys::Expr { type_: pg_sys::NodeTag::T_Param }, pg_sys::ParamKind::PARAM_EXEC);
     // SAFETY: the tag is set, and a parameter has no children.
     unsafe {
         NodeRef::alloc(pg_sys::Param {
             xpr,
             paramkind,
-            paramtype: column.vartype,
+            paramtype: node.result_type(),
             paramtypmod: -1,
             ..Default::default()
         })
@@ -28,7 +30,7 @@ fn with_parameter(node: NodeRef) -> NodeRef {
 }
 
 impl Buckets {
-    /// The only column in `call`, and its result, are of this kind, which is passed by value.
+    /// The only time expression in `call`, and its result, are of this kind, which is passed by value.
     pub fn new(call: NodeRef, kind: Kind) -> Self {
         // SAFETY: everything is allocated in a new context, which outlives its parent only once nothing can fail.
         unsafe {

@@ -7,7 +7,7 @@ use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::fmgr::frame::{self, Frame};
+use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::{NodeRef, children};
 use crate::pg::partition;
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
@@ -60,7 +60,9 @@ impl Capture {
             .find(|table| shape.tables().any(|read| read == *table))
         {
             Some(table) if table != shape.hypertable => {}
-            Some(_) if call.given(TIME).r#type == shape.time.vartype => capture.kind = Some(shape.buckets.kind),
+            Some(_) if Kind::of(call.given(TIME).r#type) == Some(shape.hypertable_kind) => {
+                capture.kind = Some(shape.hypertable_kind)
+            }
             _ => return Err(misuse("log_change")),
         }
         // Locked first: a refresh that raises the threshold later finds this transaction.
@@ -76,8 +78,11 @@ impl Capture {
     /// `info` must be a call of the expression for which the capture began.
     #[inline]
     unsafe fn unlogged_time(&self, info: FunctionCallInfo) -> Option<i64> {
-        // SAFETY: `begin` has checked the argument's type, which is passed by value.
-        let tick = self.kind.map_or(i64::MIN, |kind| unsafe { kind.tick(frame::argument(info, TIME).value) });
+        let tick = match self.kind {
+            // SAFETY: `begin` has checked that the argument exists and has this kind, and a null is not read.
+            Some(kind) => kind.bucket_tick(unsafe { kind.tick(Frame::new(info).value(TIME)?) }),
+            None => i64::MIN,
+        };
         (tick < self.threshold && !self.logged.contains(tick)).then_some(tick)
     }
 

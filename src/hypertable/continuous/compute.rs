@@ -1,6 +1,7 @@
 //! Runs the defining query for a span of buckets. The span becomes constant conditions on the source's time column, which prune chunks.
 
 use super::aggregate::Aggregate;
+use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -20,8 +21,15 @@ pub fn from_item(aggregate: &Aggregate) -> String {
 }
 
 /// The operators and ticks that select a span. Ends beyond the type's limits select its infinities.
-fn bounds(aggregate: &Aggregate, span: Span) -> impl Iterator<Item = (&'static str, i64)> {
-    let limits = aggregate.shape().buckets.kind.limits();
+fn bounds(kind: Kind, span: Span) -> impl Iterator<Item = (&'static str, i64)> {
+    let limits = kind.limits();
+    if kind == Kind::Uuid {
+        // A tick has many UUIDs, so both bounds are the first UUID of a tick.
+        let after = |time| (kind.from(Kind::TimestampTz, time) + 1).max(limits.first);
+        let (first, end) = (after(span.first.saturating_sub(1)), after(span.last));
+        let lower = if limits.has(first) { (">=", first) } else { ("<", limits.first) };
+        return [Some(lower), limits.has(end).then_some(("<", end))].into_iter().flatten();
+    }
     let lower = if span.first > limits.last { (">", limits.last) } else { (">=", span.first.max(limits.first)) };
     let upper = if span.last < limits.first { ("<", limits.first) } else { ("<=", span.last.min(limits.last)) };
     [(span.first > i64::MIN).then_some(lower), (span.last < i64::MAX).then_some(upper)].into_iter().flatten()
@@ -29,9 +37,9 @@ fn bounds(aggregate: &Aggregate, span: Span) -> impl Iterator<Item = (&'static s
 
 /// An SQL condition that selects a span by a column of a table.
 pub fn condition(aggregate: &Aggregate, table: pg_sys::Oid, column: pg_sys::AttrNumber, span: Span) -> String {
-    let (column, kind) =
-        (OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(column), aggregate.shape().buckets.kind);
-    bounds(aggregate, span)
+    let (column, shape) = (OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(column), aggregate.shape());
+    let kind = if table == shape.hypertable { shape.hypertable_kind } else { shape.buckets.kind };
+    bounds(kind, span)
         .fold("true".into(), |all, (operator, tick)| format!("{all} AND {column} {operator} {}", kind.literal(tick)))
 }
 
@@ -42,9 +50,10 @@ fn restrict(aggregate: &Aggregate, statement: Ref<Query>, span: Span) -> Option<
         .find_map(|level| items!(level.rtable, RangeTblEntry).find(|entry| entry.name() == ALIAS))?;
     let definition = field!(entry.subquery)?;
     let (from, time) = (field!(definition.jointree)?, aggregate.shape().time);
-    for (operator, tick) in bounds(aggregate, span) {
+    let time_kind = Kind::of(time.vartype)?;
+    for (operator, tick) in bounds(time_kind, span) {
         let (name, kind) = (CString::new(operator).ok()?, time.vartype);
-        // SAFETY: the query is this statement's copy of the one that `time` comes from, and a tick is the datum of its type.
+        // SAFETY: the query is this statement's copy of the one that `time` comes from, and the datum has its type.
         unsafe {
             let operator =
                 pg_sys::OpernameGetOprid(compat::list([pg_sys::makeString(name.as_ptr().cast_mut())]), kind, kind);
@@ -55,9 +64,9 @@ fn restrict(aggregate: &Aggregate, statement: Ref<Query>, span: Span) -> Option<
                 -1,
                 pg_sys::InvalidOid,
                 pg_sys::get_typlen(kind).into(),
-                tick.into(),
+                time_kind.datum(tick)?,
                 false,
-                true,
+                pg_sys::get_typbyval(kind),
             ))?;
             let comparison = node::comparison(operator, pg_sys::InvalidOid, [column, value]);
             pg_sys::set_opfuncid(comparison.raw());

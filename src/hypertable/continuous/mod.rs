@@ -4,7 +4,7 @@
 //! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why dumps,
 //! standbys, failover and shard moves need no code here.
 //!
-//! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
+//! - [`aggregate`]: finds the parts. [`shape`], [`validate`], [`stability`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
 //! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
 //! - [`scan`], [`pushdown`]: reads. [`refresh`], [`retention`]: materializing and sealing. Both use [`compute`].
 //! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
@@ -16,7 +16,7 @@ mod compute;
 mod create;
 mod distribute;
 mod options;
-mod parse_tree;
+pub mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
@@ -26,6 +26,7 @@ pub(super) mod retention;
 mod scan;
 mod shape;
 mod sql;
+mod stability;
 mod state;
 pub mod table_ddl;
 mod triggers;

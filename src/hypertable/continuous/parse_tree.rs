@@ -19,6 +19,7 @@ tagged! {
     AlterTableCmd: T_AlterTableCmd,
     AlterTableStmt: T_AlterTableStmt,
     CommentStmt: T_CommentStmt,
+    CreateExtensionStmt: T_CreateExtensionStmt,
     CreateStmt: T_CreateStmt,
     CreateTableAsStmt: T_CreateTableAsStmt,
     DefElem: T_DefElem,
@@ -81,4 +82,4 @@ macro_rules! string {
         })
     };
 }
-pub(super) use string;
+pub(crate) use string;

@@ -12,6 +12,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::cluster::snapshot::{self, Isolation};
 use crate::hypertable::definition::Definition;
+use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -202,7 +203,7 @@ impl Refresh {
 pub fn chunk_width(hypertable: Oid) -> i64 {
     let Definition { column, options } =
         Definition::required(OpenRel::table(hypertable, pg_sys::AccessShareLock).rel());
-    let chunk = options.interval.around(column.kind.unit(), 0);
+    let chunk = column.kind.bucket_span(options.interval.around(column.kind.unit(), 0));
     chunk.last.saturating_sub(chunk.first).saturating_add(1)
 }
 
@@ -216,6 +217,12 @@ fn extreme_time(aggregate: &Aggregate, function: &str, span: Span) -> Option<i64
         OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(time),
         compute::condition(aggregate, table, time, span),
     );
+    if let kind @ Kind::Uuid = aggregate.shape().hypertable_kind {
+        // UUIDs have no min and max.
+        let (table, order) = (sql_name(table), if function == "max" { "DESC" } else { "ASC" });
+        let query = format!("SELECT t.{column} FROM {table} t WHERE {condition} ORDER BY 1 {order} LIMIT 1");
+        return fetch::<pgrx::Uuid>(&query, &[]).map(|uuid| kind.bucket_tick(kind.received(uuid.as_bytes())));
+    }
     fetch(
         &format!("SELECT orochi_internal.ticks({function}({column})) FROM {} WHERE {condition}", sql_name(table)),
         &[],

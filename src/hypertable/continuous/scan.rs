@@ -85,7 +85,9 @@ fn scan(
     let (shape, column) = (aggregate.shape(), |number| definition.rel().sql_column(number));
     let (on_bucket, on_others): (Vec<_>, Vec<_>) =
         filters.iter().partition(|filter| filter.column == shape.bucket_column);
-    let starts = on_bucket.iter().fold(Span::ALL, |span, filter| span.and(filter.span(shape.time.vartype)));
+    let starts = on_bucket
+        .iter()
+        .fold(Span::ALL, |span, filter| span.and(filter.span(definition.rel().column_type(filter.column))));
     // The boundaries next to a type's first value may be out of its range.
     let safe = shape.buckets.kind.limits().first / 2;
     let starts = Span { first: if starts.first < safe { i64::MIN } else { starts.first }, last: starts.last.max(safe) };

@@ -7,9 +7,10 @@ use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::OpenRel;
-use crate::pg::catalog::{self, Function};
+use crate::pg::catalog::timescale_alias;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
+use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, Var};
 use std::rc::Rc;
@@ -23,6 +24,8 @@ pub struct Shape {
     /// The hypertable at the bottom of the stack.
     pub hypertable: Oid,
     pub hypertable_time: AttrNumber,
+    /// Its ticks differ from those of the buckets for UUIDs: see [`Kind::bucket_tick`].
+    pub hypertable_kind: Kind,
     /// The other tables, including those of ancestors.
     pub joined: Vec<Oid>,
     pub bucket_column: AttrNumber,
@@ -48,12 +51,17 @@ pub fn members(from: Option<NodeRef>) -> Vec<i32> {
     found
 }
 
+/// The column in a time expression: the column itself, or its `uuid_timestamp`.
+pub fn time_column(node: NodeRef) -> Option<Ref<Var>> {
+    let Some(call) = node.cast::<pg_sys::FuncExpr>() else { return node.cast() };
+    timescale_alias::function_name(call.funcid, &["uuid_timestamp"])?;
+    children!(call.args).first()?.cast()
+}
+
 /// The column in a call of `time_bucket` whose other arguments have none.
 fn bucketed_column(node: NodeRef) -> Option<Ref<Var>> {
     let call = node.cast::<pg_sys::FuncExpr>()?;
-    if Function::get(call.funcid).name != "time_bucket"
-        || !catalog::is_extension_member((pg_sys::ProcedureRelationId, call.funcid))
-    {
+    if orochi_function_name(call.funcid)? != "time_bucket" {
         return None;
     }
     let mut variable = children!(call.args).into_iter().zip(0..).filter(|(argument, _)| argument.has_columns());
@@ -63,7 +71,7 @@ fn bucketed_column(node: NodeRef) -> Option<Ref<Var>> {
         let named = unsafe { Ref::<pg_sys::NamedArgExpr>::of(argument.raw()) };
         (argument, position) = (child!(named.arg)?, named.argnumber);
     }
-    argument.cast().filter(|_| position == 1 && variable.next().is_none())
+    time_column(argument).filter(|_| position == 1 && variable.next().is_none())
 }
 
 impl Shape {
@@ -101,10 +109,21 @@ impl Shape {
         );
         joined.sort_by_key(|table| table.to_u32());
         joined.dedup();
-        let is_time = time.varattno == source_time && call.result_type() == time.vartype;
-        let buckets = Buckets::new(call, Kind::of(time.vartype).filter(|kind| is_time && *kind != Kind::Uuid)?);
+        let kind = Kind::of(time.vartype).filter(|_| time.varattno == source_time)?;
+        let hypertable_kind = parent.as_ref().map_or(kind, |parent| parent.shape().hypertable_kind);
+        let buckets = Buckets::new(call, Kind::of(call.result_type()).filter(|result| *result == kind.bucket_kind())?);
         buckets.evaluate(0)?;
-        Some(Self { source, parent, time, hypertable, hypertable_time, joined, bucket_column: key.resno, buckets })
+        Some(Self {
+            source,
+            parent,
+            time,
+            hypertable,
+            hypertable_time,
+            hypertable_kind,
+            joined,
+            bucket_column: key.resno,
+            buckets,
+        })
     }
 
     /// The tables whose changes invalidate buckets.

@@ -126,7 +126,7 @@ fn times(table: Oid, chunk: Oid) -> Span {
     if let Some(column) = TimeColumn::of(open.rel()) {
         column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
             let range = partition::ranges(parent).into_iter().find(|range| range.partition == chunk);
-            found = range.map_or(found, |range| column.span(range.first, range.next));
+            found = range.map_or(found, |range| column.kind.bucket_span(column.span(range.first, range.next)));
         });
     }
     open.unlock(pg_sys::AccessShareLock);

@@ -3,6 +3,7 @@
 use super::aggregate::Aggregate;
 use super::buckets::Buckets;
 use super::shape::{Shape, invalid, members};
+use super::stability;
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::label;
 use crate::pg::catalog::relations;
@@ -58,8 +59,7 @@ fn check_clauses(query: Ref<Query>) -> Result<(), OrochiError> {
         (entries().any(|entry| !entry.tablesample.is_null()), "TABLESAMPLE"),
         (entries().any(|entry| entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && !entry.inh), "ONLY"),
         (query.node().contains(&mut |node| is_special(node)), "A system column or whole-row reference"),
-        // SAFETY: only reads the tree and the catalog.
-        (unsafe { pg_sys::contain_mutable_functions(query.raw().cast()) }, "A function or cast that is not IMMUTABLE"),
+        (stability::is_mutable(query), "A function or cast that is not IMMUTABLE"),
     ];
     clauses
         .iter()

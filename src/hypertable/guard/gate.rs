@@ -83,9 +83,15 @@ impl Gate {
         // SAFETY: the caller's promise.
         let (tick, has_time) = unsafe { (column.kind.tick(value), column.kind.has_time(value)) };
         if !has_time {
+            let (value, hint) = match column.kind {
+                crate::hypertable::key::Kind::Cuid => {
+                    ("CUID", "Use the letter c, followed by at least eight lowercase base-36 digits.")
+                }
+                _ => ("UUID", "Use version 7 UUIDs."),
+            };
             OrochiError::InvalidOption {
-                what: format!("UUID in the time column of hypertable \"{}\" contains no timestamp", table.name()),
-                hint: "Use version 7 UUIDs.".into(),
+                what: format!("{value} in the time column of hypertable \"{}\" contains no timestamp", table.name()),
+                hint: hint.into(),
             }
             .raise();
         }

@@ -11,6 +11,7 @@ pub mod operator_schemas;
 pub mod privileges;
 pub mod relations;
 pub mod statistic;
+pub mod timescale_alias;
 
 use super::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};

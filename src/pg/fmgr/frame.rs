@@ -3,6 +3,7 @@
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
 use pgrx::callconv::{Arg, ArgAbi};
+use pgrx::datum::DatumWithOid;
 use pgrx::pg_catalog::pg_proc::PgProc;
 use pgrx::pgrx_sql_entity_graph::metadata::{
     ArgumentError, ReturnsError, ReturnsRef, SqlMappingRef, SqlTranslatable, TypeOrigin,
@@ -107,6 +108,15 @@ impl Frame {
         // SAFETY: as above; the type is `InvalidOid` where nothing is known.
         let r#type = unsafe { pg_sys::get_fn_expr_argtype((*self.0).flinfo, number as i32) };
         Given { r#type, value: self.value(number) }
+    }
+
+    /// An argument of any type, as a parameter of a query within the call. An untyped literal becomes text.
+    pub fn spi_argument(&self, number: usize) -> DatumWithOid<'_> {
+        match self.given(number) {
+            given if given.r#type == pg_sys::UNKNOWNOID => given.text().into(),
+            // SAFETY: the value has the type that the call reports, and lives as long as the call.
+            given => unsafe { DatumWithOid::new(given.value, given.r#type) },
+        }
     }
 }
 

@@ -57,7 +57,10 @@ fn btree_family(r#type: Oid) -> Oid {
     unsafe { (*pg_sys::lookup_type_cache(r#type, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf }
 }
 
-/// The name of a function in one of Orochi's schemas.
+/// The functions that the planner looks for, and that the `timescaledb` alias copies into its own schema.
+const ALIASED: [&str; 4] = ["time_bucket", "time_bucket_gapfill", "locf", "interpolate"];
+
+/// The name of a function in one of Orochi's schemas, or of its copy in the alias.
 pub fn orochi_function_name(function: Oid) -> Option<String> {
     if function.to_u32() < pg_sys::FirstNormalObjectId {
         return None;
@@ -66,9 +69,10 @@ pub fn orochi_function_name(function: Oid) -> Option<String> {
     unsafe {
         let text = |name: *mut std::ffi::c_char| (!name.is_null()).then(|| CStr::from_ptr(name));
         let schema = text(pg_sys::get_namespace_name(pg_sys::get_func_namespace(function)))?;
-        let name =
-            [c"orochi", c"orochi_internal"].contains(&schema).then(|| text(pg_sys::get_func_name(function)))??;
-        Some(name.to_string_lossy().into_owned())
+        if ![c"orochi", c"orochi_internal"].contains(&schema) {
+            return crate::pg::catalog::timescale_alias::function_name(function, &ALIASED);
+        }
+        Some(text(pg_sys::get_func_name(function))?.to_string_lossy().into_owned())
     }
 }
 

@@ -1,0 +1,54 @@
+//! C functions of the alias. Only C functions can take `"any"`, and other argument types would make calls ambiguous
+//! when both the alias's schema and `orochi` are on the search path.
+
+use crate::hypertable::key::Kind;
+use crate::pg::error::{done, error_fields};
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys;
+use pgrx::prelude::*;
+
+const CREATE_ARGUMENTS: usize = 15;
+const CREATE: &str =
+    "SELECT * FROM _timescaledb_internal.create_hypertable($1, $2, $3, $4, $5, $6, $7::pg_catalog.text,
+    $8, $9, $10, $11, $12, $13, $14, $15)";
+const DROP_ARGUMENTS: [&str; 6] =
+    ["relation", "older_than", "newer_than", "verbose", "created_before", "created_after"];
+
+#[pg_extern(sql = false)]
+fn timescale_create_hypertable(
+    info: pg_sys::FunctionCallInfo,
+) -> TableIterator<'static, (name!(id, i32), name!(schema, String), name!(table, String), name!(created, bool))> {
+    // SAFETY: the frame of this call.
+    let call = unsafe { Frame::new(info) };
+    let arguments: [_; CREATE_ARGUMENTS] = std::array::from_fn(|number| call.spi_argument(number));
+    let row = error_fields::keep(|| {
+        done(Spi::connect_mut(|client| {
+            let row = client.update(CREATE, None, &arguments)?.first();
+            Ok(row.get(1)?.zip(row.get(2)?).zip(row.get(3)?).zip(row.get(4)?))
+        }))
+    });
+    TableIterator::new(row.map(|(((id, schema), table), created)| (id, schema, table, created)))
+}
+
+/// Passes on all arguments but untyped nulls, because `orochi.drop_chunks` rejects a limit that was computed as null.
+#[pg_extern(sql = false)]
+fn timescale_drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String> {
+    // SAFETY: the frame of this call.
+    let call = unsafe { Frame::new(info) };
+    let numbers = 0..DROP_ARGUMENTS.len();
+    let arguments: Vec<_> = numbers.clone().map(|number| call.spi_argument(number)).collect();
+    let passed: Vec<_> = numbers
+        .filter(|number| call.value(*number).is_some() || call.given(*number).is_null_of_a_type())
+        .map(|number| format!("{} => ${}", DROP_ARGUMENTS[number], number + 1))
+        .collect();
+    let query = format!("SELECT ARRAY(SELECT orochi.drop_chunks({}))", passed.join(", "));
+    let names = error_fields::keep(|| done(Spi::get_one_with_args::<Vec<String>>(&query, &arguments)));
+    SetOfIterator::new(names.unwrap_or_default())
+}
+
+/// The time by which a hypertable partitions a version 7 UUID; null for other versions.
+#[pg_extern(sql = false)]
+fn timescale_uuid_timestamp(uuid: pgrx::Uuid) -> Option<TimestampWithTimeZone> {
+    let tick = (uuid[6] >> 4 == 7).then(|| Kind::Uuid.received(uuid.as_bytes()))?;
+    Kind::Uuid.bucket_tick(tick).try_into().ok()
+}

@@ -1,0 +1,9 @@
+//! The parts of the alias extension `timescaledb` (`sql/timescaledb/`, docs/guides/migration.md) that SQL cannot express.
+//!
+//! - [`statements`]: CREATE EXTENSION, and the options of CREATE TABLE and ALTER TABLE.
+//! - [`functions`]: functions with arguments of any type.
+//! - [`settings`]: `timescaledb.license`.
+
+mod functions;
+pub mod settings;
+pub mod statements;

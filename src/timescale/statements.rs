@@ -1,0 +1,121 @@
+//! Utility statements in TimescaleDB's dialect. Table options are passed to functions of the alias, which propagate their own effects in a cluster.
+
+use crate::hypertable::continuous::parse_tree::{relation, string};
+use crate::pg::catalog::{self, timescale_alias};
+use crate::pg::error::{OrochiError, done, error_fields};
+use crate::pg::executor::select;
+use crate::pg::node::{NodeRef, Ref, field, items, list_of};
+use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
+use crate::pg::server::{self, database};
+use crate::workers::EXTENSION;
+use pgrx::{Spi, pg_guard};
+use std::ffi::CStr;
+
+const PREFIXES: [&str; 2] = ["timescaledb", "tsdb"];
+const ALIASES: [&str; 2] = ["timescaledb", "timescaledb_toolkit"];
+
+/// Executes a statement. It is unguarded.
+pub struct Execute<'a>(pub &'a dyn Fn(*mut PlannedStmt));
+
+/// Whether [`intercept`] has to see a statement. Raises nothing.
+pub fn may_concern(tag: NodeTag) -> bool {
+    matches!(tag, NodeTag::T_CreateExtensionStmt | NodeTag::T_CreateStmt | NodeTag::T_AlterTableStmt)
+}
+
+/// Returns true if it has executed the statement.
+///
+/// # Safety
+/// `statement` must be the utility hook's, and `execute` must own nothing that an ERROR could leak.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, execute: &Execute) -> bool {
+    // SAFETY: the hook's statement is well-formed.
+    let node = unsafe { Ref::of((*statement).utilityStmt) }.node();
+    // SAFETY: the copy differs only in its utility statement, and the boundary turns an ERROR into unwinding.
+    let execute = |node: NodeRef| unsafe {
+        let copy = Ref::alloc(PlannedStmt { utilityStmt: node.raw(), ..*statement });
+        pg_sys::ffi::pg_guard_ffi_boundary(|| (execute.0)(copy.raw()));
+    };
+    error_fields::keep(|| {
+        node.cast().into_iter().for_each(create_orochi_for_alias);
+        node.cast().and_then(alter_table).or_else(|| create_table(node.cast()?, execute)).is_some()
+    })
+}
+
+/// Applications omit CASCADE. This runs with the user's own privileges.
+fn create_orochi_for_alias(statement: Ref<pg_sys::CreateExtensionStmt>) {
+    const IS_ALIAS: &str =
+        "SELECT true FROM pg_available_extension_versions WHERE name = $1 AND 'orochi' = ANY (requires)";
+    let Some(name) = string!(statement.extname).filter(|name| ALIASES.contains(&name.as_str())) else { return };
+    let is_alias = || done(select::one::<bool>(IS_ALIAS, &[name.into()])).is_some();
+    if !database::has_extension(EXTENSION) && server::with_system_names(is_alias) {
+        done(Spi::run("CREATE EXTENSION orochi"));
+    }
+}
+
+fn has_prefix(option: &Ref<DefElem>) -> bool {
+    let option = *option;
+    string!(option.defnamespace).is_some_and(|prefix| PREFIXES.contains(&prefix.as_str()))
+}
+
+/// An option without a value is true.
+fn value(option: Ref<DefElem>) -> String {
+    if option.arg.is_null() {
+        return "true".into();
+    }
+    // SAFETY: the option has an argument, which is returned as a terminated string.
+    unsafe { CStr::from_ptr(pg_sys::defGetString(option.raw())) }.to_string_lossy().into_owned()
+}
+
+/// Calls a function of the alias with a table and its options. RESET passes nulls.
+fn apply(function: &str, table: Oid, options: &[Ref<DefElem>], is_reset: bool) {
+    let (names, values): (Vec<_>, Vec<_>) =
+        options.iter().map(|&option| (string!(option.defname), (!is_reset).then(|| value(option)))).unzip();
+    let call = format!("SELECT _timescaledb_internal.{function}($1, _timescaledb_internal.parse_options($2, $3))");
+    done(Spi::run_with_args(&call, &[table.into(), names.into(), values.into()]));
+}
+
+fn create_table(statement: Ref<pg_sys::CreateStmt>, execute: impl Fn(NodeRef)) -> Option<()> {
+    let (options, others): (Vec<_>, Vec<_>) = items!(statement.options, DefElem).partition(has_prefix);
+    if options.is_empty() || !timescale_alias::is_installed() {
+        return None;
+    }
+    let name = field!(statement.relation)?;
+    // SAFETY: catalog lookups by a well-formed name.
+    let find = || unsafe { pg_sys::get_relname_relid(name.relname, pg_sys::RangeVarGetCreationNamespace(name.raw())) };
+    let is_new = find() == pg_sys::InvalidOid;
+    let others = list_of(others.into_iter().map(|option| option.node()));
+    // SAFETY: the copy keeps the tag and the children of a well-formed statement.
+    execute(unsafe { NodeRef::alloc(pg_sys::CreateStmt { options: others, ..*statement }) });
+    if is_new {
+        // SAFETY: within a statement that writes.
+        unsafe { pg_sys::CommandCounterIncrement() };
+        apply("create_with_options", find(), &options, false);
+    }
+    Some(())
+}
+
+fn alter_table(statement: Ref<pg_sys::AlterTableStmt>) -> Option<()> {
+    let options_of = |command: Ref<pg_sys::AlterTableCmd>| match command.subtype {
+        AlterTableType::AT_SetRelOptions | AlterTableType::AT_ResetRelOptions => items!(command.def, DefElem).collect(),
+        _ => Vec::new(),
+    };
+    let commands: Vec<_> =
+        items!(statement.cmds, AlterTableCmd).map(|command| (command.subtype, options_of(command))).collect();
+    if !commands.iter().any(|(_, options)| options.iter().any(has_prefix)) || !timescale_alias::is_installed() {
+        return None;
+    }
+    // Continuous aggregates are views, and have their own options.
+    let table = relation(field!(statement.relation)).filter(|table| {
+        statement.objtype == pg_sys::ObjectType::OBJECT_TABLE && catalog::relation_kind(*table) != pg_sys::RELKIND_VIEW
+    })?;
+    server::forbid_if_read_only(c"ALTER TABLE");
+    if commands.iter().any(|(_, options)| options.is_empty() || !options.iter().all(has_prefix)) {
+        let table = catalog::relations::sql_name(table);
+        let what = format!("cannot combine timescaledb options with other changes to table {table}");
+        OrochiError::Unsupported { what, hint: Some("Use separate ALTER TABLE statements.") }.raise();
+    }
+    for (subtype, options) in commands {
+        apply("set_options", table, &options, subtype == AlterTableType::AT_ResetRelOptions);
+    }
+    Some(())
+}
