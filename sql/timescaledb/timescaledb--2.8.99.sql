@@ -2,6 +2,8 @@
 --
 -- An argument that a function shares with its namesake in schema orochi has the same type in both. With both schemas on the search path,
 -- PostgreSQL then picks the first one instead of reporting an ambiguous call.
+--
+-- Functions with side effects return a record, not a set of one: next to a set, the other calls of a select list would run twice.
 
 \echo Use "CREATE EXTENSION timescaledb" to load this file. \quit
 
@@ -198,7 +200,7 @@ END $$;
 CREATE FUNCTION _timescaledb_internal.create_hypertable(relation regclass, time_column text, partitioning_column text = NULL, number_partitions int = NULL,
     chunk_schema name = NULL, chunk_prefix name = NULL, chunk_interval text = NULL, default_indexes boolean = true, if_not_exists boolean = false,
     partitioning_func regproc = NULL, migrate_data boolean = false, chunk_target_size text = NULL, chunk_sizing_func regproc = NULL, time_function regproc = NULL,
-    replication_factor int = NULL, OUT id int, OUT schema_name text, OUT table_name text, OUT created boolean)
+    replication_factor int = NULL, OUT hypertable_id int, OUT schema_name name, OUT table_name name, OUT created boolean)
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM orochi_internal.require_owner(relation),
@@ -218,15 +220,15 @@ BEGIN
     IF created AND num_nonnulls(chunk_schema, chunk_prefix) > 0 THEN
         RAISE NOTICE 'chunks have the schema and name of hypertable "%", skipping the associated schema and prefix', relation;
     END IF;
-    SELECT r.id, r.schema_name, r.name INTO id, schema_name, table_name FROM _timescaledb_internal.relations r WHERE r.oid = relation;
+    SELECT r.id, r.schema_name, r.name INTO hypertable_id, schema_name, table_name FROM _timescaledb_internal.relations r WHERE r.oid = relation;
 END $$;
 
 CREATE FUNCTION @extschema@.create_hypertable(relation regclass, time_column_name text, partitioning_column text = NULL, number_partitions int = NULL,
     associated_schema_name name = NULL, associated_table_prefix name = NULL, chunk_time_interval "any" = NULL, create_default_indexes boolean = true,
     if_not_exists boolean = false, partitioning_func regproc = NULL, migrate_data boolean = false, chunk_target_size text = NULL, chunk_sizing_func regproc = NULL,
-    time_partitioning_func regproc = NULL, replication_factor int = NULL)
-    RETURNS TABLE (hypertable_id int, schema_name text, table_name text, created boolean)
-    LANGUAGE c ROWS 1 AS 'MODULE_PATHNAME', 'timescale_create_hypertable_wrapper';
+    time_partitioning_func regproc = NULL, replication_factor int = NULL,
+    OUT hypertable_id int, OUT schema_name name, OUT table_name name, OUT created boolean)
+    LANGUAGE c AS 'MODULE_PATHNAME', 'timescale_create_hypertable_wrapper';
 
 CREATE TYPE _timescaledb_internal.dimension_info AS (column_name name, partition_interval text, number_partitions int, partition_func regproc);
 CREATE FUNCTION @extschema@.by_range(column_name name, partition_interval interval = NULL, partition_func regproc = NULL) RETURNS _timescaledb_internal.dimension_info
@@ -237,22 +239,22 @@ CREATE FUNCTION @extschema@.by_hash(column_name name, number_partitions int, par
     LANGUAGE sql STABLE RETURN (column_name, NULL, number_partitions, partition_func)::_timescaledb_internal.dimension_info;
 
 CREATE FUNCTION @extschema@.create_hypertable(relation regclass, dimension _timescaledb_internal.dimension_info, create_default_indexes boolean = true,
-    if_not_exists boolean = false, migrate_data boolean = false) RETURNS TABLE (hypertable_id int, created boolean)
+    if_not_exists boolean = false, migrate_data boolean = false, OUT hypertable_id int, OUT created boolean)
 BEGIN ATOMIC
     SELECT _timescaledb_internal.refuse('by_hash as the first dimension', (dimension).number_partitions IS NOT NULL, 'Use by_range.');
-    SELECT h.id, h.created FROM _timescaledb_internal.create_hypertable(relation, (dimension).column_name, chunk_interval => (dimension).partition_interval,
+    SELECT h.hypertable_id, h.created FROM _timescaledb_internal.create_hypertable(relation, (dimension).column_name, chunk_interval => (dimension).partition_interval,
         default_indexes => create_default_indexes, if_not_exists => if_not_exists, migrate_data => migrate_data, time_function => (dimension).partition_func) h;
 END;
 
-CREATE FUNCTION @extschema@.add_dimension(hypertable regclass, dimension _timescaledb_internal.dimension_info, if_not_exists boolean = false)
-    RETURNS TABLE (dimension_id int, created boolean)
+CREATE FUNCTION @extschema@.add_dimension(hypertable regclass, dimension _timescaledb_internal.dimension_info, if_not_exists boolean = false,
+    OUT dimension_id int, OUT created boolean)
 BEGIN ATOMIC
     SELECT _timescaledb_internal.skip_dimension(hypertable, (dimension).column_name, (dimension).number_partitions, (dimension).partition_interval IS NOT NULL);
     SELECT NULL::int, false;
 END;
 CREATE FUNCTION @extschema@.add_dimension(hypertable regclass, column_name name, number_partitions int = NULL, chunk_time_interval anyelement = NULL::bigint,
-    partitioning_func regproc = NULL, if_not_exists boolean = false)
-    RETURNS TABLE (dimension_id int, schema_name name, table_name name, column_name name, created boolean)
+    partitioning_func regproc = NULL, if_not_exists boolean = false,
+    OUT dimension_id int, OUT schema_name name, OUT table_name name, OUT column_name name, OUT created boolean)
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT _timescaledb_internal.skip_dimension(hypertable, column_name, number_partitions, chunk_time_interval IS NOT NULL);
     SELECT NULL::int, r.schema_name, r.name, column_name, false FROM _timescaledb_internal.relations r WHERE r.oid = hypertable;
@@ -576,9 +578,9 @@ END $$;
 
 CREATE FUNCTION @extschema@.alter_job(job_id int, schedule_interval interval = NULL, max_runtime interval = NULL, max_retries int = NULL, retry_period interval = NULL,
     scheduled boolean = NULL, config jsonb = NULL, next_start timestamptz = NULL, if_exists boolean = false, check_config regproc = NULL, fixed_schedule boolean = NULL,
-    initial_start timestamptz = NULL, timezone text = NULL)
-    RETURNS TABLE (job_id int, schedule_interval interval, max_runtime interval, max_retries int, retry_period interval, scheduled boolean, config jsonb,
-        next_start timestamptz, check_config text, fixed_schedule boolean, initial_start timestamptz, timezone text)
+    initial_start timestamptz = NULL, timezone text = NULL,
+    OUT job_id int, OUT schedule_interval interval, OUT max_runtime interval, OUT max_retries int, OUT retry_period interval, OUT scheduled boolean, OUT config jsonb,
+        OUT next_start timestamptz, OUT check_config text, OUT fixed_schedule boolean, OUT initial_start timestamptz, OUT timezone text)
 BEGIN ATOMIC
     SELECT _timescaledb_internal.refuse('check_config', check_config::oid <> 0, 'Check the config in the job.'),
         _timescaledb_internal.refuse('changing initial_start', initial_start IS NOT NULL, 'Pass next_start, or add the job again.');

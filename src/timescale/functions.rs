@@ -5,29 +5,22 @@ use crate::hypertable::key::Kind;
 use crate::pg::error::{done, error_fields};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys;
+use pgrx::datum::Internal;
 use pgrx::prelude::*;
 
 const CREATE_ARGUMENTS: usize = 15;
-const CREATE: &str =
-    "SELECT * FROM _timescaledb_internal.create_hypertable($1, $2, $3, $4, $5, $6, $7::pg_catalog.text,
+const CREATE: &str = "SELECT _timescaledb_internal.create_hypertable($1, $2, $3, $4, $5, $6, $7::pg_catalog.text,
     $8, $9, $10, $11, $12, $13, $14, $15)";
 const DROP_ARGUMENTS: [&str; 6] =
     ["relation", "older_than", "newer_than", "verbose", "created_before", "created_after"];
 
 #[pg_extern(sql = false)]
-fn timescale_create_hypertable(
-    info: pg_sys::FunctionCallInfo,
-) -> TableIterator<'static, (name!(id, i32), name!(schema, String), name!(table, String), name!(created, bool))> {
+fn timescale_create_hypertable(info: pg_sys::FunctionCallInfo) -> Internal {
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let arguments: [_; CREATE_ARGUMENTS] = std::array::from_fn(|number| call.spi_argument(number));
-    let row = error_fields::keep(|| {
-        done(Spi::connect_mut(|client| {
-            let row = client.update(CREATE, None, &arguments)?.first();
-            Ok(row.get(1)?.zip(row.get(2)?).zip(row.get(3)?).zip(row.get(4)?))
-        }))
-    });
-    TableIterator::new(row.map(|(((id, schema), table), created)| (id, schema, table, created)))
+    let row = error_fields::keep(|| done(Spi::get_one_with_args::<PgHeapTuple<AllocatedByRust>>(CREATE, &arguments)));
+    Internal::from(row.and_then(PgHeapTuple::into_composite_datum))
 }
 
 /// Passes on all arguments but untyped nulls, because `orochi.drop_chunks` rejects a limit that was computed as null.

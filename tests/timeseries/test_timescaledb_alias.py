@@ -92,7 +92,7 @@ def test_calls_are_unambiguous(db, path):
         ok(db, f"CREATE TABLE t{number} (at timestamptz, n int); SELECT create_hypertable('t{number}', {arguments})")
     ok(db, """SELECT set_integer_now_func('t1', 'tick'), set_chunk_time_interval('t0', interval '1 day'), set_chunk_time_interval('t1', 5, 'n'),
         add_compression_policy('t0', interval '1 day'), add_compression_policy('t1', 5), add_retention_policy('t0', drop_after => '1 day'),
-        hypertable_size('t0'), add_dimension('t0', 'n', 2), alter_job(add_job('job', '1 hour', config => '{}'), scheduled => false)""")
+        create_hypertable('t0', 'at', if_not_exists => true), hypertable_size('t0'), add_dimension('t0', 'n', 2), alter_job(add_job('job', '1 hour', config => '{}'), scheduled => false)""")
     ok(db, "SELECT remove_compression_policy('t0'), remove_retention_policy('t0', true); INSERT INTO t0 VALUES ('2024-01-01'); SELECT compress_chunk(show_chunks('t0'))")
     assert ok(db, "SELECT drop_chunks('t0', older_than => interval '1 day')") == [("app.t0_20240101",)]
     assert ok(db, "SELECT schema_name, table_name, created FROM public.create_hypertable('t0', 'at', if_not_exists => true)") == [("app", "t0", "f")]
@@ -110,7 +110,7 @@ def test_policies(db):
         assert ok(db, COMPRESSED) == [after]
     assert ok(db, "SELECT remove_compression_policy('m'), remove_compression_policy('m', true)") == [("t", "f")]
     assert ok(db, f"SELECT hypertable_name, job_status FROM {INFO}.job_stats") == [("m", "Scheduled")]
-    assert (ok(db, "SELECT alter_job(1, if_exists => true)"), sqlstate(db, "SELECT alter_job(1)")) == ([], "42704")
+    assert (ok(db, "SELECT alter_job(1, if_exists => true)"), sqlstate(db, "SELECT alter_job(1)")) == ([(None,)], "42704")
 
 
 def test_plans(db):
