@@ -54,7 +54,8 @@ def assert_native_plans(session):
     for query in ("SELECT @time_bucket('1 day', at), sum(v) FROM m WHERE @time_bucket('1 day', at) = '2024-01-02' GROUP BY 1",
                   "SELECT count(*) FROM m WHERE @time_bucket('1 day', at, 'Asia/Tokyo') < '2024-01-03'",
                   "SELECT @time_bucket(2, device), @first(v, at), @last(v, at), @histogram(v, 0, 90, 3) FROM m GROUP BY 1",
-                  "SELECT @time_bucket_gapfill('3 hours', at), @locf(max(v)), @interpolate(min(v)) FROM m WHERE at >= '2024-01-02' AND at < '2024-01-04' GROUP BY 1"):
+                  "SELECT @time_bucket_gapfill('3 hours', at), @locf(max(v)), @interpolate(min(v)) FROM m "
+                  "WHERE at >= '2024-01-02' AND at < '2024-01-04' GROUP BY 1"):
         for prefix in ("", "EXPLAIN (COSTS OFF) "):
             alias, native = (str(ok(session, f"{prefix}{query.replace('@', schema)} ORDER BY 1")).replace("orochi.", "").replace("public.", "")
                              for schema in ("public.", "orochi."))
@@ -70,7 +71,8 @@ def test_table_options(db):
     assert ok(db, f"SELECT column_name, time_interval FROM {INFO}.dimensions") == [("at", "2 days")]
     ok(db, "CALL convert_to_columnstore('m_20240101')")
     assert ok(db, f"SELECT range_end FROM {INFO}.chunks WHERE is_compressed") == [("2024-01-08 00:00:00+00",)]
-    assert ok(db, "SELECT total_chunks, number_compressed_chunks, after_compression_total_bytes > 0 FROM hypertable_columnstore_stats('m')") == [("3", "1", "t")]
+    stats = "SELECT total_chunks, number_compressed_chunks, after_compression_total_bytes > 0 FROM hypertable_columnstore_stats('m')"
+    assert ok(db, stats) == [("3", "1", "t")]
     for statement, expected in {
         "ALTER TABLE m SET (tsdb.compress = false)": "55000", "ALTER TABLE m SET (tsdb.colour = 1)": "22023",
         "ALTER TABLE m SET (tsdb.compress, tsdb.columnstore)": "22023", "ALTER TABLE m SET (tsdb.compress), ADD x int": "0A000",
@@ -86,20 +88,24 @@ def test_table_options(db):
 
 @pytest.mark.parametrize("path", ["public", "public, orochi", "orochi, public"])
 def test_calls_are_unambiguous(db, path):
-    ok(db, f"""BEGIN; SET search_path = app, {path}; CREATE FUNCTION tick() RETURNS int STABLE RETURN 1; CREATE FUNCTION job(int, jsonb) RETURNS int RETURN 1""")
+    ok(db, f"""BEGIN; SET search_path = app, {path}; CREATE FUNCTION tick() RETURNS int STABLE RETURN 1;
+        CREATE FUNCTION job(int, jsonb) RETURNS int RETURN 1""")
     for number, arguments in enumerate(["'at'", "'n', chunk_time_interval => 10", "'at', chunk_time_interval => interval '1 day', if_not_exists => true",
                                         "'at'::name, 'n', 4", "by_range('at')", "by_range('n', 10), migrate_data => true"]):
         ok(db, f"CREATE TABLE t{number} (at timestamptz, n int); SELECT create_hypertable('t{number}', {arguments})")
     ok(db, """SELECT set_integer_now_func('t1', 'tick'), set_chunk_time_interval('t0', interval '1 day'), set_chunk_time_interval('t1', 5, 'n'),
         add_compression_policy('t0', interval '1 day'), add_compression_policy('t1', 5), add_retention_policy('t0', drop_after => '1 day'),
-        create_hypertable('t0', 'at', if_not_exists => true), hypertable_size('t0'), add_dimension('t0', 'n', 2), alter_job(add_job('job', '1 hour', config => '{}'), scheduled => false)""")
-    ok(db, "SELECT remove_compression_policy('t0'), remove_retention_policy('t0', true); INSERT INTO t0 VALUES ('2024-01-01'); SELECT compress_chunk(show_chunks('t0'))")
+        create_hypertable('t0', 'at', if_not_exists => true), hypertable_size('t0'), add_dimension('t0', 'n', 2),
+        alter_job(add_job('job', '1 hour', config => '{}'), scheduled => false)""")
+    ok(db, "SELECT remove_compression_policy('t0'), remove_retention_policy('t0', true)")
+    ok(db, "INSERT INTO t0 VALUES ('2024-01-01'); SELECT compress_chunk(show_chunks('t0'))")
     assert ok(db, "SELECT drop_chunks('t0', older_than => interval '1 day')") == [("app.t0_20240101",)]
     assert ok(db, "SELECT schema_name, table_name, created FROM public.create_hypertable('t0', 'at', if_not_exists => true)") == [("app", "t0", "f")]
 
 
 def test_policies(db):
-    ok(db, f"""{TABLE}; CALL add_columnstore_policy('m', created_before => '1 day', {LATER}); SELECT add_retention_policy('m', drop_created_before => '1 day', {LATER})""")
+    ok(db, f"""{TABLE}; CALL add_columnstore_policy('m', created_before => '1 day', {LATER});
+        SELECT add_retention_policy('m', drop_created_before => '1 day', {LATER})""")
     assert ok(db, "SELECT add_compression_policy('m', '2 days', true)") == [("-1",)]
     for policy, key, before, after in [("compression", "compress", ("0", "3"), ("3", "3")), ("retention", "drop", ("3", "3"), ("0", "0"))]:
         run_policy(db, policy)
@@ -124,7 +130,8 @@ def test_stable_expressions_in_aggregates(db):
     safe = query.format("jsonb_agg(v ORDER BY at), jsonb_build_object('n', count(*)), max(extract(epoch FROM at)), min('d' || device)")
     ok(db, aggregate("safe", safe))
     assert ok(db, "TABLE safe ORDER BY 1") == ok(db, f"{safe} ORDER BY 1")
-    for unsafe in ("jsonb_agg(at)", "max(extract(hour FROM at))", "extract(epoch FROM now())", "concat(max(at) - min(at))", "to_jsonb(current_setting('role'))"):
+    for unsafe in ("jsonb_agg(at)", "max(extract(hour FROM at))", "extract(epoch FROM now())", "concat(max(at) - min(at))",
+                   "to_jsonb(current_setting('role'))"):
         assert sqlstate(db, aggregate("unsafe", query.format(unsafe))) == "0A000", unsafe
 
 
@@ -175,7 +182,8 @@ def test_lifecycle(host):
             ALTER EXTENSION timescaledb UPDATE; {path}; {TABLE}; CALL convert_to_columnstore('m_20240101');
             CALL add_columnstore_policy('m', created_before => '1 day', {LATER}); {aggregate("daily", DAILY)}""")
         host.psql(host.run("pg_dump", host.dsn("source")).stdout, "target")
-        for query in (f"{path}; DELETE FROM m WHERE v = 5; TABLE daily ORDER BY 1, 2", SORTING, COMPRESSED, f"SELECT config - 'hypertable_id' FROM {INFO}.jobs"):
+        for query in (f"{path}; DELETE FROM m WHERE v = 5; TABLE daily ORDER BY 1, 2", SORTING, COMPRESSED,
+                      f"SELECT config - 'hypertable_id' FROM {INFO}.jobs"):
             assert ok(target, query) == ok(source, query)
         assert sqlstate(source, "DROP EXTENSION timescaledb") == "2BP01"
         assert ok(source, "DROP MATERIALIZED VIEW daily; DROP EXTENSION timescaledb; SELECT count(*) FROM m") == [("83",)]
@@ -216,7 +224,8 @@ def test_real_extension_is_left_alone(host):
         install_tools(host.installation)
         subprocess.run([tool, "disable", "timescaledb"], check=True)
         host.query("CREATE DATABASE other")
-        assert host.query("CREATE EXTENSION timescaledb; SELECT time_bucket_gapfill(1, 1, 0, 9), to_regnamespace('orochi') GROUP BY 1", database="other") == [("-1", None)]
+        host.query("CREATE EXTENSION timescaledb", database="other")
+        assert host.query("SELECT time_bucket_gapfill(1, 1, 0, 9), to_regnamespace('orochi') GROUP BY 1", database="other") == [("-1", None)]
     finally:
         control.unlink()
         install_tools(host.installation)
