@@ -89,12 +89,17 @@ impl Choice {
             retention::require_triggers(hypertable);
         }
         let Some(dependents) = Dependents::of(hypertable) else { return true };
+        let mut spans = self.spans(hypertable);
         if is_retention {
             let kind = look_at(hypertable, |_, column| column.kind);
-            let cutoff = dependents.cutoff(kind.bucket_tick(self.older_than.unwrap_or(i64::MAX)));
+            let (requested, expired) = (kind.bucket_tick(self.older_than.unwrap_or(i64::MAX)), spans.len());
+            let cutoff = dependents.cutoff(requested);
             self.older_than = Some(kind.from(kind.bucket_kind(), cutoff));
+            spans.retain(|span| span.last < cutoff);
+            if spans.len() < expired {
+                dependents.warn_of_kept(requested, expired - spans.len());
+            }
         }
-        let spans = self.spans(hypertable);
         if spans.is_empty() {
             return false;
         }

@@ -153,6 +153,7 @@ def test_aggregates_on_uuids(db):
     assert len(ok(db, "SELECT drop_chunks('e', '2024-01-15')")) == 3
     ok(db, "CALL refresh_continuous_aggregate('daily', NULL, NULL, true)")
     assert ok(db, "TABLE daily ORDER BY 1") == history
+    assert sqlstate(db, "INSERT INTO e VALUES (to_uuidv7('2024-01-03'), 1)") == "23000"
 
 
 def test_cuids(db):

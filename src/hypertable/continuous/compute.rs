@@ -1,6 +1,7 @@
 //! Runs the defining query for a span of buckets. The span becomes constant conditions on the source's time column, which prune chunks.
 
 use super::aggregate::Aggregate;
+use super::chunk_locks;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
@@ -9,6 +10,7 @@ use crate::pg::fmgr::frame::Given;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{self, NodeRef, Ref, field, items};
 use crate::pg::pg_sys::{self, Query};
+use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{OpenRel, compat};
 use std::ffi::CString;
 use std::ptr::null_mut;
@@ -127,6 +129,7 @@ pub fn execute(
         } else {
             pg_sys::GetTransactionSnapshot()
         });
+        chunk_locks::check(aggregate, Ref::of(plan), Snap::new(pg_sys::GetActiveSnapshot())).or_raise();
         let destination = receiver.map_or(pg_sys::None_Receiver, Ref::raw);
         let query = pg_sys::CreateQueryDesc(
             plan,

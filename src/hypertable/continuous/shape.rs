@@ -29,6 +29,7 @@ pub struct Shape {
     /// The other tables, including those of ancestors.
     pub joined: Vec<Oid>,
     pub bucket_column: AttrNumber,
+    pub bucket_type: Oid,
     pub buckets: Buckets,
 }
 
@@ -122,6 +123,7 @@ impl Shape {
             hypertable_kind,
             joined,
             bucket_column: key.resno,
+            bucket_type: call.result_type(),
             buckets,
         })
     }
