@@ -19,6 +19,7 @@ mod planner;
 mod status;
 mod summaries;
 mod tiers;
+mod timescale;
 mod workers;
 
 pgrx::pg_module_magic!(name, version);
@@ -63,6 +64,7 @@ fn define_settings() {
     pipelines::settings::init();
     planner::settings::init();
     tiers::settings::init();
+    timescale::settings::init();
     workers::settings::init();
 }
 

@@ -21,7 +21,7 @@ use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
-use crate::{ann, pipelines, workers};
+use crate::{ann, pipelines, timescale, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -111,6 +111,14 @@ unsafe extern "C-unwind" fn dispatch(
                 return;
             }
         }
+        if timescale::statements::may_concern((*original).type_) {
+            reserve::require();
+            let execute =
+                |plain| dispatch(plain, text, read_only, context, params, environment, destination, completion);
+            if timescale::statements::intercept(statement, &timescale::statements::Execute(&execute)) {
+                return;
+            }
+        }
         if dump::may_concern(original) {
             reserve::require();
             if dump::intercept(original, text) {
@@ -138,6 +146,10 @@ unsafe extern "C-unwind" fn dispatch(
         if concerns_us(tag) {
             reserve::require();
             before_utility(node);
+        }
+        if tag == NodeTag::T_CopyStmt && crate::pg::server::restored::has_dump_settings() {
+            reserve::require();
+            hypertable::continuous::restore::before_copy(node.cast());
         }
         if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
             reserve::require();

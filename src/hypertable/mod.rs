@@ -1,12 +1,12 @@
 //! Hypertables: tables partitioned by time into chunks, which are created on first insert (docs/guides/hypertables.md).
 //!
 //! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
-//! - [`key`], [`definition`]: the time column and hypertable metadata.
+//! - [`key`], [`cuid`], [`definition`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
 //! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
-//! - [`stale_plans`]: replanning for chunks that are newer than a plan.
+//! - [`stale_plans`]: replanning for chunks that are newer than a plan. [`plan_notes`]: what plans record for that.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
 //! - [`length`], [`sql`]: SQL functions.
@@ -19,6 +19,7 @@ pub mod continuous;
 mod convert;
 pub mod copy;
 mod created;
+mod cuid;
 mod definition;
 mod earliest;
 pub mod guard;
@@ -28,6 +29,7 @@ mod length;
 mod moment;
 mod next_chunk;
 pub mod now;
+mod plan_notes;
 pub mod settings;
 pub mod span;
 mod sql;
