@@ -115,6 +115,7 @@ BEGIN
         FOR d IN SELECT * FROM pg_aggregate JOIN (
             SELECT oid, proname, pg_get_function_arguments(oid), NULL::regproc FROM pg_proc WHERE oid = ANY (originals) AND proname NOT IN ('tdigest_agg', 'hyperloglog_agg')
             UNION ALL VALUES ('orochi.tdigest_agg(float8)'::regprocedure, 'percentile_agg', 'value float8', NULL::regproc),
+                ('orochi.rollup(orochi.tdigest)', 'percentile_agg', 'sketch orochi.tdigest', NULL),
                 ('orochi.tdigest_agg(float8)', 'tdigest', 'value float8', NULL),
                 ('orochi.tdigest_agg(float8)', 'tdigest', 'buckets int, value float8', 'toolkit_experimental.tdigest_add'),
                 ('orochi.hyperloglog_agg("any")', 'approx_count_distinct', 'value "any"', NULL),

@@ -249,6 +249,7 @@ def test_alias(db):
         f"({series} -> fill_to('8 s', 'nearest') -> unnest()).value": [7, 7, 1, 1, 4, 4],
         "stats_agg(v)::statssummary1d -> variance(), stats_agg(v) -> variance('pop')": [9, 6],
         "percentile_agg(v) -> approx_percentile(0.5), min_val(tdigest(50, v)), max_val(tdigest(v))": [4, 1, 7],
+        "num_vals(percentile_agg(percentile_agg(v)) OVER ())": [3],
         "unnest(approx_percentile_array('{1,0}', percentile_agg(v)))": [7, 1],
         "distinct_count(approx_count_distinct(v)), distinct_count(hyperloglog(1000, v::text)), stderror(hyperloglog(1000, v))": [3, 3, 0.0325],
         "extrapolated_delta(counter_agg(at, v, time_bucket_range('50 s', at))) * 3": [20],
