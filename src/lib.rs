@@ -17,7 +17,9 @@ mod pg;
 mod pipelines;
 mod planner;
 mod status;
+mod summaries;
 mod tiers;
+mod timescale;
 mod workers;
 
 pgrx::pg_module_magic!(name, version);
@@ -62,6 +64,7 @@ fn define_settings() {
     pipelines::settings::init();
     planner::settings::init();
     tiers::settings::init();
+    timescale::settings::init();
     workers::settings::init();
 }
 

@@ -69,14 +69,16 @@ impl Choice {
         others::ask(hypertable, &query, &ticks.map(|tick| tick.map(|tick| tick.to_string())))
     }
 
-    /// The times of the chosen chunks on all nodes.
+    /// The times of the chosen chunks on all nodes, in the ticks of aggregates' buckets.
     fn spans(&self, hypertable: Oid) -> Vec<Span> {
+        let kind = look_at(hypertable, |_, column| column.kind);
         let ticks: Vec<i64> =
             self.on_other_nodes(hypertable, "chunk_bounds").iter().filter_map(|tick| tick.parse().ok()).collect();
         ticks
             .chunks_exact(2)
             .map(|pair| Span { first: pair[0], last: pair[1] })
             .chain(self.local_spans(hypertable))
+            .map(|span| kind.bucket_span(span))
             .collect()
     }
 
@@ -89,8 +91,10 @@ impl Choice {
         let Some(dependents) = Dependents::of(hypertable) else { return true };
         let mut spans = self.spans(hypertable);
         if is_retention {
-            let (requested, expired) = (self.older_than.unwrap_or(i64::MAX), spans.len());
-            let cutoff = *self.older_than.insert(dependents.cutoff(requested));
+            let kind = look_at(hypertable, |_, column| column.kind);
+            let (requested, expired) = (kind.bucket_tick(self.older_than.unwrap_or(i64::MAX)), spans.len());
+            let cutoff = dependents.cutoff(requested);
+            self.older_than = Some(kind.from(kind.bucket_kind(), cutoff));
             spans.retain(|span| span.last < cutoff);
             if spans.len() < expired {
                 dependents.warn_of_kept(requested, expired - spans.len());

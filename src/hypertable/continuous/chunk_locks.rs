@@ -34,7 +34,9 @@ fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
     let (open, mut chunks) = (OpenRel::table(table, pg_sys::AccessShareLock), Vec::new());
     if let Some(column) = TimeColumn::of(open.rel()) {
         column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
-            let needed = |range: &partition::Range| times.overlaps(column.span(range.first, range.next));
+            let needed = |range: &partition::Range| {
+                times.overlaps(column.kind.bucket_span(column.span(range.first, range.next)))
+            };
             chunks.extend(partition::ranges(parent).into_iter().filter(needed).map(|range| range.partition));
         });
     }

@@ -76,7 +76,7 @@ impl Import<'_> {
 
     /// A cast would depend on the session's time zone.
     fn check_bucket_type(&self) -> Result<(), OrochiError> {
-        let (bucket, expected) = (self.bucket(), self.aggregate.shape().time.vartype);
+        let (bucket, expected) = (self.bucket(), self.aggregate.shape().bucket_type);
         let query = "SELECT atttypid FROM pg_attribute WHERE attrelid = $1 AND quote_ident(attname) = $2";
         if fetch(query, &[self.source.into(), bucket.as_str().into()]) == Some(expected) {
             return Ok(());

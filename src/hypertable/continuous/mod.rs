@@ -4,7 +4,7 @@
 //! Reads compute stale buckets, so a refresh changes speed and never results. All parts are ordinary relations, which is why
 //! standbys, failover and shard moves need no code here.
 //!
-//! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
+//! - [`aggregate`]: finds the parts. [`shape`], [`validate`], [`stability`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
 //! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
 //! - [`scan`], [`pushdown`], [`chunk_locks`]: reads. [`refresh`], [`group_indexes`]: materializing. Both use [`compute`].
 //! - [`retention`], [`import`], [`restore`]: where history comes from. [`sealed`]: protects it.
@@ -20,7 +20,7 @@ mod distribute;
 mod group_indexes;
 mod import;
 mod options;
-mod parse_tree;
+pub mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
@@ -33,6 +33,7 @@ mod scan;
 mod sealed;
 mod shape;
 mod sql;
+mod stability;
 mod state;
 pub mod table_ddl;
 mod triggers;

@@ -58,7 +58,7 @@ impl Filter {
     pub fn buckets(aggregate: &Aggregate, filters: &[Self]) -> Span {
         let shape = aggregate.shape();
         let on_bucket = filters.iter().filter(|filter| filter.column == shape.bucket_column);
-        let starts = on_bucket.fold(Span::ALL, |span, filter| span.and(filter.span(shape.time.vartype)));
+        let starts = on_bucket.fold(Span::ALL, |span, filter| span.and(filter.span(shape.bucket_type)));
         // The boundaries next to a type's first value may be out of its range.
         let safe = shape.buckets.kind.limits().first / 2;
         let first = if starts.first < safe { i64::MIN } else { starts.first };
