@@ -370,3 +370,8 @@ BEGIN
     INSERT INTO orochi_internal.job SELECT job.* RETURNING job_id INTO restored;
     RETURN restored;
 END $$;
+
+-- An untyped argument resolves to text, and would otherwise be ambiguous between a digest and the summaries.
+CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);
+COMMENT ON FUNCTION orochi.num_vals(text) IS 'number of values in a digest that is given as text';

@@ -90,6 +90,10 @@ fn digest_percentile_rank(value: f64, digest: &[u8]) -> Option<f64> {
 CREATE FUNCTION orochi.num_vals(digest orochi.tdigest) RETURNS bigint
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 COMMENT ON FUNCTION orochi.num_vals(orochi.tdigest) IS 'number of values in a digest';
+-- An untyped argument resolves to text, and would otherwise be ambiguous between a digest and the summaries.
+CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);
+COMMENT ON FUNCTION orochi.num_vals(text) IS 'number of values in a digest that is given as text';
 "#)]
 fn digest_num_vals(digest: &[u8]) -> i64 {
     read(digest).count().try_into().unwrap_or(i64::MAX)

@@ -64,6 +64,7 @@ def test_digests_of_different_sizes(db):
             (SELECT size, tdigest_agg(g, size) d FROM generate_series(1, 1000) g, unnest('{{10,20}}'::int[]) size GROUP BY 1) u""")
         for digest in (merged, VERSION_1["mixed sizes"]):
             assert ok(db, f"SELECT num_vals(d), round(approx_percentile(0.5, d) / 100) FROM CAST('{digest}' AS tdigest) d") == [("2000", "5")]
+            assert ok(db, "SELECT num_vals(%s)", (digest,)) == [("2000",)]
 
 
 def test_few_distinct_values_are_exact(db):
