@@ -38,6 +38,7 @@ pub extern "C-unwind" fn _PG_init() {
     workers::init();
     audit::init();
     execution::init();
+    partitioning::parts::init();
     hypertable::init();
     jobs::init();
     pipelines::init();

@@ -1,6 +1,7 @@
 //! Utility statements that need special handling for columnar tables.
 
 use super::{am, options, rewrites, storage};
+use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::*;
 use crate::pg::{OpenRel, compat};
@@ -83,7 +84,10 @@ pub unsafe fn after_alter_table(statement: *mut AlterTableStmt) {
         CommandCounterIncrement();
         if is_columnar_table(oid) {
             storage::ensure_storage(oid);
-        } else {
+        } else if get_rel_relkind(oid) as u8 != RELKIND_PARTITIONED_TABLE
+            || label::get(oid, 0, label::HYPERTABLE).is_none()
+        {
+            // The options of a hypertable are those of its future columnar chunks.
             options::forget(oid);
         }
         rewrites::note(oid);

@@ -7,10 +7,8 @@ use crate::cluster::tables::{
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self, am};
-use crate::hypertable::continuous::{table_ddl, view_ddl};
 use crate::hypertable::{self, guard};
-use crate::jobs::{owners, renames};
-use crate::partitioning::{identity, parts, rights};
+use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
 use crate::pg::commands::truncate;
 use crate::pg::compat;
@@ -21,7 +19,7 @@ use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
-use crate::{ann, pipelines, workers};
+use crate::{ann, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -119,14 +117,12 @@ unsafe extern "C-unwind" fn dispatch(
         }
         let mut statement = read_whole(statement);
         let is_subcommand = context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
-        let mut effects = std::ptr::null_mut();
-        if view_ddl::may_concern((*original).type_) && !is_subcommand {
+        if parts::may_concern((*original).type_) && !is_subcommand {
             reserve::require();
-            statement = view_ddl::intercept(statement, context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
+            statement = parts::intercept(statement, context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
             if statement.is_null() {
                 return;
             }
-            effects = table_ddl::before((*statement).utilityStmt);
         }
         if only::may_concern((*(*statement).utilityStmt).type_) && !is_subcommand {
             reserve::require();
@@ -159,14 +155,14 @@ unsafe extern "C-unwind" fn dispatch(
             true => statements::before(statement, text, context),
             false => std::ptr::null_mut(),
         };
-        let mut named = std::ptr::null_mut();
-        if renames::may_concern(node) {
+        let mut follow_up = std::ptr::null_mut();
+        if parts::may_concern(tag) {
             reserve::require();
-            named = renames::before();
+            follow_up = parts::before(node, is_subcommand);
         }
         let execute = || run(statement);
         let run_with_any_keys = |statement| {
-            if !single_shard::execute_with_any_keys(statement, &alter_table::Next(&run)) {
+            if !single_shard::execute_with_any_keys(statement, &Next(&run)) {
                 run(statement);
             }
         };
@@ -188,8 +184,13 @@ unsafe extern "C-unwind" fn dispatch(
                 }
             }
             NodeTag::T_AlterTableStmt if !is_subcommand => guard::names::translated(|| {
-                if !alter_table::execute(statement, text, &alter_table::Next(&run_with_any_keys)) {
-                    run_with_any_keys(statement);
+                let alter = |statement| {
+                    if !alter_table::execute(statement, text, &Next(&run_with_any_keys)) {
+                        run_with_any_keys(statement);
+                    }
+                };
+                if !parts::alter_table(statement, text, &Next(&alter)) {
+                    alter(statement);
                 }
             }),
             // Only such a one can be concurrent, and an error in it is one of the whole transaction.
@@ -204,32 +205,24 @@ unsafe extern "C-unwind" fn dispatch(
             NodeTag::T_IndexStmt => guard::names::translated(execute),
             NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
             NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
-            _ => wrap_if(parts::may_concern(node), &|body| parts::around(node, body), &execute),
+            _ => wrap_if(parts::may_separate(node), &|body| parts::around(node, body), &execute),
         }
         match tag {
             NodeTag::T_VacuumStmt => compat::restore_prefetch(),
             NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
-            NodeTag::T_RenameStmt => pipelines::target_ddl::after_rename(node.cast()),
             NodeTag::T_CreateSeqStmt if is_subcommand && !write::is_alone() => {
                 alter_table::after_create_sequence(node.cast())
             }
-            tag if owners::concerns(tag) => after_roles(node),
             _ => {}
         }
-        if rights::may_concern(tag) {
-            rights::after_statement(node);
-        }
-        if !named.is_null() {
-            renames::after(named);
-        }
-        if !effects.is_null() {
-            table_ddl::after_local(effects);
+        if !follow_up.is_null() {
+            parts::after(follow_up, Stage::ThisNode);
         }
         if !pending.is_null() {
             statements::after(pending);
         }
-        if !effects.is_null() {
-            table_ddl::after(effects);
+        if !follow_up.is_null() {
+            parts::after(follow_up, Stage::AllNodes);
         }
     }
 }
@@ -285,17 +278,6 @@ unsafe fn truncates(statement: *mut TruncateStmt) -> bool {
 unsafe extern "C-unwind" fn truncate_hidden(statement: *mut TruncateStmt) -> bool {
     // SAFETY: the utility hook has checked the statement's tag.
     error_fields::keep(|| unsafe { truncate::execute(statement, am::is_columnar) })
-}
-
-/// # Safety
-/// `statement` must be a statement on roles that has been executed.
-#[pg_guard]
-unsafe extern "C-unwind" fn after_roles(statement: *mut Node) {
-    // SAFETY: statements on roles keep their parse tree after execution.
-    unsafe {
-        owners::after(statement);
-        pipelines::owners::after(statement);
-    }
 }
 
 /// Executes a COPY in place of PostgreSQL; true if it is done. Libraries that were loaded earlier then do not see the statement.
@@ -369,8 +351,7 @@ unsafe extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: boo
 fn concerns_us(tag: NodeTag) -> bool {
     use NodeTag::*;
     let publishes = matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt);
-    let others = owners::concerns(tag) || workers::may_need_database_alone(tag);
-    publishes || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_GrantStmt | T_DiscardStmt) || others
+    publishes || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
 }
 
 /// # Safety
@@ -385,12 +366,7 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
                 columnar::statements::check_publication(node)
             }
             NodeTag::T_VacuumStmt => compat::stop_prefetch(),
-            NodeTag::T_GrantStmt => rights::before_grant(node.cast()),
             NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
-            tag if owners::concerns(tag) => {
-                owners::before(node);
-                pipelines::owners::before(node);
-            }
             _ => workers::hold_for_statement(node),
         }
     }
@@ -402,7 +378,6 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
 unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
     // SAFETY: ALTER TABLE keeps its parse tree after execution.
     unsafe {
-        identity::after_alter_table(&*statement);
         partitions::after_alter_table(&*statement);
         columnar::statements::after_alter_table(statement);
     }

@@ -5,7 +5,7 @@ use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
 use crate::cluster::definition::Distribution;
-use crate::cluster::tables::{here, others};
+use crate::cluster::tables::{here, others, storage};
 use crate::partitioning::convert::{Before, drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Aim};
@@ -40,8 +40,9 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
         OrochiError::Unsupported { what, hint: Some("Use a table without user-defined partitioning.") }.raise();
     }
     let time = TimeColumn { number: wanted.column, kind: wanted.kind, in_shards };
+    drop_default_parameter(table)?;
+    let parameters = storage::set_aside(table)?;
     if !in_shards {
-        drop_default_parameter(table)?;
         check_not_reference(table, &name);
         obstacles::check(table, wanted.column, &AIM)?;
         check_rows(table, &name, wanted.migrate);
@@ -63,6 +64,7 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
         define(before.is_columnar);
         move_rows(before, table, table, time);
     }
+    parameters.as_deref().map_or(Ok(()), Spi::run)?;
     let is_indexed = "SELECT indexrelid::text FROM pg_catalog.pg_index WHERE indrelid = $1 AND indkey[0] = $2 LIMIT 1";
     if wanted.default_index && one(is_indexed, &[table.into(), i32::from(wanted.column).into()])?.is_none() {
         Spi::run(&format!("CREATE INDEX ON {name} ({column} DESC)"))?;

@@ -3,7 +3,7 @@
 //! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
 //! - [`key`], [`definition`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
-//! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`]: compression.
+//! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
 //! - [`stale_plans`]: replanning for chunks that are newer than a plan.
@@ -11,6 +11,7 @@
 //! - [`continuous`]: continuous aggregates.
 //! - [`length`], [`sql`]: SQL functions.
 
+mod access_method;
 mod by_age;
 mod chunk;
 pub mod chunk_requests;
@@ -33,10 +34,13 @@ pub mod span;
 mod sql;
 pub mod stale_plans;
 
+use crate::partitioning::parts::{self, Attachment};
+
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {
     crate::pg::server::shmem::register(&chunk_requests::AREA);
     definition::register();
+    parts::register(Attachment { follow: access_method::follow, ..Attachment::DEFAULT });
     continuous::register();
     guard::register();
     next_chunk::register();

@@ -7,7 +7,6 @@ use super::key::Kind;
 use super::length::{self, HOUR, Length};
 use crate::cluster::tables::others;
 use crate::hypertable::settings;
-use crate::partitioning::obstacles;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
@@ -18,7 +17,6 @@ use crate::pg::{OpenRel, Rel, pg_sys, server};
 use pgrx::FromDatum;
 use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
-use std::ffi::CString;
 
 /// The number and kind of the column that is to be the time column.
 fn time_column(table: Rel, name: &str) -> Result<(pg_sys::AttrNumber, Kind), OrochiError> {
@@ -176,15 +174,7 @@ fn set_chunk_time_interval_number(info: pg_sys::FunctionCallInfo) {
 fn set_chunk_access_method(hypertable: RegClass, access_method: Option<&str>) {
     server::forbid_if_read_only(c"orochi.set_chunk_access_method()");
     let (open, found) = convert::open_hypertable(hypertable.0, pg_sys::ShareUpdateExclusiveLock);
-    if let Some(method) = access_method {
-        let name = CString::new(method).unwrap_or_default();
-        // SAFETY: the name is terminated; an unknown one is an error.
-        unsafe { pg_sys::get_table_am_oid(name.as_ptr(), false) };
-        if method == "columnar" {
-            done(server::with_system_names(|| obstacles::warn_of_columnar_chunks(hypertable.0)));
-        }
-    }
-    Options { method: access_method.map(str::to_owned), ..found.options }.set(open.rel());
+    super::access_method::set(open.rel(), found.options, access_method);
 }
 
 /// Names the function that says what the present is in a hypertable whose times are numbers: policies ask it.

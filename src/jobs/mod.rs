@@ -10,20 +10,22 @@
 mod dump;
 mod health;
 mod need;
-pub mod owners;
+mod owners;
 mod present;
 mod process;
 mod refresh_policy;
-pub mod renames;
+mod renames;
 mod scheduler;
 pub mod settings;
 mod sql;
 
+use crate::partitioning::parts::{self, Attachment};
 use crate::pg::{pg_sys, server};
 
 /// Registers the scheduler, and what health() says of jobs. Once, in `_PG_init`.
 pub fn init() {
     scheduler::register();
+    parts::register(Attachment { follow: renames::follow, ownership: Some(owners::OWNERSHIP), ..Attachment::DEFAULT });
     crate::workers::needs::register(need::next);
     crate::monitor::health::register(health::check);
 }

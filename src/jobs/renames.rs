@@ -2,44 +2,34 @@
 //! stored by name so that they survive pg_dump.
 
 use super::as_keeper;
+use crate::partitioning::parts::{FollowUp, Stage};
 use crate::pg::OpenRel;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid};
+use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, ObjectType, Oid};
 use crate::pg::server::database;
 use crate::workers;
-use pgrx::PgMemoryContexts;
 use pgrx::prelude::*;
 
-/// Functions that are named somewhere: OID, and the name that is written there.
-pub struct Named(Vec<(Oid, String)>);
-
-/// Whether a statement may change names of functions. Raises nothing.
-///
-/// # Safety
-/// `statement` must be a valid utility statement.
-pub unsafe fn may_concern(statement: *const Node) -> bool {
+pub fn follow(statement: NodeRef, work: &mut FollowUp) {
     use ObjectType::*;
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    let kind = unsafe {
-        match (*statement).type_ {
-            NodeTag::T_RenameStmt => (*statement.cast::<pg_sys::RenameStmt>()).renameType,
-            NodeTag::T_AlterObjectSchemaStmt => (*statement.cast::<pg_sys::AlterObjectSchemaStmt>()).objectType,
-            _ => return false,
-        }
-    };
-    matches!(kind, OBJECT_FUNCTION | OBJECT_PROCEDURE | OBJECT_ROUTINE | OBJECT_SCHEMA | OBJECT_EXTENSION)
+    let renamed = statement.cast::<pg_sys::RenameStmt>().map(|rename| rename.renameType);
+    let kind = renamed.or(statement.cast::<pg_sys::AlterObjectSchemaStmt>().map(|alter| alter.objectType));
+    if matches!(kind, Some(OBJECT_FUNCTION | OBJECT_PROCEDURE | OBJECT_ROUTINE | OBJECT_SCHEMA | OBJECT_EXTENSION)) {
+        let named = named_functions();
+        work.after(Stage::ThisNode, move || update_names(&named));
+    }
 }
 
-/// The functions that are named, before a statement that [`may_concern`] them; null if there are none.
-#[pg_guard]
-pub extern "C-unwind" fn before() -> *mut Named {
+/// The functions that are referenced, each with its stored name.
+fn named_functions() -> Vec<(Oid, String)> {
     // SAFETY: a variable of this process.
     let is_made = unsafe { pg_sys::creating_extension };
     // An extension that is being made, which may be this one, has functions that nobody can have named yet.
     if is_made || !database::has_extension(workers::EXTENSION) {
-        return std::ptr::null_mut();
+        return Vec::new();
     }
     let query = "SELECT DISTINCT p.oid, k.name FROM (
             SELECT substring(label FROM 'integer_now_func=([^,]*)'), '' FROM pg_seclabel WHERE provider = 'orochi_hypertable' AND label LIKE '%integer_now_func=%'
@@ -51,24 +41,10 @@ pub extern "C-unwind" fn before() -> *mut Named {
             found.map(|row| Ok((row.get(1)?.unwrap_or(pg_sys::InvalidOid), row.get(2)?.unwrap_or_default()))).collect()
         })
     });
-    let named = done(named);
-    match named.is_empty() {
-        true => std::ptr::null_mut(),
-        false => PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Named(named)),
-    }
+    done(named)
 }
 
-/// Writes down the names that functions have after the statement.
-///
-/// # Safety
-/// `named` must come from [`before`], for the same statement.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn after(named: *const Named) {
-    // SAFETY: the caller's promise; what the statement has changed is to be seen.
-    let named = unsafe {
-        pg_sys::CommandCounterIncrement();
-        &(*named).0
-    };
+fn update_names(named: &[(Oid, String)]) {
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE p.oid = $1";
     as_keeper(|| {
         for (function, old) in named {

@@ -1,13 +1,11 @@
 //! In-place conversion of an ordinary table to a partitioned table, shared by hypertables and distributed tables.
 //!
 //! - [`convert`]: the conversion. [`obstacles`]: its preconditions. [`moving`]: row migration.
-//! - [`part`]: partition creation. [`rights`], [`identity`]: propagation of privileges and replica identity.
-//! - [`parts`]: which relations belong to a table, and how they follow it.
+//! - [`part`]: partition creation.
+//! - [`parts`]: which relations and attachments belong to a table, and how they follow it.
 
 pub mod convert;
-pub mod identity;
 pub mod moving;
 pub mod obstacles;
 pub mod part;
 pub mod parts;
-pub mod rights;

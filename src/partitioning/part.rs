@@ -1,8 +1,7 @@
 //! Creates partitions with the parent's owner, privileges, indexes, constraints and columnar options.
 
-use super::identity;
+use super::parts::inherit;
 use crate::columnar;
-use crate::pg::catalog::privileges;
 use crate::pg::partition::{attach as pg_attach, ddl};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, qualified_name, server};
@@ -25,7 +24,7 @@ pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oi
         if columnar::am::is_columnar(OpenRel::table(part, pg_sys::NoLock).rel().raw()) {
             columnar::inherit_options(table.oid(), part);
         }
-        privileges::copy(table.oid(), part);
+        inherit::at_creation(table, part);
         part
     })
 }
@@ -36,7 +35,7 @@ pub fn attach(table: Rel, part: Oid, values: &str) -> Result<(), spi::Error> {
     let statement = format!("ALTER TABLE {} ATTACH PARTITION {name} FOR VALUES {values}", table.sql_name());
     server::as_superuser(|| {
         pg_attach::attach_empty(table.oid(), part, table.owner(), &statement)?;
-        identity::inherit(table.oid(), part)
+        inherit::at_attachment(table.oid(), part)
     })
 }
 

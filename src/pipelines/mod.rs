@@ -14,7 +14,7 @@ mod load;
 mod message;
 mod operations;
 mod out_of_memory;
-pub mod owners;
+mod owners;
 mod preview;
 mod process;
 mod replay;
@@ -23,10 +23,11 @@ mod source;
 mod sql;
 mod stream;
 mod supervisor;
-pub mod target_ddl;
+mod target_ddl;
 mod transform;
 mod write;
 
+use crate::partitioning::parts::{self, Attachment};
 use crate::pg::types::encoding::{character_lengths, is_known, to_utf8};
 use crate::pg::{pg_sys, server};
 
@@ -34,7 +35,12 @@ use crate::pg::{pg_sys, server};
 pub fn init() {
     orochi_formats::Conversions { is_known, character_lengths, to_utf8 }.install();
     supervisor::register();
-    crate::cluster::tables::set_undistribute_hook(target_ddl::around_undistribute);
+    parts::register(Attachment {
+        follow: target_ddl::follow,
+        around_conversion: target_ddl::around_conversion,
+        ownership: Some(owners::OWNERSHIP),
+        ..Attachment::DEFAULT
+    });
     crate::monitor::health::register(health::check);
 }
 

@@ -2,27 +2,19 @@
 
 use super::{as_superuser, catalog};
 use crate::audit;
-use crate::jobs::owners::{Change, change};
+use crate::partitioning::parts::Ownership;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Oid;
+use crate::pg::server;
 use crate::pg::server::identity::role_name;
-use crate::pg::server::{self, database};
-use crate::workers;
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 
-/// Refuses to drop a role that has pipelines.
-///
-/// # Safety
-/// `statement` must be one that concerns [`crate::jobs::owners`].
-pub unsafe fn before(statement: *mut pg_sys::Node) {
-    // SAFETY: the caller's promise.
-    let Change::Drop(roles) = (unsafe { change(statement) }) else { return };
-    if !database::has_extension(workers::EXTENSION) {
-        return;
-    }
+pub const OWNERSHIP: Ownership = Ownership { forbid_drop, transfer };
+
+fn forbid_drop(roles: Vec<Oid>) {
     let query = "SELECT string_agg(format('owner of pipeline %s (%s)', pipeline_id, name), E'\\n' ORDER BY pipeline_id) FROM orochi.pipelines WHERE owner = ANY ($1)";
     if let Some(pipelines) = done(as_superuser(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
         OrochiError::NotDone {
@@ -36,21 +28,13 @@ pub unsafe fn before(statement: *mut pg_sys::Node) {
 }
 
 /// Gives the pipelines of roles to another one, or deletes them. Their processes notice within a second.
-///
-/// # Safety
-/// As for [`before`].
-pub unsafe fn after(statement: *mut pg_sys::Node) {
-    // SAFETY: the caller's promise.
-    let change = unsafe { change(statement) };
-    if matches!(change, Change::Drop(_)) || !database::has_extension(workers::EXTENSION) {
-        return;
-    }
-    match change {
-        Change::Reassign(roles, new) => {
+fn transfer(roles: Vec<Oid>, new: Option<Oid>) {
+    match new {
+        Some(new) => {
             let statement = "UPDATE orochi_internal.pipeline SET owner = $2::regrole WHERE owner = ANY ($1)";
             cascade("alter_pipeline", statement, &[roles.into(), new.into()], json!({"owner": role_name(new)}));
         }
-        Change::Drop(roles) | Change::DropOwned(roles) => {
+        None => {
             let statement = "DELETE FROM orochi_internal.pipeline WHERE owner = ANY ($1)";
             cascade("drop_pipeline", statement, &[roles.into()], json!({"cause": "DROP OWNED"}));
         }

@@ -2,14 +2,16 @@
 
 use super::{catalog, owners};
 use crate::cluster::tables::others;
+use crate::partitioning::parts::{Conversion, FollowUp, Stage};
 use crate::pg::catalog::{relation_exists, relations};
 use crate::pg::error::OrochiError;
+use crate::pg::node::parse_tree::{relation, string};
+use crate::pg::node::{NodeRef, field};
 use crate::pg::partition;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::pg_sys::{self, Oid};
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use serde_json::json;
-use std::ffi::CStr;
 
 /// The pipelines of tables `$1` that fill column `$2` by its name. One that names it in `mapping` fails by itself after a rename.
 const MATCHES_BY_NAME: &str =
@@ -22,8 +24,8 @@ fn is_installed() -> bool {
 }
 
 /// Keeps the pipelines of a table that `make_local` drops on the other nodes, and may recreate with another OID here.
-pub fn around_undistribute(table: Oid, make_local: &mut dyn FnMut()) {
-    if !is_installed() {
+pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMut()) {
+    if kind != Conversion::ToLocal || !is_installed() {
         return make_local();
     }
     let name = relations::sql_name(table);
@@ -42,23 +44,23 @@ pub fn around_undistribute(table: Oid, make_local: &mut dyn FnMut()) {
     catalog::execute(statement, &[table.into(), name.into()]);
 }
 
+pub fn follow(statement: NodeRef, work: &mut FollowUp) {
+    if let Some(rename) = statement.cast::<pg_sys::RenameStmt>()
+        && rename.renameType == pg_sys::ObjectType::OBJECT_COLUMN
+        && let Some((old, new)) = string!(rename.subname).zip(string!(rename.newname))
+    {
+        work.after(Stage::ThisNode, move || {
+            if let Some(table) = relation(field!(rename.relation)).filter(|_| is_installed()) {
+                after_rename(table, &old, &new);
+            }
+        });
+    }
+}
+
 /// Pauses the pipelines that would leave a renamed column empty. Only the user knows whether the source's field is renamed too.
-///
-/// # Safety
-/// `statement` must have been executed.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn after_rename(statement: *const pg_sys::RenameStmt) {
-    // SAFETY: RENAME COLUMN keeps its parse tree, which has a relation and two terminated names.
-    let (table, [old, new]) = unsafe {
-        let rename = &*statement;
-        if rename.renameType != pg_sys::ObjectType::OBJECT_COLUMN || !is_installed() {
-            return;
-        }
-        let Some(table) = crate::partitioning::rights::relation(rename.relation) else { return };
-        (table, [rename.subname, rename.newname].map(|name| CStr::from_ptr(name).to_string_lossy().into_owned()))
-    };
+fn after_rename(table: Oid, old: &str, new: &str) {
     let cause = format!("column \"{old}\" was renamed to \"{new}\"");
-    let arguments = [partition::family(table, pg_sys::NoLock).into(), old.as_str().into(), cause.as_str().into()];
+    let arguments = [partition::family(table, pg_sys::NoLock).into(), old.into(), cause.as_str().into()];
     let affected = format!(
         "SELECT name, state = 'running' FROM orochi_internal.pipeline WHERE {MATCHES_BY_NAME} ORDER BY pipeline_id"
     );

@@ -155,8 +155,6 @@ REFUSED = [
     "CREATE TABLE m (at timestamptz NOT NULL, v int, CHECK (v > 0) NO INHERIT)",
     "CREATE TABLE m (at timestamptz NOT NULL, v int); ALTER TABLE m ADD CHECK (v > 0) NOT VALID",
     "CREATE TABLE m (at timestamptz NOT NULL, v int); CREATE TABLE n (v int PRIMARY KEY); ALTER TABLE m ADD FOREIGN KEY (v) REFERENCES n NOT VALID",
-    "CREATE TABLE m (at timestamptz NOT NULL, v int) WITH (fillfactor = 50)",
-    "CREATE TABLE m (at timestamptz NOT NULL, text text) WITH (toast.autovacuum_enabled = off)",
     "CREATE UNLOGGED TABLE m (at timestamptz NOT NULL, v int)",
     "CREATE TABLE m (at timestamptz NOT NULL, v int); CREATE TABLE n () INHERITS (m)",
     "CREATE TABLE m (v timestamptz, at timestamptz GENERATED ALWAYS AS (v) STORED)",

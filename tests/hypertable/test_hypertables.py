@@ -526,7 +526,7 @@ def test_chunks_are_partitions(make_server):
     ok(session, "SELECT orochi.create_hypertable('m', 'time', 10)")
     ok(session, "CREATE TABLE old (time int NOT NULL, value int); INSERT INTO old VALUES (-5, 1), (15, 2)")
     ok(session, "ALTER TABLE m ATTACH PARTITION old FOR VALUES FROM (-100) TO (20)")
-    ok(session, "ALTER TABLE m SET TABLESPACE elsewhere")
+    ok(session, "ALTER TABLE ONLY m SET TABLESPACE elsewhere")
     ok(session, "INSERT INTO m VALUES (7, 3), (21, 4)")
     assert sorted(chunks(session)) == [("-100", "20"), ("20", "30")]
     spaces = "SELECT tablename, tablespace FROM pg_tables WHERE tablename IN ('old', 'm_20') ORDER BY 1"

@@ -3,7 +3,7 @@
 use super::catalog::{self, Definition};
 use crate::columnar::am;
 use crate::partitioning::convert::partition_table;
-use crate::partitioning::{identity, part};
+use crate::partitioning::{part, parts::identity};
 use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;

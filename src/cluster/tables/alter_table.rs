@@ -1,19 +1,20 @@
 //! Executes on this node the ALTER TABLE commands that an ordinary table accepts and a partitioned one does not, or handles differently.
 //!
-//! Storage parameters and the access method go to the shards. Foreign keys are added and validated one by one, after the other commands.
+//! Foreign keys are added and validated one by one, after the other commands.
 //! Sequences of new serial and identity columns are interleaved before they fill the existing rows.
 
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
 use super::{alter_index, foreign_keys, named};
-use crate::cluster::definition::{self, Distribution};
+use crate::cluster::definition::Distribution;
 use crate::cluster::map;
+use crate::partitioning::parts::{self, statements::Next};
 use crate::pg::catalog::constraints;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Constraint, Oid, PlannedStmt};
-use crate::pg::{OpenRel, partition};
+use crate::pg::{OpenRel, partition, server};
 use std::cell::Cell;
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
@@ -28,28 +29,19 @@ pub fn is_on_all_nodes() -> bool {
     IS_ON_ALL_NODES.get()
 }
 
-/// Passes a statement to the next utility hook. It is not guarded.
-pub struct Next<'a>(pub &'a dyn Fn(*mut PlannedStmt));
-
 /// The steps of a statement, in the order in which they run.
 #[derive(Clone, Copy, PartialEq)]
 enum Step {
     Table,
-    Shards,
     UsingIndex,
     AddForeignKey,
     Validate,
 }
 
-fn step(command: &AlterTableCmd, has_plain_shards: bool) -> Step {
+fn step(command: &AlterTableCmd) -> Step {
     // SAFETY: called only for ADD CONSTRAINT, whose definition is a `Constraint`.
     let constraint = || unsafe { &*command.def.cast::<Constraint>() };
     match command.subtype {
-        AlterTableType::AT_SetRelOptions | AlterTableType::AT_ResetRelOptions | AlterTableType::AT_SetAccessMethod
-            if has_plain_shards =>
-        {
-            Step::Shards
-        }
         AlterTableType::AT_AddConstraint if constraint().contype == pg_sys::ConstrType::CONSTR_FOREIGN => {
             Step::AddForeignKey
         }
@@ -81,9 +73,7 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
             let part = with_commands(statement, commands);
             while_set(&IS_ON_ALL_NODES, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part)));
         };
-        if distribution == Distribution::Reference
-            || commands.iter().all(|command| step(&**command, true) == Step::Table)
-        {
+        if distribution == Distribution::Reference || commands.iter().all(|command| step(&**command) == Step::Table) {
             // These create sequences or check foreign keys, and need to know that the other nodes do the same.
             let needs_flag = commands.iter().any(|command| {
                 [AlterTableType::AT_AddColumn, AlterTableType::AT_AddIdentity, AlterTableType::AT_DetachPartition]
@@ -91,18 +81,13 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
             });
             return needs_flag.then(|| run(&commands)).is_some();
         }
-        let shards = partition::own(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32).rel());
-        let are_plain = definition::has_own_shards(table)
-            && shards.iter().all(|shard| pg_sys::get_rel_relkind(*shard) as u8 == pg_sys::RELKIND_RELATION);
-        let [for_table, for_shards, using_index, added, validated] =
-            [Step::Table, Step::Shards, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
-                commands.iter().copied().filter(|command| step(&**command, are_plain) == wanted).collect::<Vec<_>>()
+        drop(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32));
+        let [for_table, using_index, added, validated] =
+            [Step::Table, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
+                commands.iter().copied().filter(|command| step(&**command) == wanted).collect::<Vec<_>>()
             });
         if !for_table.is_empty() {
             run(&for_table);
-        }
-        if !for_shards.is_empty() {
-            shards.iter().for_each(|shard| run_on_shard(with_commands(statement, &for_shards), text, *shard));
         }
         for command in using_index {
             alter_index::add_constraint(table, (*with_commands(statement, &[command])).utilityStmt.cast(), text);
@@ -124,7 +109,7 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
     })
 }
 
-/// Executes a statement that only sets or resets storage parameters of a distributed table's index; false for any other.
+/// Executes a statement that only sets or resets storage parameters of an index of a distributed table or hypertable; false for any other.
 ///
 /// # Safety
 /// As for [`execute`]; `index` must be the partitioned index that the statement names.
@@ -134,9 +119,11 @@ unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char,
         let commands = pointers::<AlterTableCmd>((*(*statement).utilityStmt.cast::<AlterTableStmt>()).cmds);
         let table = pg_sys::IndexGetRelation(index, true);
         let known = [AlterTableType::AT_SetRelOptions, AlterTableType::AT_ResetRelOptions];
-        if Distribution::of(table).is_none() || !commands.iter().all(|command| known.contains(&(**command).subtype)) {
+        let is_ours = Distribution::of(table).is_some() || parts::has_parts(table);
+        if !is_ours || !commands.iter().all(|command| known.contains(&(**command).subtype)) {
             return false;
         }
+        server::forbid_if_read_only(c"ALTER INDEX");
         drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
         for member in partition::family(index, pg_sys::AccessShareLock) {
             match pg_sys::get_rel_relkind(member) as u8 {

@@ -8,6 +8,7 @@ use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Obstacle};
+use crate::partitioning::parts::{self, Conversion};
 use crate::pg::catalog::{label, operator_schemas};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
@@ -93,31 +94,20 @@ pub fn distribute(
     with_hook(table, || convert(table, &layout))
 }
 
-/// Is called with a table and the function that changes its distribution.
-pub type ConversionHook = fn(Oid, &mut dyn FnMut());
-
-static HOOK: std::sync::OnceLock<ConversionHook> = std::sync::OnceLock::new();
-
-/// Once, in `_PG_init`.
-pub fn set_conversion_hook(hook: ConversionHook) {
-    let _ = HOOK.set(hook);
-}
-
 /// Runs a change of distribution, confined to the table's owner.
 pub fn with_hook(table: Oid, convert: impl Fn() -> Result<(), spi::Error>) -> Result<(), spi::Error> {
-    run_confined(HOOK.get(), table, convert)
+    run_confined(Conversion::Distribution, table, convert)
 }
 
-/// The same with any hook.
+/// The same for any kind of conversion.
 pub fn run_confined(
-    hook: Option<&ConversionHook>,
+    kind: Conversion,
     table: Oid,
     convert: impl Fn() -> Result<(), spi::Error>,
 ) -> Result<(), spi::Error> {
     owner_code::confine_table(table, || {
-        let Some(hook) = hook else { return convert() };
         let mut result = Ok(());
-        hook(table, &mut || result = convert());
+        parts::around_conversion(kind, table, &mut || result = convert());
         result
     })
 }

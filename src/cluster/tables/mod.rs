@@ -66,7 +66,7 @@ pub mod single_shard;
 mod sql;
 pub mod statements;
 mod status;
-mod storage;
+pub mod storage;
 mod table_ddl;
 mod undistribute;
 mod value;
@@ -75,10 +75,8 @@ mod waiting;
 
 use crate::partitioning::obstacles::Aim;
 
-pub use convert::set_conversion_hook;
 pub use ddl_propagation::{AllNodes, here, is_here, while_set};
 pub use schema_sync::write_pause;
-pub use undistribute::set_undistribute_hook;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {

@@ -2,18 +2,18 @@
 //!
 //! They are hash-partitioned by a constant into one shard, so they are read, written and moved like any distributed table.
 
-use super::alter_table::Next;
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
 use super::{convert, key, named, pending_keys, undistribute};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::oids;
+use crate::partitioning::parts::statements::Next;
+use crate::pg::compat::alter_table::subtypes;
 use crate::pg::compat::pointers;
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::partition::ddl;
 use crate::pg::partition::repartition::cached_key;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
@@ -73,7 +73,7 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
         let name =
             pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().find_map(|command| match (*command).subtype {
                 AlterTableType::AT_AddColumn | AlterTableType::AT_AlterColumnType => Some(alter.relation),
-                kind if Some(kind) == ddl::SET_EXPRESSION => Some(alter.relation),
+                subtypes::AT_SetExpression => Some(alter.relation),
                 AlterTableType::AT_AddConstraint => WITH_INDEX
                     .contains(&(*(*command).def.cast::<pg_sys::Constraint>()).contype)
                     .then_some(alter.relation),

@@ -5,7 +5,7 @@
 
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
-use super::named::Named;
+use super::named::{self, Named};
 use super::new_tables::NewTable;
 use super::objects::{self, Definition};
 use super::sequence_statements::{self, Effect};
@@ -16,6 +16,7 @@ use super::{
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::partitioning::obstacles::Aim;
+use crate::partitioning::parts::{self, subcommands};
 use crate::pg::commands::truncate::triggers::Suspended;
 use crate::pg::compat::pointers;
 use crate::pg::error::done;
@@ -356,54 +357,21 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             }
 
             NodeTag::T_AlterTableStmt => {
-                const KNOWN: &[Type] = &[
-                    AT_AddColumn,
-                    AT_ColumnDefault,
-                    AT_DropNotNull,
-                    AT_SetNotNull,
-                    AT_SetStatistics,
-                    AT_SetOptions,
-                    AT_ResetOptions,
-                    AT_SetStorage,
-                    AT_SetCompression,
-                    AT_DropColumn,
-                    AT_AddConstraint,
-                    AT_ValidateConstraint,
-                    AT_DropConstraint,
-                    AT_AlterColumnType,
-                    AT_ChangeOwner,
-                    AT_SetRelOptions,
-                    AT_ResetRelOptions,
-                    AT_ReplicaIdentity,
-                    AT_EnableRowSecurity,
-                    AT_DisableRowSecurity,
-                    AT_ForceRowSecurity,
-                    AT_NoForceRowSecurity,
-                    AT_EnableTrig,
-                    AT_EnableAlwaysTrig,
-                    AT_EnableReplicaTrig,
-                    AT_DisableTrig,
-                    AT_EnableTrigUser,
-                    AT_DisableTrigUser,
-                    AT_EnableTrigAll,
-                    AT_DisableTrigAll,
-                    AT_AlterConstraint,
-                    AT_AddIdentity,
-                    AT_SetIdentity,
-                    AT_DropIdentity,
-                    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-                    AT_SetExpression,
-                    AT_DropExpression,
-                    AT_DropOids,
-                    AT_SetAccessMethod,
-                ];
                 let alter = &*node.cast::<pg_sys::AlterTableStmt>();
                 for command in pointers::<pg_sys::AlterTableCmd>(alter.cmds) {
                     let command = &*command;
                     let changes_partitions = [AT_AttachPartition, AT_DetachPartition].contains(&command.subtype)
                         && partitions::parent_named(alter.relation).is_some();
-                    if !KNOWN.contains(&command.subtype) && !changes_partitions {
+                    if !subcommands::can_propagate(command.subtype) && !changes_partitions {
                         refuse("this form of ALTER TABLE", None);
+                    }
+                    // Older nodes would not change their chunks.
+                    if subcommands::rule(command.subtype) == subcommands::Rule::Storage
+                        && map::cluster_version() < map::Version::V2
+                        && parts::is_hypertable(named::relation(alter.relation))
+                    {
+                        let what = "cannot change the storage of a distributed hypertable during an upgrade".into();
+                        OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
                     }
                     let column = command.def.cast::<pg_sys::ColumnDef>();
                     if command.subtype == AT_AddColumn {

@@ -1,19 +1,19 @@
 //! Converts a distributed or reference table to a local table.
 
-use super::convert::{self, ConversionHook};
+use super::convert;
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
 use super::{dependents, key, others, partitions, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};
+use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{OpenRel, partition, server};
 use pgrx::{Spi, spi};
-use std::sync::OnceLock;
 
 const AIM: Aim = Aim { table: "a local table", column: "the distribution column" };
 
@@ -54,16 +54,9 @@ const OBSTACLES: [Obstacle; 6] = [
     },
 ];
 
-static HOOK: OnceLock<ConversionHook> = OnceLock::new();
-
-/// The hook is also called for each partition, and for a single-shard table that is about to be converted. Once, in `_PG_init`.
-pub fn set_undistribute_hook(hook: ConversionHook) {
-    let _ = HOOK.set(hook);
-}
-
 /// Makes a table of the cluster one of this node. The caller has checked permissions, and that it is one.
 pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
-    convert::run_confined(HOOK.get(), table, || make_local(table, nodes))
+    convert::run_confined(Conversion::ToLocal, table, || make_local(table, nodes))
 }
 
 fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {

@@ -6,6 +6,7 @@
 use super::aggregate::Aggregate;
 use super::shape::resolve;
 use super::{fetch, run, table_ddl, triggers, unsupported};
+use crate::partitioning::parts::Conversion;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
@@ -54,8 +55,8 @@ pub fn parts(aggregate: &Aggregate) {
 }
 
 /// Distributes a hypertable's aggregates together with it. No other table of an aggregate can change its distribution.
-pub fn around_conversion(table: Oid, convert: &mut dyn FnMut()) {
-    if table_ddl::is_unobserved() {
+pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()) {
+    if kind != Conversion::Distribution || table_ddl::is_unobserved() {
         return convert();
     }
     let aggregates = triggers::aggregates_on(table);

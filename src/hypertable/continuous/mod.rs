@@ -7,7 +7,7 @@
 //! - [`aggregate`]: finds the parts. [`shape`], [`validate`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
 //! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
 //! - [`scan`], [`pushdown`]: reads. [`refresh`], [`retention`]: materializing and sealing. Both use [`compute`].
-//! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
+//! - [`view_ddl`], [`create`], [`options`], [`invoker`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
 
 mod aggregate;
 mod buckets;
@@ -15,8 +15,8 @@ mod capture;
 mod compute;
 mod create;
 mod distribute;
+mod invoker;
 mod options;
-mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
@@ -27,16 +27,18 @@ mod scan;
 mod shape;
 mod sql;
 mod state;
-pub mod table_ddl;
+mod table_ddl;
 mod triggers;
 mod validate;
-pub mod view_ddl;
+mod view_ddl;
 
 pub(super) use aggregate::storage_or_self;
 
+use crate::partitioning::parts::{self, Attachment};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
+use crate::pg::node::parse_tree;
 use crate::pg::server;
 use pgrx::datum::DatumWithOid;
 use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
@@ -44,7 +46,12 @@ use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 /// Once, in `_PG_init`.
 pub(super) fn register() {
     crate::monitor::health::register(sql::check_health);
-    crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
+    parts::register(Attachment {
+        intercept: view_ddl::intercept,
+        follow: table_ddl::follow,
+        around_conversion: distribute::around_conversion,
+        ..Attachment::DEFAULT
+    });
     replicated_truncate::register();
 }
 

@@ -119,6 +119,7 @@ fn continuous_rows_support(info: pg_sys::FunctionCallInfo) {
     unsafe {
         let request =
             Frame::new(info).value(0).and_then(|request| NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>()));
+        request.and_then(super::invoker::check_query);
         let Some(request) = request.filter(|request| request.tag() == pg_sys::NodeTag::T_SupportRequestRows) else {
             return;
         };

@@ -9,15 +9,13 @@ use crate::cluster::tables::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::convert::oids;
-use crate::partitioning::parts;
+use crate::partitioning::parts::{self, FollowUp, Stage};
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::done;
-use crate::pg::error::error_fields;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::partition::{self, ddl};
+use crate::pg::partition;
 use crate::pg::pg_sys::{self, DropBehavior, NodeTag, ObjectType, Oid};
 use crate::pg::{OpenRel, catalog, server};
-use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -59,50 +57,15 @@ enum Effect {
     CleanUp(Rc<Aggregate>),
 }
 
-pub struct Effects(Vec<Effect>);
-
-/// Null if [`after`] has nothing to do.
-///
-/// # Safety
-/// `statement` must be the utility hook's.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn before(statement: *mut pg_sys::Node) -> *mut Effects {
-    // SAFETY: the hook's statement is well-formed.
-    let statement = unsafe { Ref::of(statement) }.node();
+pub fn follow(statement: NodeRef, work: &mut FollowUp) {
     let mut effects = Vec::new();
     if !is_unobserved() {
         collect(statement, &mut effects);
     }
-    if effects.is_empty() {
-        std::ptr::null_mut()
-    } else {
-        PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Effects(effects))
+    for effect in effects {
+        let stage = if matches!(effect, Effect::EnableTriggers(_)) { Stage::ThisNode } else { Stage::AllNodes };
+        work.after(stage, move || apply(&effect));
     }
-}
-
-/// What has to precede the comparison of the nodes' tables.
-///
-/// # Safety
-/// `effects` must come from [`before`], for the statement that has just been executed on this node.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn after_local(effects: *const Effects) {
-    // SAFETY: the effects live in the statement's memory context.
-    unsafe {
-        pg_sys::CommandCounterIncrement();
-        for effect in &(*effects).0 {
-            if let Effect::EnableTriggers(table) = effect {
-                triggers::enable(*table);
-            }
-        }
-    }
-}
-
-/// # Safety
-/// `effects` must come from [`before`], for the statement that has just been executed on all nodes.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn after(effects: *const Effects) {
-    // SAFETY: the effects live in the statement's memory context.
-    error_fields::keep(|| unsafe { (*effects).0.iter().for_each(apply) });
 }
 
 /// The table that a relation is, or is a partition of, if an aggregate reads it or is stored in it.
@@ -189,7 +152,7 @@ fn collect(node: NodeRef, effects: &mut Vec<Effect>) -> Option<()> {
 }
 
 fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect> {
-    use pg_sys::AlterTableType::*;
+    use crate::pg::compat::alter_table::subtypes::*;
     let partition = child!(command.def).and_then(NodeRef::cast::<pg_sys::PartitionCmd>);
     let chunk = || partition.and_then(|partition| relation(field!(partition.name)));
     #[allow(non_upper_case_globals, reason = "PostgreSQL's names")]
@@ -220,7 +183,7 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
                 .raise();
             }
         }
-        subtype if Some(subtype) == ddl::SET_EXPRESSION => return Some(Effect::Changed(table)),
+        AT_SetExpression => return Some(Effect::Changed(table)),
         _ => {}
     }
     None
@@ -272,7 +235,8 @@ fn apply(effect: &Effect) {
         Effect::Revoked(aggregate, role) if !privileges::can_read_token(*role, aggregate) => {
             state::replace_token(aggregate)
         }
-        Effect::EnableTriggers(_) | Effect::Revoked(..) => {}
+        Effect::EnableTriggers(table) => triggers::enable(*table),
+        Effect::Revoked(..) => {}
         Effect::TriggerDropped(aggregate) => state::invalidate(aggregate, &Span::ALL.into(), None),
         Effect::CleanUp(aggregate) if relations::class(aggregate.view).is_none() => {
             for part in aggregate.parts().into_iter().filter(|part| relations::class(*part).is_some()) {

@@ -5,59 +5,32 @@ use super::create::NewAggregate;
 use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
-use super::{privileges, retention, run, state, table_ddl, unsupported};
+use super::{invoker, privileges, retention, run, state, table_ddl, unsupported};
 use crate::cluster::tables::{is_here, others};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::set_schema::replacement_name;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
-use crate::pg::pg_sys::{self, AlterTableType, NodeTag, Oid, PlannedStmt, RangeVar};
+use crate::pg::pg_sys::{self, AlterTableType, NodeTag, Oid, RangeVar};
 use crate::pg::{OpenRel, catalog, server};
-use pgrx::pg_guard;
 use pgrx::spi::quote_identifier;
 use std::ffi::CStr;
 use std::rc::Rc;
 
-/// Whether [`intercept`] and [`table_ddl::before`] have to see a statement. Raises nothing.
-pub fn may_concern(tag: NodeTag) -> bool {
-    use NodeTag::*;
-    matches!(
-        tag,
-        T_CreateTableAsStmt
-            | T_RefreshMatViewStmt
-            | T_AlterTableStmt
-            | T_RenameStmt
-            | T_AlterObjectSchemaStmt
-            | T_DropStmt
-            | T_GrantStmt
-            | T_IndexStmt
-            | T_CommentStmt
-            | T_TruncateStmt
-            | T_CreateStmt
-            | T_CreateForeignTableStmt
-    )
-}
-
-/// Returns the statement that PostgreSQL is to execute; null if it has been executed.
-///
-/// # Safety
-/// `statement` must be the utility hook's.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, is_top_level: bool) -> *mut PlannedStmt {
-    // SAFETY: the hook's statement is well-formed, and is not used after a commit. The copy shares its children.
-    error_fields::keep(|| unsafe {
-        let node = Ref::of((*statement).utilityStmt).node();
-        if table_ddl::is_unobserved() {
-            return statement;
+/// Returns the statement that PostgreSQL is to execute; `None` if it has been executed.
+pub fn intercept(statement: NodeRef, is_top_level: bool) -> Option<NodeRef> {
+    if table_ddl::is_unobserved() {
+        return Some(statement);
+    }
+    if !is_here() {
+        invoker::check_statement(statement);
+        if execute(statement, is_top_level).is_some() {
+            return None;
         }
-        if !is_here() && execute(node, is_top_level).is_some() {
-            return std::ptr::null_mut();
-        }
-        redirect(node).map_or(statement, |node| Ref::alloc(PlannedStmt { utilityStmt: node.raw(), ..*statement }).raw())
-    })
+    }
+    redirect(statement).or(Some(statement))
 }
 
 fn named(name: Option<Ref<RangeVar>>) -> Option<Rc<Aggregate>> {

@@ -4,11 +4,11 @@
 
 use super::schema;
 use crate::partitioning::convert::oids;
-use crate::partitioning::rights;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{self, object_access};
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrochiError, done};
+use crate::pg::node::{Ref, parse_tree};
 use crate::pg::pg_sys::{self, ObjectAccessType, ObjectType, Oid};
 use crate::pg::{partition, server};
 use pgrx::PgSqlErrorCode;
@@ -43,7 +43,9 @@ pub unsafe fn around_drop(statement: &pg_sys::DropStmt, execute: impl FnOnce()) 
         match statement.removeType {
             ObjectType::OBJECT_TABLE => {
                 let names = pointers(statement.objects).into_iter();
-                named.extend(names.filter_map(|name| rights::relation(pg_sys::makeRangeVarFromNameList(name))));
+                named.extend(
+                    names.filter_map(|name| parse_tree::relation(Ref::new(pg_sys::makeRangeVarFromNameList(name)))),
+                );
             }
             ObjectType::OBJECT_SCHEMA => {
                 server::forbid_if_read_only(c"DROP SCHEMA");

@@ -1,14 +1,40 @@
-//! The parts of a table: the chunks of a hypertable, the shards of a distributed table, and the chunks within those.
+//! Everything that belongs to a table, and how it follows the table through DDL and conversions.
 //!
-//! PostgreSQL treats partitions as independent tables. [`schema`] keeps parts in their table's schema, and [`drop_guard`] keeps
-//! them from being dropped without it. A range or list partition of a distributed table is a table with parts of its own.
+//! *Parts* are the chunks of a hypertable, the shards of a distributed table, and the chunks within those. PostgreSQL treats
+//! them as independent tables. A range or list partition of a distributed table is a table with parts of its own.
+//! *Attachments* are continuous aggregates with their relations, policies and pipelines, whose subsystems [`register`] here.
+//!
+//! - [`statements`]: the utility hook's entry points. [`attachments`]: the registry.
+//! - [`subcommands`] classifies ALTER TABLE, [`alter`] applies it to existing parts, and [`inherit`] to new ones.
+//! - [`schema`], [`privileges`], [`identity`], [`parameters`]: single properties. [`drop_guard`]: cascading drops.
 
+mod alter;
+mod attachments;
 mod drop_guard;
+pub mod identity;
+pub mod inherit;
+mod parameters;
+mod privileges;
 mod schema;
+pub mod statements;
+pub mod subcommands;
+
+pub use attachments::{Attachment, Conversion, Ownership, around_conversion, register};
+pub use statements::{FollowUp, Stage};
 
 use crate::pg::catalog::{self, label};
 use crate::pg::partition;
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
+use crate::pg::pg_sys::{self, Oid};
+
+/// Once, in `_PG_init`.
+pub fn init() {
+    parameters::register();
+}
+
+/// Whether a relation is a hypertable, distributed or not.
+pub fn is_hypertable(relation: Oid) -> bool {
+    has_parts(relation) && label::get(relation, 0, label::HYPERTABLE).is_some()
+}
 
 /// Whether a relation is a hypertable, or a distributed table whose partitions are shards.
 pub fn has_parts(relation: Oid) -> bool {
@@ -25,37 +51,4 @@ pub fn of(table: Oid) -> Vec<Oid> {
 /// The table of which a relation is a part.
 pub fn table_of(part: Oid) -> Option<Oid> {
     partition::ancestors(part).filter(|table| has_parts(*table)).last()
-}
-
-/// Whether a statement may separate parts from their table. Raises nothing.
-///
-/// # Safety
-/// `statement` must be a valid utility statement.
-pub unsafe fn may_concern(statement: *const Node) -> bool {
-    // SAFETY: the tag proves the cast.
-    unsafe {
-        match (*statement).type_ {
-            NodeTag::T_DropStmt => {
-                let drop = &*statement.cast::<pg_sys::DropStmt>();
-                drop.behavior == pg_sys::DropBehavior::DROP_CASCADE
-                    || drop.removeType == pg_sys::ObjectType::OBJECT_EXTENSION
-            }
-            tag => matches!(tag, NodeTag::T_AlterObjectSchemaStmt | NodeTag::T_DropOwnedStmt),
-        }
-    }
-}
-
-/// Calls `execute`, which runs the statement on this node, and keeps the parts with their tables.
-///
-/// # Safety
-/// [`may_concern`] must hold for `statement`.
-pub unsafe fn around(statement: *const Node, execute: impl FnOnce()) {
-    // SAFETY: the tag proves the cast.
-    unsafe {
-        match (*statement).type_ {
-            NodeTag::T_AlterObjectSchemaStmt => schema::follow(execute),
-            NodeTag::T_DropStmt => drop_guard::around_drop(&*statement.cast(), execute),
-            _ => drop_guard::protect(&[], execute),
-        }
-    }
 }

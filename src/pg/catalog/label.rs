@@ -21,8 +21,13 @@ struct Provider {
     known: Once,
 }
 
-static PROVIDERS: [Provider; 4] =
-    [provider(check_label::<0>), provider(check_label::<1>), provider(check_label::<2>), provider(check_label::<3>)];
+static PROVIDERS: [Provider; 5] = [
+    provider(check_label::<0>),
+    provider(check_label::<1>),
+    provider(check_label::<2>),
+    provider(check_label::<3>),
+    provider(check_label::<4>),
+];
 
 const fn provider(
     hook: unsafe extern "C-unwind" fn(*const pg_sys::ObjectAddress, *const std::ffi::c_char),

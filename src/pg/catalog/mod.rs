@@ -8,6 +8,7 @@ pub mod expressions;
 pub mod label;
 pub mod object_access;
 pub mod operator_schemas;
+pub mod options;
 pub mod privileges;
 pub mod relations;
 pub mod statistic;

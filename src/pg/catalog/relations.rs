@@ -27,6 +27,10 @@ pub struct Trigger {
     pub name: String,
     pub is_for_rows: bool,
     pub always_fires: bool,
+    /// `tgenabled`.
+    pub state: u8,
+    /// The trigger of the parent table from which it was cloned.
+    pub parent: Oid,
 }
 
 pub fn class(relation: Oid) -> Option<pg_sys::FormData_pg_class> {
@@ -97,6 +101,8 @@ pub fn triggers(table: Oid) -> Vec<Trigger> {
             Trigger {
                 oid: trigger.oid,
                 name: CStr::from_ptr(trigger.tgname.data.as_ptr()).to_string_lossy().into_owned(),
+                state: trigger.tgenabled as u8,
+                parent: trigger.tgparentid,
                 is_for_rows: trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_ROW != 0,
                 always_fires: trigger.tgenabled as u8 == pg_sys::TRIGGER_FIRES_ALWAYS,
             }

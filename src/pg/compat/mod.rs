@@ -3,6 +3,7 @@
 //! What is not only spelt differently has two modules, `until` the last major of the old way and `since` the first of the new,
 //! which export the same names.
 
+pub mod alter_table;
 pub mod copy;
 pub mod custom_scan;
 mod dead_rows;

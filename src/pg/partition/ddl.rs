@@ -8,6 +8,7 @@
 use super::owner_guard::{self, OwnerGuard};
 use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_int, c_void};
@@ -15,12 +16,6 @@ use std::sync::Once;
 
 /// OID of pg_inherits.
 const INHERITS: u32 = 2611;
-
-/// ALTER COLUMN ... SET EXPRESSION, which exists since version 17.
-#[cfg(any(feature = "pg15", feature = "pg16"))]
-pub const SET_EXPRESSION: Option<pg_sys::AlterTableType::Type> = None;
-#[cfg(not(any(feature = "pg15", feature = "pg16")))]
-pub const SET_EXPRESSION: Option<pg_sys::AlterTableType::Type> = Some(pg_sys::AlterTableType::AT_SetExpression);
 
 /// While it lives, event triggers that are at work are told of no commands: the row that needs a partition may be one that an event trigger writes.
 struct Untold;
@@ -42,7 +37,7 @@ impl Drop for Untold {
 
 /// A utility statement as PostgreSQL executes it.
 fn planned(text: &CStr) -> *mut pg_sys::PlannedStmt {
-    // SAFETY: the text is terminated, and has one statement; the node is zeroed, then its fields are set.
+    // SAFETY: the text is terminated, and has at most one statement; the node is zeroed, then its fields are set.
     unsafe {
         let raw = crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()));
         let planned = pg_sys::palloc0(size_of::<pg_sys::PlannedStmt>()).cast::<pg_sys::PlannedStmt>();
@@ -56,12 +51,24 @@ fn planned(text: &CStr) -> *mut pg_sys::PlannedStmt {
 /// Executes a statement about a new partition that evaluates nothing.
 pub fn execute(statement: &str) {
     let text = CString::new(statement).unwrap_or_default();
+    process(planned(&text), &text);
+}
+
+/// Executes a private copy of a user's statement for a partition, with the current privileges.
+pub fn execute_parsed(statement: NodeRef, text: &CStr) {
+    let planned = planned(c"");
+    // SAFETY: the node has just been allocated.
+    unsafe { (*planned).utilityStmt = statement.raw() };
+    process(planned, text);
+}
+
+fn process(statement: *mut pg_sys::PlannedStmt, text: &CStr) {
     let nothing = std::ptr::null_mut::<c_void>();
     let _untold = Untold::begin();
     // SAFETY: within a transaction; the text outlives the statement.
     unsafe {
         pg_sys::ProcessUtility(
-            planned(&text),
+            statement,
             text.as_ptr(),
             false,
             pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND,

@@ -22,16 +22,21 @@ tagged! {
     CreateStmt: T_CreateStmt,
     CreateTableAsStmt: T_CreateTableAsStmt,
     DefElem: T_DefElem,
+    DropOwnedStmt: T_DropOwnedStmt,
+    DropRoleStmt: T_DropRoleStmt,
     DropStmt: T_DropStmt,
     GrantStmt: T_GrantStmt,
     IndexStmt: T_IndexStmt,
     PartitionCmd: T_PartitionCmd,
     RangeVar: T_RangeVar,
+    ReassignOwnedStmt: T_ReassignOwnedStmt,
     RefreshMatViewStmt: T_RefreshMatViewStmt,
     RenameStmt: T_RenameStmt,
     RoleSpec: T_RoleSpec,
     String: T_String,
+    SupportRequestSimplify: T_SupportRequestSimplify,
     TruncateStmt: T_TruncateStmt,
+    ViewStmt: T_ViewStmt,
 }
 
 /// `None` if there is no such relation.
@@ -81,4 +86,4 @@ macro_rules! string {
         })
     };
 }
-pub(super) use string;
+pub(crate) use string;

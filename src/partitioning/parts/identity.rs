@@ -1,14 +1,16 @@
 //! Propagates a table's replica identity to its partitions, which do not inherit it.
 
-use super::rights::ours;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::done;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, compat, server};
+use crate::pg::{OpenRel, catalog, server};
 use pgrx::{Spi, spi};
 
 /// Gives a partition, which has its indexes, the replica identity of its table: without one the changes of its rows could not be published.
 pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
+    if catalog::relation_kind(part) == pg_sys::RELKIND_FOREIGN_TABLE {
+        return Ok(());
+    }
     // Planning the query takes as long as making a small table.
     if [table, part].into_iter().all(|oid| OpenRel::table(oid, pg_sys::AccessShareLock).rel().has_default_identity()) {
         return Ok(());
@@ -27,21 +29,8 @@ pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
     Ok(())
 }
 
-/// Gives all partitions the replica identity that a statement has given their table.
-///
-/// # Safety
-/// `statement` must be an ALTER TABLE statement that has been executed.
-pub unsafe fn after_alter_table(statement: &pg_sys::AlterTableStmt) {
-    // SAFETY: the caller's promise; lists hold what the grammar puts there.
-    let table = unsafe {
-        let is_identity =
-            |command: &*mut pg_sys::AlterTableCmd| (**command).subtype == pg_sys::AlterTableType::AT_ReplicaIdentity;
-        if !compat::pointers::<pg_sys::AlterTableCmd>(statement.cmds).iter().any(is_identity) {
-            return;
-        }
-        ours(statement.relation)
-    };
-    let Some(table) = table else { return };
-    let pass_on = || partition::below(table).into_iter().try_for_each(|part| inherit(table, part));
-    server::with_system_names(pass_on).map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
+/// Gives all parts their table's replica identity. Each takes it from its parent, whose index its own is attached to.
+pub(super) fn pass_on(table: Oid) {
+    let from_parent = |part| inherit(partition::parent(part), part);
+    done(server::with_system_names(|| super::of(table).into_iter().try_for_each(from_parent)));
 }
