@@ -13,6 +13,9 @@ const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.
         $$SELECT orochi_internal.restore_job((%L::jsonb || jsonb_build_object('job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi.jobs)))::text)$$, $2))
     FROM orochi.jobs WHERE job_id = $1 AND proc IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')";
 
+/// The policies of dropped tables would keep their IDs until the scheduler's next round.
+const DELETE_ORPHANS: &str = "DELETE FROM orochi_internal.job WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = hypertable)";
+
 /// The jobs of whom the current user has the rights, as JSON.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.jobs_to_dump() RETURNS SETOF text
@@ -38,6 +41,7 @@ CREATE FUNCTION orochi_internal.restore_job(dumped text) RETURNS void
 fn restore_job(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_job()");
     let reader = server::current_user();
+    done(as_keeper(|| Spi::run(DELETE_ORPHANS)));
     let statement = "SELECT orochi_internal.restore_job_for($1::jsonb, $2)";
     let restored = as_keeper(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));
     // A policy whose hypertable is not there is left out.

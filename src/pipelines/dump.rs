@@ -38,6 +38,7 @@ fn restore_pipeline(dumped: &str) {
     if parsed.get("letter").is_some() {
         return restore();
     }
+    super::target_ddl::drop_orphan(parsed["name"].as_str().unwrap_or_default(), parsed["pipeline_id"].as_i64());
     audit::transactional("restore_pipeline", |operation| {
         let id = parsed["pipeline_id"].as_i64();
         operation

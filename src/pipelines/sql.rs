@@ -50,6 +50,7 @@ fn create_pipeline(
     given: NotNull<JsonbArgument>,
 ) -> i64 {
     server::forbid_if_read_only(c"orochi.create_pipeline()");
+    super::target_ddl::drop_orphan(name.0, None);
     audit::transactional("create_pipeline", |operation| {
         operation.object(name.0).hides_message = true;
         let (source, format) = catalog::kinds(source.0, format_name.0).unwrap_or_else(invalid);

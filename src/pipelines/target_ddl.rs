@@ -23,6 +23,12 @@ fn is_installed() -> bool {
     relation_exists(Some("orochi_internal"), "pipeline")
 }
 
+/// Frees a name and an ID that still belong to the pipeline of a dropped table. The supervisor deletes those only later.
+pub fn drop_orphan(name: &str, id: Option<i64>) {
+    let statement = "DELETE FROM orochi_internal.pipeline WHERE (name = $1 OR pipeline_id = $2) AND NOT EXISTS (SELECT FROM pg_class WHERE oid = target)";
+    owners::cascade("drop_pipeline", statement, &[name.into(), id.into()], json!({"cause": "target dropped"}));
+}
+
 /// Keeps the pipelines of a table that `make_local` drops on the other nodes, and may recreate with another OID here.
 pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMut()) {
     if kind != Conversion::ToLocal || !is_installed() {
