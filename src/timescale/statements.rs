@@ -1,6 +1,7 @@
 //! Utility statements in TimescaleDB's dialect. Table options are passed to functions of the alias, which propagate their own effects in a cluster.
 
-use crate::hypertable::continuous::parse_tree::{relation, string};
+use crate::pg::node::parse_tree::{relation, string};
+use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::{self, timescale_alias};
 use crate::pg::error::{OrochiError, done, error_fields};
 use crate::pg::executor::select;
@@ -14,9 +15,6 @@ use std::ffi::CStr;
 const PREFIXES: [&str; 2] = ["timescaledb", "tsdb"];
 const ALIASES: [&str; 2] = ["timescaledb", "timescaledb_toolkit"];
 
-/// Executes a statement. It is unguarded.
-pub struct Execute<'a>(pub &'a dyn Fn(*mut PlannedStmt));
-
 /// Whether [`intercept`] has to see a statement. Raises nothing.
 pub fn may_concern(tag: NodeTag) -> bool {
     matches!(tag, NodeTag::T_CreateExtensionStmt | NodeTag::T_CreateStmt | NodeTag::T_AlterTableStmt)
@@ -27,7 +25,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
 /// # Safety
 /// `statement` must be the utility hook's, and `execute` must own nothing that an ERROR could leak.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, execute: &Execute) -> bool {
+pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, execute: &Next) -> bool {
     // SAFETY: the hook's statement is well-formed.
     let node = unsafe { Ref::of((*statement).utilityStmt) }.node();
     // SAFETY: the copy differs only in its utility statement, and the boundary turns an ERROR into unwinding.

@@ -8,7 +8,7 @@
 //! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
 //! - [`scan`], [`pushdown`], [`chunk_locks`]: reads. [`refresh`], [`group_indexes`]: materializing. Both use [`compute`].
 //! - [`retention`], [`import`], [`restore`]: where history comes from. [`sealed`]: protects it.
-//! - [`view_ddl`], [`create`], [`options`], [`parse_tree`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
+//! - [`view_ddl`], [`create`], [`options`], [`invoker`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
 
 mod aggregate;
 mod buckets;
@@ -19,8 +19,8 @@ mod create;
 mod distribute;
 mod group_indexes;
 mod import;
+mod invoker;
 mod options;
-pub mod parse_tree;
 mod privileges;
 mod pushdown;
 mod ranges;
@@ -35,16 +35,18 @@ mod shape;
 mod sql;
 mod stability;
 mod state;
-pub mod table_ddl;
+mod table_ddl;
 mod triggers;
 mod validate;
-pub mod view_ddl;
+mod view_ddl;
 
 pub(super) use aggregate::storage_or_self;
 
+use crate::partitioning::parts::{self, Attachment};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
+use crate::pg::node::parse_tree;
 use crate::pg::server;
 use pgrx::datum::DatumWithOid;
 use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
@@ -52,8 +54,13 @@ use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
 /// Once, in `_PG_init`.
 pub(super) fn register() {
     crate::monitor::health::register(sql::check_health);
-    crate::cluster::tables::set_conversion_hook(distribute::around_conversion);
     readability::register();
+    parts::register(Attachment {
+        intercept: view_ddl::intercept,
+        follow: table_ddl::follow,
+        around_conversion: distribute::around_conversion,
+        ..Attachment::DEFAULT
+    });
     replicated_truncate::register();
 }
 
