@@ -2,7 +2,7 @@
 //!
 //! - [`statements`]: CREATE EXTENSION, and the options of CREATE TABLE and ALTER TABLE.
 //! - [`functions`]: functions with arguments of any type.
-//! - [`settings`]: `timescaledb.license`.
+//! - [`settings`]: the setting `timescaledb.license`.
 
 mod functions;
 pub mod settings;

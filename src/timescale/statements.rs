@@ -1,10 +1,10 @@
 //! Utility statements in TimescaleDB's dialect. Table options are passed to functions of the alias, which propagate their own effects in a cluster.
 
-use crate::pg::node::parse_tree::{relation, string};
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::{self, timescale_alias};
 use crate::pg::error::{OrochiError, done, error_fields};
 use crate::pg::executor::select;
+use crate::pg::node::parse_tree::{relation, string};
 use crate::pg::node::{NodeRef, Ref, field, items, list_of};
 use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
 use crate::pg::server::{self, database};

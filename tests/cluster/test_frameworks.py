@@ -1,12 +1,14 @@
 """Django and Alembic work through every node as they do on a plain server, for an ordinary role that logs in with SCRAM."""
 
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from harness import settings
+from harness import rollups, settings
 from harness.cluster import Cluster
+from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 PACKAGES = os.environ.get("OROCHI_PYTHON_DIR") or str(Path(__file__).resolve().parents[2] / ".build" / "python")
@@ -147,3 +149,17 @@ def test_alembic(databases):
             INSERT INTO tenant SELECT generate_series(1, 20); INSERT INTO entry SELECT id, 1 FROM tenant""")
     for version, node in enumerate(NODES, 1):
         assert upgrade(node, version) == upgrade("plain", version)
+
+
+def test_reflection_omits_parts(server, database, monkeypatch):
+    """Alembic would drop every table that it finds and the model lacks."""
+    monkeypatch.syspath_prepend(PACKAGES)
+    import sqlalchemy as sa
+
+    with closing(server.connect(database, options=rollups.PATH)) as session:
+        ok(session, f"{rollups.TABLE}; {rollups.FILL}; CREATE TABLE own (i int) PARTITION BY LIST (i); CREATE TABLE own_rest PARTITION OF own DEFAULT")
+        rollups.create_all(session)
+    url = sa.URL.create("postgresql+psycopg", "postgres", None, "127.0.0.1", server.port, database)
+    inspector = sa.inspect(sa.create_engine(url, poolclass=sa.NullPool))
+    assert set(inspector.get_table_names()) == {"m", "own", "own_rest"}
+    assert set(inspector.get_view_names()) == set(rollups.DEFINITIONS)

@@ -1,11 +1,11 @@
-//! Hides shards from the catalog queries of tools that do not know about partitions.
+//! Hides shards, chunks and the parts of continuous aggregates from the catalog queries of tools that do not know about partitions.
 //!
-//! A migration tool would take each shard for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
+//! A migration tool would take each of them for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
 //! Two kinds of query get a filter: those that read `pg_constraint.contype` but not `conparentid`, and those that return nothing but
 //! table names from `pg_class` and `pg_namespace`. psql reads the columns about partitions, and sees everything. [`dump`] handles pg_dump.
 
 use super::dump;
-use crate::pg::catalog::constraints;
+use crate::pg::catalog::{constraints, relations};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
@@ -19,6 +19,16 @@ use std::ptr::{null, null_mut};
 
 const DISTRIBUTED_TABLES: &str =
     "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference'";
+
+const HYPERTABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable'";
+
+/// The relations of the same owner that a view of `continuous_rows` names.
+const AGGREGATE_PARTS: &str = "SELECT part.oid FROM pg_proc p
+    JOIN pg_depend f ON (f.refclassid, f.refobjid) = ('pg_proc'::regclass, p.oid)
+    JOIN pg_rewrite r ON (f.classid, f.objid) = ('pg_rewrite'::regclass, r.oid) JOIN pg_class v ON v.oid = r.ev_class
+    JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = (f.classid, f.objid, 'pg_class'::regclass)
+    JOIN pg_class part ON part.oid = d.refobjid AND part.oid <> v.oid AND part.relowner = v.relowner
+    WHERE p.proname = 'continuous_rows' AND p.pronamespace = to_regnamespace('orochi_internal')";
 
 /// Whether a query reads one of the two catalogs, has a subquery in FROM, or may belong to a dump. Raises nothing.
 ///
@@ -63,7 +73,7 @@ unsafe fn add_filters(query: *mut Query) {
         for (index, entry) in (1..).zip(pointers::<RangeTblEntry>((*query).rtable)) {
             let entry = &mut *entry;
             let reads = |column| reads(query, entry, column);
-            let (catalog, column) = match entry.rtekind {
+            let (catalog, column, tables) = match entry.rtekind {
                 RTEKind::RTE_SUBQUERY if !entry.subquery.is_null() => {
                     add_filters(entry.subquery);
                     continue;
@@ -71,7 +81,7 @@ unsafe fn add_filters(query: *mut Query) {
                 RTEKind::RTE_RELATION
                     if entry.relid.to_u32() == constraints::CATALOG && reads(c"contype") && !reads(c"conparentid") =>
                 {
-                    ("pg_constraint", "CASE WHEN conparentid <> 0 THEN confrelid END")
+                    ("pg_constraint", "CASE WHEN conparentid <> 0 THEN confrelid END", DISTRIBUTED_TABLES.into())
                 }
                 RTEKind::RTE_RELATION
                     if entry.relid == pg_sys::RelationRelationId
@@ -79,11 +89,15 @@ unsafe fn add_filters(query: *mut Query) {
                         && reads(c"relkind")
                         && !reads(c"relispartition") =>
                 {
-                    ("pg_class", "CASE WHEN relispartition THEN oid END")
+                    (
+                        "pg_class",
+                        "CASE WHEN relispartition THEN oid END",
+                        format!("{DISTRIBUTED_TABLES} UNION ALL {HYPERTABLES}"),
+                    )
                 }
                 _ => continue,
             };
-            if let Some(filter) = server::with_system_names(|| is_no_shard(catalog, column)) {
+            if let Some(filter) = server::with_system_names(|| is_no_part(catalog, column, &tables)) {
                 pg_sys::ChangeVarNodes(filter, 1, index, 0);
                 entry.securityQuals = pg_sys::lappend(entry.securityQuals, filter.cast());
                 (*query).hasSubLinks = true;
@@ -129,8 +143,8 @@ unsafe fn lists_names(query: *const Query, index: i32) -> bool {
     }
 }
 
-/// The condition that `relation`, an expression on a catalog, is not a shard; `None` if the database has no distributed table.
-fn is_no_shard(catalog: &str, relation: &str) -> Option<*mut pg_sys::Node> {
+/// The condition that `relation`, an expression on a catalog, is no part of `tables` or of an aggregate; `None` without such tables.
+fn is_no_part(catalog: &str, relation: &str, tables: &str) -> Option<*mut pg_sys::Node> {
     // SAFETY: a privilege check for a catalog, which always exists, and a look at the state of the transaction.
     let can_query = unsafe {
         pg_sys::ActiveSnapshotSet()
@@ -138,11 +152,14 @@ fn is_no_shard(catalog: &str, relation: &str) -> Option<*mut pg_sys::Node> {
             && pg_sys::pg_class_aclcheck(pg_sys::SecLabelRelationId, server::current_user(), pg_sys::ACL_SELECT as _)
                 == pg_sys::AclResult::ACLCHECK_OK
     };
-    can_query.then(|| done(select::one::<Oid>(DISTRIBUTED_TABLES, &[])))??;
+    can_query.then(|| done(select::one::<Oid>(tables, &[])))??;
     let root = format!("nullif(pg_partition_root({relation})::oid, {relation})");
-    let text =
-        CString::new(format!("SELECT FROM {catalog} WHERE ({root} = ANY (ARRAY({DISTRIBUTED_TABLES}))) IS NOT TRUE"))
-            .ok()?;
+    let mut text = format!("SELECT FROM {catalog} WHERE ({root} = ANY (ARRAY({tables}))) IS NOT TRUE");
+    // Hardened servers revoke access to function sources.
+    if catalog == "pg_class" && relations::may_select(pg_sys::ProcedureRelationId) {
+        text += &format!(" AND oid <> ALL (ARRAY({AGGREGATE_PARTS}))");
+    }
+    let text = CString::new(text).ok()?;
     // SAFETY: the text is one SELECT with a WHERE clause and no parameters.
     unsafe {
         let raw = *pointers(pg_sys::pg_parse_query(text.as_ptr())).first()?;
