@@ -80,6 +80,18 @@ def test_only_and_manual_chunks(db):
     assert of_parts(db, "(relreplident, relpersistence)") == ["(f,p)"] * 4
 
 
+def test_tablespace(make_server):
+    with closing(make_server(config={"allow_in_place_tablespaces": "on"}).connect(options={"search_path": "public,orochi"})) as db:
+        ok(db, "CREATE TABLESPACE spare LOCATION ''")
+        ok(db, f"""CREATE EXTENSION orochi; CREATE ROLE ann; CREATE ROLE bob; CREATE TABLE m AS SELECT 1 AS at, 'a' AS note; {HYPERTABLE};
+            ALTER TABLE m OWNER TO ann; GRANT SELECT, UPDATE (note) ON m TO bob""")
+        roles = "SELECT objsubid, refobjid::regrole FROM pg_shdepend WHERE objid = 'm'::regclass AND deptype <> 't' ORDER BY 1, 2"
+        for number, tablespace in enumerate(("spare", "pg_default"), 1):
+            ok(db, f"ALTER TABLE m SET TABLESPACE {tablespace}; INSERT INTO m VALUES ({number}0)")
+            assert of_parts(db, "coalesce((SELECT spcname FROM pg_tablespace WHERE oid = reltablespace), 'pg_default')") == [tablespace] * (number + 1)
+            assert ok(db, roles) == [("0", "ann"), ("0", "bob"), ("2", "bob")]
+
+
 def test_columnar_options_survive(db):
     ok(db, f"{HYPERTABLE}; SELECT columnar_set_options('m', segment_by => 'k'); ALTER TABLE m SET ACCESS METHOD heap")
     ok(db, "ALTER TABLE m SET ACCESS METHOD columnar; INSERT INTO m VALUES (1, 10)")

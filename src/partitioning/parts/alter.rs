@@ -3,8 +3,11 @@
 use super::parameters;
 use super::subcommands::{Rule, rule};
 use crate::columnar::{self, am};
-use crate::pg::catalog::{self, relations::sql_name};
-use crate::pg::compat::alter_table::{PARENTS_HAVE_ACCESS_METHOD, subtypes::AT_SetAccessMethod};
+use crate::pg::catalog::{self, privileges, relations::sql_name};
+use crate::pg::compat::alter_table::{
+    PARENTS_HAVE_ACCESS_METHOD,
+    subtypes::{AT_SetAccessMethod, AT_SetTableSpace},
+};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::parse_tree::{range_var, relation, string};
@@ -30,9 +33,16 @@ pub fn execute(statement: Ref<AlterTableStmt>, text: &CStr, run: impl FnOnce(Ref
     if is_hypertable {
         parameters::update(table, &commands);
     }
-    if !is_hypertable || field!(statement.relation).is_some_and(|name| name.inh) {
-        for part in partition::family(table, lock).into_iter().filter(|part| *part != table) {
-            alter_part(table, part, statement, text);
+    let is_recursive = !is_hypertable || field!(statement.relation).is_some_and(|name| name.inh);
+    let sets_tablespace = commands.iter().any(|command| command.subtype == AT_SetTableSpace);
+    for member in if is_recursive { partition::family(table, lock) } else { vec![table] } {
+        if member != table {
+            alter_part(table, member, statement, text);
+        }
+        // Moving a partitioned table to the default tablespace deletes all its shared dependencies. REASSIGN OWNED would then
+        // change the owner of the parts only.
+        if sets_tablespace && catalog::relation_kind(member) == pg_sys::RELKIND_PARTITIONED_TABLE {
+            privileges::record_role_dependencies(member);
         }
     }
     Some(())

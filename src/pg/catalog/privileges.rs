@@ -23,10 +23,16 @@ unsafe fn form<'a>(row: HeapTuple) -> &'a mut pg_sys::FormData_pg_class {
 
 /// The privileges in a row; null if they are those that an owner has by default.
 unsafe fn privileges(row: HeapTuple) -> *mut pg_sys::Acl {
-    let mut null = false;
     // SAFETY: the caller passes a row of pg_class.
+    unsafe { acl(CACHE, row, pg_sys::Anum_pg_class_relacl) }
+}
+
+/// A copy of an ACL column; null if it is NULL.
+unsafe fn acl(cache: c_int, row: HeapTuple, column: u32) -> *mut pg_sys::Acl {
+    let mut null = false;
+    // SAFETY: the caller passes a row of the cache's catalog, and one of its ACL columns.
     unsafe {
-        let found = pg_sys::SysCacheGetAttr(CACHE, row, pg_sys::Anum_pg_class_relacl as i16, &mut null);
+        let found = pg_sys::SysCacheGetAttr(cache, row, column as i16, &mut null);
         if null { std::ptr::null_mut() } else { pg_sys::pg_detoast_datum_copy(found.cast_mut_ptr()).cast() }
     }
 }
@@ -103,6 +109,28 @@ pub fn copy(from: Oid, to: Oid) {
             pg_sys::UnlockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
         }
         pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+        pg_sys::CommandCounterIncrement();
+    }
+}
+
+/// Records in pg_shdepend the owner and the grantees of a locked table and its columns, whether or not they are there.
+pub fn record_role_dependencies(table: Oid) {
+    let (class, columns) = (pg_sys::RelationRelationId, pg_sys::SysCacheIdentifier::ATTNUM as c_int);
+    // SAFETY: the lock keeps the table and its columns, whose rows are copies. Each call frees the arrays that it gets.
+    unsafe {
+        let table_row = row(table);
+        let owner = form(table_row).relowner;
+        pg_sys::changeDependencyOnOwner(class, table, owner);
+        for column in pg_sys::FirstLowInvalidHeapAttributeNumber as i16 + 1..=form(table_row).relnatts {
+            let granted = match pg_sys::SearchSysCacheCopyAttNum(table, column).as_mut() {
+                Some(column_row) => acl(columns, column_row, pg_sys::Anum_pg_attribute_attacl),
+                None if column == 0 => privileges(table_row),
+                None => continue,
+            };
+            let ((count, old), (_, new), none) = (members(granted), members(granted), std::ptr::null_mut());
+            pg_sys::updateAclDependencies(class, table, column.into(), owner, count, old, 0, none);
+            pg_sys::updateAclDependencies(class, table, column.into(), owner, 0, none, count, new);
+        }
         pg_sys::CommandCounterIncrement();
     }
 }
