@@ -46,3 +46,8 @@ def test_pipeline_on_another_node(cluster, server, database, folder):
         ok(first, "ALTER TABLE t RENAME amount TO total")
         assert ok(second, "SELECT target, status FROM orochi.pipelines") == [("t", "paused")]
         ok(second, f"SELECT orochi.drop_pipeline({pipeline})")
+
+
+def test_name_is_free_once_the_table_is_dropped(db):
+    create = "CREATE TABLE again (id int); SELECT orochi.create_pipeline('again', 'file', 'again', 'json', '{}')"
+    assert ok(db, f"{create}; DROP TABLE again; {create}; SELECT name FROM orochi.pipelines") == [("again",)]
