@@ -68,6 +68,10 @@ fn clean(context: &JobContext) -> JobReport {
         context.attempt("looking for unused objects", || look(&group));
         context.progress();
     }
+    // This database's list releases no group until the others have published theirs.
+    if server::transaction(has_expired_objects) {
+        publisher::publish_others(context, |_| true);
+    }
     // Others have to know what is needed here before anything is deleted.
     if !publisher::publish_own(context) {
         return report;

@@ -5,6 +5,7 @@
 //! database's list is deleted. Copies must not share a list. A database starts a new one if its location differs from
 //! the writer's, or if the list has contents that it did not write, which indicates a disk clone.
 
+use super::publisher;
 use super::retention::{self, EXPIRED};
 use crate::objects::ask::Objects;
 use crate::objects::blob;
@@ -83,7 +84,8 @@ pub fn renewal() -> Option<Renewal> {
         WHERE g.unused_at IS NULL OR pg_catalog.lpad(pg_catalog.to_hex(g.group_id), 16, '0') IN (
             SELECT pg_catalog.split_part(u.key, '/', 3) FROM orochi_internal.unused_object u WHERE NOT {EXPIRED})"
     );
-    let groups = done(Spi::get_one_with_args::<Vec<i64>>(&needed, &[retention::keep_minutes()])).unwrap_or_default();
+    let mut groups =
+        done(Spi::get_one_with_args::<Vec<i64>>(&needed, &[retention::keep_minutes()])).unwrap_or_default();
     let noted = done(Spi::connect(|client| {
         let found = client.select("SELECT holder, place, tokens FROM orochi_internal.object_holder", Some(1), &[])?;
         if found.is_empty() {
@@ -102,6 +104,12 @@ pub fn renewal() -> Option<Renewal> {
         is_own.then_some((holder, list))
     });
     let (holder, list) = known.unwrap_or_else(|| (random::number() as i64, None));
+    // A new copy of this database has no list yet. If its groups were released now, a clone of the server could delete them.
+    if let Some(list) = list.as_ref().filter(|_| !publisher::unvisited().is_empty()) {
+        groups.extend(&list.groups);
+        groups.sort_unstable();
+        groups.dedup();
+    }
     if list.as_ref().is_some_and(|list| list.groups == groups && list.keep == keep && list.age() < RENEWED) {
         return None;
     }
