@@ -207,6 +207,9 @@ impl Kind {
 /// `value` must be a string, and not null.
 #[inline(never)]
 unsafe fn cuid_second(value: pg_sys::Datum) -> Option<i64> {
+    if cfg!(test) {
+        unreachable!("the unit test binary is not linked with a server, and cannot detoast");
+    }
     // SAFETY: a string has the layout of `bytea`.
     cuid::second(unsafe { <&[u8]>::from_datum(value, false) }?)
 }
