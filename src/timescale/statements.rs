@@ -10,7 +10,6 @@ use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;
 use pgrx::{Spi, pg_guard};
-use std::ffi::CStr;
 
 const PREFIXES: [&str; 2] = ["timescaledb", "tsdb"];
 const ALIASES: [&str; 2] = ["timescaledb", "timescaledb_toolkit"];
@@ -55,19 +54,12 @@ fn has_prefix(option: &Ref<DefElem>) -> bool {
     string!(option.defnamespace).is_some_and(|prefix| PREFIXES.contains(&prefix.as_str()))
 }
 
-/// An option without a value is true.
-fn value(option: Ref<DefElem>) -> String {
-    if option.arg.is_null() {
-        return "true".into();
-    }
-    // SAFETY: the option has an argument, which is returned as a terminated string.
-    unsafe { CStr::from_ptr(pg_sys::defGetString(option.raw())) }.to_string_lossy().into_owned()
-}
-
 /// Calls a function of the alias with a table and its options. RESET passes nulls.
 fn apply(function: &str, table: Oid, options: &[Ref<DefElem>], is_reset: bool) {
-    let (names, values): (Vec<_>, Vec<_>) =
-        options.iter().map(|&option| (string!(option.defname), (!is_reset).then(|| value(option)))).unzip();
+    let (names, values): (Vec<_>, Vec<_>) = options
+        .iter()
+        .map(|&option| (string!(option.defname), (!is_reset).then(|| catalog::options::entry(option).1)))
+        .unzip();
     let call = format!("SELECT _timescaledb_internal.{function}($1, _timescaledb_internal.parse_options($2, $3))");
     done(Spi::run_with_args(&call, &[table.into(), names.into(), values.into()]));
 }

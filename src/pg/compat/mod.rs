@@ -11,6 +11,7 @@ pub mod executor_run;
 pub mod locks;
 mod nodes;
 mod queries;
+pub mod range;
 pub mod table_am;
 pub mod workers;
 
@@ -68,24 +69,6 @@ pub fn may_have_own_setting(is_wanted: impl Fn(&str) -> bool) -> bool {
     {
         let _ = is_wanted;
         true
-    }
-}
-
-/// Builds a range from its lower and upper bound.
-///
-/// # Safety
-/// `range` must have its range information, and finite bounds must have its subtype.
-pub unsafe fn make_range(
-    range: *mut pg_sys::TypeCacheEntry,
-    [mut lower, mut upper]: [pg_sys::RangeBound; 2],
-    is_empty: bool,
-) -> *mut pg_sys::RangeType {
-    // SAFETY: the bounds are copied. Without an error context, invalid ones raise an error.
-    unsafe {
-        #[cfg(feature = "pg15")]
-        return pg_sys::make_range(range, &mut lower, &mut upper, is_empty);
-        #[cfg(not(feature = "pg15"))]
-        pg_sys::make_range(range, &mut lower, &mut upper, is_empty, std::ptr::null_mut())
     }
 }
 

@@ -39,7 +39,7 @@ pub unsafe fn parse(kind: Oid, text: &CStr, parse_bound: &mut dyn FnMut(&CStr) -
         };
         let bounds = [bound(lower, opening == b'[', true), bound(upper, closing == b']', false)];
         // SAFETY: finite bounds come from `parse_bound`, so they have the range's subtype.
-        Some(unsafe { compat::make_range(cached, bounds, is_empty) })
+        Some(unsafe { compat::range::make_range(cached, bounds, is_empty) })
     };
     if range == kind {
         return next_range(&mut text.to_bytes()).map(Datum::from);

@@ -43,7 +43,7 @@ pub fn run() -> Option<String> {
             stripes.iter().flat_map(|stripe| blob::parts(0..stripe.len).map(|range| (far::blob_id(stripe), range)));
         let outcome: Result<(), Fault> = objects.try_for_each(|(blob, range)| {
             listing
-                .expect(blob, &range)
+                .check(blob, &range)
                 .inspect_err(|fault| failures::record(table, blob, Access::List(range.end), fault))?;
             found += 1;
             if random::number().is_multiple_of(found) {
@@ -78,7 +78,7 @@ struct Listing {
 
 impl Listing {
     /// Checks the existence and size of the object that holds a range of a blob. Exceeding the survey's limits is a transient fault.
-    fn expect(&mut self, blob: BlobId, range: &Range<u64>) -> Result<(), Fault> {
+    fn check(&mut self, blob: BlobId, range: &Range<u64>) -> Result<(), Fault> {
         let key = blob.key(range.start / PART);
         loop {
             let page = self.page.as_ref().map_err(Fault::clone)?;
