@@ -18,14 +18,16 @@ INTERNAL = re.compile(r"AT_(ReAdd\w+|\w+Recurse|AddColumnToView|CookedColumnDefa
 HYPERTABLE = "SELECT create_hypertable('m', 'at', 10, migrate_data => true)"
 DISTRIBUTED = "SELECT create_distributed_table('m', 'k', 2)"
 AGGREGATE = "CREATE MATERIALIZED VIEW tens WITH (timescaledb.continuous, timescaledb.materialized_only = {}) AS SELECT time_bucket(10, at) FROM m GROUP BY 1"
+#: Some builds of PostgreSQL keep options of their own in `attoptions`.
+N_DISTINCT = "ARRAY(SELECT o FROM unnest(attoptions) o WHERE starts_with(o, 'n_distinct'))"
 #: A subcommand, an expression over the catalog rows of a part and its column `note`, and the value.
 CHANGES = [
     ("SET (fillfactor = 50, vacuum_truncate)", "reloptions", "{fillfactor=50,vacuum_truncate=true}"),
     ("RESET (vacuum_truncate), ADD w int", "reloptions", "{fillfactor=50}"),
     ("SET (toast.vacuum_truncate = off)", "(SELECT reloptions FROM pg_class WHERE oid = c.reltoastrelid)", "{vacuum_truncate=off}"),
     ("ALTER note SET STATISTICS 7", "attstattarget", "7"),
-    ("ALTER note SET (n_distinct = -0.5)", "attoptions", "{n_distinct=-0.5}"),
-    ("ALTER note RESET (n_distinct)", "attoptions", None),
+    ("ALTER note SET (n_distinct = -0.5)", N_DISTINCT, "{n_distinct=-0.5}"),
+    ("ALTER note RESET (n_distinct)", N_DISTINCT, "{}"),
     ("ALTER note SET COMPRESSION pglz", "attcompression", "p"),
     ("ALTER note SET STORAGE MAIN", "attstorage", "m"),
     ("REPLICA IDENTITY USING INDEX m_pkey", "relreplident", "i"),
