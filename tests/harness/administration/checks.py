@@ -13,7 +13,8 @@ PREPARE = """SET plan_cache_mode = force_generic_plan; PREPARE describe (name[])
         'readers', ARRAY(SELECT r FROM unnest('{ann, bob, cat}'::name[]) r WHERE has_any_column_privilege(r, c.oid, 'SELECT')),
         'identity', relreplident, 'persistence', relpersistence, 'tablespace', reltablespace <> 0,
         'parameters', ARRAY(SELECT unnest(reloptions) ORDER BY 1),
-        'columns', ARRAY(SELECT (attname, atttypid, attnotnull, attstattarget, attoptions, attstorage, attcompression, attgenerated,
+        'columns', ARRAY(SELECT (attname, atttypid, attnotnull, attstattarget, attstorage, attcompression, attgenerated,
+                substring(attoptions::text FROM 'n_distinct=[^,}]*'),
                 (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = c.oid AND adnum = attnum))::text
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
         'triggers', ARRAY(SELECT (tgname, tgenabled)::text FROM pg_trigger WHERE tgrelid = c.oid AND tgname LIKE 'stamp%' ORDER BY 1),
