@@ -328,6 +328,15 @@ fn secret(which: usize) -> Option<String> {
     (!secret.is_null()).then(|| unsafe { CStr::from_ptr(secret) }.to_string_lossy().into_owned())
 }
 
+/// The real value of a secret setting, which PostgreSQL sees as empty.
+pub fn secret_named(name: &str) -> Option<String> {
+    match name {
+        "orochi.s3_secret_key" => secret(SECRET_KEY),
+        "orochi.s3_session_token" => secret(SESSION_TOKEN),
+        _ => None,
+    }
+}
+
 fn number(setting: &GucSetting<i32>) -> u64 {
     setting.get().unsigned_abs().into()
 }

@@ -1,11 +1,12 @@
 //! Extends `orochi.health()` to the whole cluster (docs/reference/health-checks.md).
 //!
 //! The coordinator logs in to every other server ([`login`], [`probe`]), collects its findings ([`report`]) and compares the catalogs
-//! ([`drift`]) and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
+//! ([`drift`]), the [`managed_settings`] and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
 
 mod drift;
 mod index_builds;
 mod login;
+mod managed_settings;
 mod node;
 mod probe;
 mod report;

@@ -4,7 +4,7 @@
 //! without preloading. A server that has a request runs its own checks as the caller's role, and sends no query to any other server.
 
 use super::probe::{self, Failure};
-use super::{Membership, Session, label, login, tablespaces};
+use super::{Membership, Session, label, login, managed_settings, tablespaces};
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::raft::directory::Directory;
@@ -56,6 +56,9 @@ struct Request {
     /// Asks for the rows of [`tablespaces::describe`], which a coordinator of version 0.3.0 would show as findings.
     #[serde(default)]
     wants_tablespaces: bool,
+    /// The same for [`managed_settings::describe`].
+    #[serde(default)]
+    wants_settings: bool,
 }
 
 pub fn define_setting() {
@@ -85,9 +88,12 @@ pub fn collect(cluster: &Membership, sessions: &mut Vec<Session>, rows: &mut Vec
         is_superuser: server::is_superuser(),
         reachable: sessions.iter().map(|session| session.peer.member).chain([cluster.me.member]).collect(),
         wants_tablespaces: true,
+        wants_settings: true,
     };
     let mut directories = tablespaces::Directories::default();
     directories.take(&cluster.me, &mut tablespaces::describe());
+    let mut settings = managed_settings::Digests::default();
+    settings.take(&cluster.me, &mut managed_settings::describe(), request.secret.is_some());
     for Session { peer, probe } in sessions.iter_mut() {
         request.member = peer.member;
         probe.send(&format!(
@@ -103,11 +109,14 @@ pub fn collect(cluster: &Membership, sessions: &mut Vec<Session>, rows: &mut Vec
         };
         directories.take(peer, &mut found);
         let has_reported = found.iter().all(|row| row.check != CHECK);
+        let has_same_secret = found.iter().all(|row| row.check != "cluster secret");
+        settings.take(peer, &mut found, has_reported && has_same_secret);
         let new = Vec::from_iter(found.into_iter().filter_map(|row| attribute(row, peer, rows)));
         rows.extend(new);
         has_reported
     });
     rows.extend(directories.shared());
+    rows.extend(settings.differences());
 }
 
 fn missing_report(failure: &Failure) -> HealthRow {
@@ -177,6 +186,9 @@ pub fn serve() -> Option<Vec<HealthRow>> {
     }
     if request.wants_tablespaces {
         rows.extend(tablespaces::describe());
+    }
+    if request.wants_settings {
+        rows.extend(managed_settings::describe());
     }
     Some(rows)
 }

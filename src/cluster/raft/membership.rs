@@ -289,6 +289,7 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     if map::current()?.is_none_or(|map| map.nodes.len() == 1) {
         (tables()?.check)();
     }
+    super::configuration::copy_to(&address)?;
     let identity = match known {
         Some(identity) => identity,
         None => found(candidate.way.map_err(OrochiError::Internal)?, &user, version)?,

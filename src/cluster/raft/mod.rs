@@ -4,10 +4,11 @@
 //! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
 //!   status reporting.
 //! - [`failover`]: standbys. [`resume`]: how restored, copied and upgraded servers rejoin.
-//! - [`upgrade`]: compatibility between releases.
+//! - [`upgrade`]: compatibility between releases. [`configuration`]: cluster-wide settings.
 
 mod audit;
 pub mod client;
+pub mod configuration;
 pub mod directory;
 mod failover;
 pub mod groups;
@@ -29,6 +30,7 @@ use orochi_raft::{message, types};
 /// Registers the worker and the health check. Once, in `_PG_init`.
 pub fn register() {
     worker::register();
+    configuration::register();
     crate::monitor::health::register(health::check);
     resume::register();
 }

@@ -56,6 +56,22 @@ pub const OWN_SETTINGS: &[(&CStr, &CStr)] = &[
     (c"default_transaction_read_only", c"off"),
 ];
 
+/// The record of a setting, or null. Names are case-insensitive.
+pub fn find_setting(name: &CStr) -> *mut pg_sys::config_generic {
+    // SAFETY: the array has that many records, each with a name.
+    #[cfg(feature = "pg15")]
+    unsafe {
+        let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
+        let found = all.iter().find(|it| CStr::from_ptr((***it).name).to_bytes().eq_ignore_ascii_case(name.to_bytes()));
+        found.copied().unwrap_or(std::ptr::null_mut())
+    }
+    // SAFETY: a lookup by a terminated name.
+    #[cfg(not(feature = "pg15"))]
+    unsafe {
+        pg_sys::find_option(name.as_ptr(), false, true, 0)
+    }
+}
+
 /// Memory that a check hook may hand to the assign hook of its setting; null if there is none. PostgreSQL frees it.
 pub fn setting_memory(bytes: usize) -> *mut std::ffi::c_void {
     // SAFETY: what PostgreSQL frees by `free` and by `guc_free` is made by these.

@@ -4,6 +4,7 @@ use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
 
+use crate::pg::compat::workers::find_setting;
 use crate::pg::pg_sys::{self, GucSource, GucStringCheckHook, config_string};
 
 /// SET SESSION AUTHORIZATION could reach the login role, and another encoding would change how the coordinator's literals are read.
@@ -27,15 +28,7 @@ pub fn lock() {
 }
 
 fn find(name: &CStr) -> *mut config_string {
-    // SAFETY: the array has that many records, each with a name.
-    #[cfg(feature = "pg15")]
-    let found = unsafe {
-        let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
-        all.iter().copied().find(|setting| CStr::from_ptr((**setting).name) == name).unwrap_or(std::ptr::null_mut())
-    };
-    // SAFETY: a lookup by a terminated name.
-    #[cfg(not(feature = "pg15"))]
-    let found = unsafe { pg_sys::find_option(name.as_ptr(), false, true, 0) };
+    let found = find_setting(name);
     assert!(!found.is_null(), "setting {name:?} does not exist");
     found.cast()
 }

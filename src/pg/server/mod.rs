@@ -2,6 +2,7 @@
 
 pub mod authentication;
 pub mod background_task;
+pub mod config_files;
 pub mod database;
 pub mod disk;
 pub mod function_language;
@@ -11,6 +12,7 @@ pub mod locked_settings;
 pub mod lwlock;
 pub mod memory_limit;
 pub mod owner_code;
+pub mod parameter;
 pub mod process;
 pub mod random;
 pub mod recovery;

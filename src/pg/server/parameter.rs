@@ -1,0 +1,177 @@
+//! Any configuration parameter by name: its values, validation and ALTER SYSTEM. Needs no database connection.
+
+use crate::pg::compat::{pointers, workers::find_setting};
+use crate::pg::pg_sys::{self, GucContext, GucSource, NodeTag, config_type};
+use std::ffi::{CStr, CString, c_char, c_int};
+use std::ptr::null_mut;
+
+/// A parameter's record. Only loading a library frees records (placeholders), so do not keep one across that.
+#[derive(Clone, Copy)]
+pub struct Parameter(*mut pg_sys::config_generic);
+
+fn terminated(text: &str) -> CString {
+    CString::new(text).unwrap_or_default()
+}
+
+/// # Safety
+/// `text` must be null or terminated.
+pub(super) unsafe fn owned(text: *const c_char) -> String {
+    // SAFETY: the pointer is checked for null, and the string is copied at once.
+    if text.is_null() { String::new() } else { unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned() }
+}
+
+/// Whether a configuration file could assign the value in this context. A refusal is reported at `level`.
+fn accepts(name: &str, value: &str, context: GucContext::Type, level: u32) -> bool {
+    let (name, value) = (terminated(name), terminated(value));
+    let (source, action) = (GucSource::PGC_S_FILE, pg_sys::GucAction::GUC_ACTION_SET);
+    // SAFETY: both strings are terminated. Without `changeVal`, nothing is assigned.
+    unsafe {
+        pg_sys::set_config_option(name.as_ptr(), value.as_ptr(), context, source, action, false, level as c_int, false)
+            != 0
+    }
+}
+
+pub fn is_valid(name: &str, value: &str) -> bool {
+    accepts(name, value, GucContext::PGC_POSTMASTER, pg_sys::DEBUG5)
+}
+
+/// Raises PostgreSQL's error for an invalid name or value. An unknown custom parameter gets a placeholder.
+pub fn validate(name: &str, value: &str) {
+    accepts(name, value, GucContext::PGC_POSTMASTER, pg_sys::PGERROR);
+}
+
+/// ALTER SYSTEM SET or RESET, within a transaction. The value has the syntax of `postgresql.conf`, also for lists.
+pub fn alter_system(name: &str, value: Option<&str>) {
+    use pg_sys::VariableSetKind::{VAR_RESET, VAR_SET_VALUE};
+    let (name, text) = (terminated(name), terminated(value.unwrap_or_default()));
+    let mut constant = pg_sys::A_Const { type_: NodeTag::T_A_Const, ..Default::default() };
+    // The text of a Float is copied verbatim. A String would be quoted as one list element, and cannot be an empty list.
+    constant.val.fval = pg_sys::Float { type_: NodeTag::T_Float, fval: text.as_ptr().cast_mut() };
+    // SAFETY: the nodes and strings outlive the call, which only reads them.
+    unsafe {
+        let mut set = pg_sys::VariableSetStmt {
+            type_: NodeTag::T_VariableSetStmt,
+            kind: if value.is_some() { VAR_SET_VALUE } else { VAR_RESET },
+            name: name.as_ptr().cast_mut(),
+            args: pg_sys::lappend(null_mut(), (&raw mut constant).cast()),
+            ..Default::default()
+        };
+        pg_sys::AlterSystemSetConfigFile(&mut pg_sys::AlterSystemStmt {
+            type_: NodeTag::T_AlterSystemStmt,
+            setstmt: &mut set,
+        });
+    }
+}
+
+/// The elements of a list such as `shared_preload_libraries`; `None` for a syntax error.
+pub fn split_paths(list: &str) -> Option<Vec<String>> {
+    let (mut text, mut paths) = (terminated(list).into_bytes_with_nul(), null_mut());
+    // SAFETY: the function may modify the terminated buffer, and returns a list of terminated strings.
+    unsafe {
+        pg_sys::SplitDirectoriesString(text.as_mut_ptr().cast(), b',' as c_char, &mut paths)
+            .then(|| pointers::<c_char>(paths).into_iter().map(|path| owned(path)).collect())
+    }
+}
+
+/// What `$libdir` stands for.
+pub fn library_directory() -> String {
+    // SAFETY: a terminated string, which is set when the server starts.
+    unsafe { owned((&raw const pg_sys::pkglib_path).cast()) }
+}
+
+impl Parameter {
+    pub fn find(name: &str) -> Option<Self> {
+        Some(find_setting(&terminated(name))).filter(|record| !record.is_null()).map(Self)
+    }
+
+    fn record(self) -> pg_sys::config_generic {
+        // SAFETY: the record is alive, and only this thread changes it.
+        unsafe { *self.0 }
+    }
+
+    /// The canonical name, in lower case.
+    pub fn name(self) -> String {
+        // SAFETY: every record has a terminated name.
+        unsafe { owned(self.record().name) }.to_ascii_lowercase()
+    }
+
+    pub fn needs_restart(self) -> bool {
+        self.record().context == GucContext::PGC_POSTMASTER
+    }
+
+    pub fn is_string(self) -> bool {
+        self.record().vartype == config_type::PGC_STRING
+    }
+
+    /// Whether ALTER SYSTEM refuses it.
+    pub fn is_read_only(self) -> bool {
+        let forbidden = (pg_sys::GUC_DISALLOW_IN_FILE | pg_sys::GUC_DISALLOW_IN_AUTO_FILE) as c_int;
+        self.record().context == GucContext::PGC_INTERNAL || self.record().flags & forbidden != 0
+    }
+
+    pub fn is_from_command_line(self) -> bool {
+        self.record().reset_source == GucSource::PGC_S_ARGV
+    }
+
+    /// Whether this session's value may differ from the server's.
+    pub fn is_overridden(self) -> bool {
+        let record = self.record();
+        matches!(record.context, GucContext::PGC_SU_BACKEND | GucContext::PGC_BACKEND)
+            || record.context > GucContext::PGC_SIGHUP && record.source > GucSource::PGC_S_ARGV
+    }
+
+    /// Whether only a restart would apply the files' value. PostgreSQL's own flag needs a reload, and survives a RESET.
+    pub fn is_pending(self, configured: Option<&str>) -> bool {
+        let differs = |value| !accepts(&self.name(), value, GucContext::PGC_SIGHUP, pg_sys::DEBUG5);
+        self.needs_restart()
+            && !self.is_from_command_line()
+            && configured.map_or(self.record().reset_source == GucSource::PGC_S_FILE, differs)
+    }
+
+    /// The value in this process, without a unit.
+    pub fn current(self) -> String {
+        super::replication::setting(&terminated(&self.name()))
+    }
+
+    /// The same as SHOW prints it.
+    pub fn show(self) -> String {
+        // SAFETY: the parameter exists, and the result is a terminated string.
+        unsafe { owned(pg_sys::GetConfigOptionByName(self.record().name, null_mut(), false)) }
+    }
+
+    /// The built-in default.
+    pub fn boot_value(self) -> String {
+        // SAFETY: each cast follows the record's type, and an enum's default is one of its values.
+        unsafe {
+            match self.record().vartype {
+                config_type::PGC_BOOL if (*self.0.cast::<pg_sys::config_bool>()).boot_val => "on".into(),
+                config_type::PGC_BOOL => "off".into(),
+                config_type::PGC_INT => (*self.0.cast::<pg_sys::config_int>()).boot_val.to_string(),
+                config_type::PGC_REAL => (*self.0.cast::<pg_sys::config_real>()).boot_val.to_string(),
+                config_type::PGC_STRING => owned((*self.0.cast::<pg_sys::config_string>()).boot_val),
+                _ => {
+                    let record = self.0.cast::<pg_sys::config_enum>();
+                    owned(pg_sys::config_enum_lookup_by_value(record, (*record).boot_val))
+                }
+            }
+        }
+    }
+
+    /// Parses a value of a boolean, integer or enum parameter.
+    pub fn number(self, value: &str) -> Option<i32> {
+        let (value, mut number, mut is_on) = (terminated(value), 0, false);
+        // SAFETY: the string is terminated, the hint is optional, and the cast follows the record's type.
+        unsafe {
+            match self.record().vartype {
+                config_type::PGC_BOOL => pg_sys::parse_bool(value.as_ptr(), &mut is_on).then_some(is_on.into()),
+                config_type::PGC_INT => {
+                    pg_sys::parse_int(value.as_ptr(), &mut number, self.record().flags, null_mut()).then_some(number)
+                }
+                config_type::PGC_ENUM => {
+                    pg_sys::config_enum_lookup_by_name(self.0.cast(), value.as_ptr(), &mut number).then_some(number)
+                }
+                _ => None,
+            }
+        }
+    }
+}
