@@ -197,7 +197,7 @@ cluster-differential: ## compare random reads and writes on a cluster with one s
 cluster-applications: ## test Django, Alembic, SET ROLE and row security through every node, with SCRAM
 	@scripts/test server tests/cluster/test_frameworks.py tests/cluster/test_session.py
 
-failover: ## kill, freeze and partition machines under load: fails if a commit is lost or failover is slow
+failover: ## inject total and partial machine failures under load: fails if a commit is lost or failover is slow
 	@scripts/gauge failover failover $(ARGS)
 
 switchover: ## measure the write pause of switchovers in a rolling restart

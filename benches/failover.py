@@ -1,6 +1,6 @@
 """Failover, switchover and the cost of synchronous standbys, on three machines that share this one.
 
-    make failover SIZE=full        rounds of kill -9, SIGSTOP and network partition under 8 clients
+    make failover SIZE=full        total and partial failures under 8 clients, CPU overload, and a restore from the archives
     make switchover SIZE=full      rolling restarts of all servers under 8 clients
     make bench-standby SIZE=full   pgbench with and without standbys
 
@@ -8,10 +8,13 @@ Exits with 1 if the history has an anomaly or, at full size, if a time exceeds i
 """
 
 import argparse
+import itertools
+import os
 import random
 import statistics
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
@@ -19,34 +22,72 @@ from cluster_speed import CONFIG, TABLES, WORKLOADS, pgbench  # noqa: E402
 from harness import scratch, settings  # noqa: E402
 from harness.failover import FAULTS, Workload  # noqa: E402
 from harness.machines import Machines  # noqa: E402
+from harness.partial_failures import PARTIAL_FAULTS, VOLUME_FAULTS, FragileMachines, isolate_mounts  # noqa: E402
 
 #: Seconds until all shards take writes: the limits for the median and the maximum.
-LIMITS = {"failover": (5, 10), "switchover": (2, 2)}
+LIMITS = dict.fromkeys(FAULTS, (5, 10)) | dict.fromkeys(PARTIAL_FAULTS, (15, 15)) | {"switchover": (2, 2)}
+NO_FAILBACK = {"orochi.failback_delay": "-1"}
+#: Busy processes per CPU during the overload.
+OVERLOAD = 16
 
 
-def disturb(kind: str, rounds: int) -> bool:
+def report(workload: Workload, times: dict[str, list[float]]) -> bool:
     """Whether all limits were met."""
-    choices, times = random.Random(settings.SEED), []
+    anomalies, is_fast = workload.anomalies(), True
+    clones = sum(server.log_text().count("copying all data") for server in workload.machines.servers)
+    print("operations:", dict(Counter(f"{operation.outcome} {operation.error or ''}".strip() for operation in workload.history)))
+    for kind, seconds in times.items():
+        median, worst = statistics.median(seconds), max(seconds)
+        print(f"{kind}, {len(seconds)} times: all shards took writes after {median:.2f} s at the median and {worst:.2f} s at worst; limits {LIMITS[kind]}")
+        is_fast &= median <= LIMITS[kind][0] and worst <= LIMITS[kind][1]
+    print(f"{clones} rejoins needed a full copy; {len(anomalies)} anomalies", *anomalies[:20], sep="\n", flush=True)
+    return not anomalies and (settings.SIZE != "full" or is_fast)
+
+
+def overload(machines: Machines, seconds: int) -> bool:
+    """Keeps all CPUs busy with queries, and returns whether every node kept its primary."""
+    epochs = "SELECT sum(epoch) FROM orochi.replication_status() WHERE role = 'primary'"
+    spin = f"DO $$ BEGIN WHILE clock_timestamp() < now() + interval '{seconds} s' LOOP END LOOP; END $$"
+    before, count = int(machines.query(epochs)[0][0]), min(OVERLOAD * len(os.sched_getaffinity(0)), 150)
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(lambda number: machines.primaries[number % 3].query(spin), range(count)))
+    load = os.getloadavg()[0]
+    machines.settle()
+    failovers = int(machines.query(epochs)[0][0]) - before
+    print(f"{failovers} failovers in {seconds} s with {count} busy sessions; load average {load:.0f}", flush=True)
+    return not failovers
+
+
+def failover(rounds: int, faults: list[str], overload_seconds: int) -> bool:
+    choices, times, has_volumes = random.Random(settings.SEED), defaultdict(list), isolate_mounts()
     print(f"seed {settings.SEED}")
-    with Machines(scratch.installation(), {"orochi.failback_delay": "-1"}) as machines:
+    if not has_volumes:
+        print("skipping full volumes, which only root can mount")
+        faults = [fault for fault in faults if fault not in VOLUME_FAULTS]
+    with scratch.directory("archives") as archives, FragileMachines(scratch.installation(), NO_FAILBACK, archives, has_volumes) as machines:
         workload = Workload(machines)
         machines.add_standbys()
         with workload:
-            for number in range(rounds):
-                if kind == "switchover":
-                    times += workload.rolling_restart()
-                    continue
-                fault, node = FAULTS[number % len(FAULTS)], choices.randint(1, 3)
-                times.append(workload.fail(fault, node))
-                print(f"round {number + 1}: {fault} of machine {machines.primaries[node - 1].machine}, {times[-1]:.2f} s", flush=True)
+            for number, fault in zip(range(rounds), itertools.cycle(faults)):
+                node = choices.randint(1, 3)
+                times[fault].append(workload.fail(fault, node))
+                print(f"round {number + 1}: {fault} of machine {machines.primaries[node - 1].machine}, {times[fault][-1]:.2f} s", flush=True)
                 machines.settle()
+            is_stable = not overload_seconds or overload(machines, overload_seconds)
+        is_met = report(workload, times)
+        machines.restore()
         anomalies = workload.anomalies()
-        clones = sum(server.log_text().count("copying all data") for server in machines.servers)
-        median, worst = statistics.median(times), max(times)
-        print("operations:", dict(Counter(f"{operation.outcome} {operation.error or ''}".strip() for operation in workload.history)))
-        print(f"{len(times)} times, all shards took writes after {median:.2f} s at the median and {worst:.2f} s at worst; limits {LIMITS[kind]}")
-        print(f"{clones} rejoins needed a full copy; {len(anomalies)} anomalies", *anomalies[:20], sep="\n")
-    return not anomalies and (settings.SIZE != "full" or median <= LIMITS[kind][0] and worst <= LIMITS[kind][1])
+        print(f"{len(anomalies)} anomalies after a restore from the archives", *anomalies[:20], sep="\n")
+    return is_met and is_stable and not anomalies
+
+
+def switchover(rounds: int) -> bool:
+    with Machines(scratch.installation(), NO_FAILBACK) as machines:
+        workload = Workload(machines)
+        machines.add_standbys()
+        with workload:
+            times = [seconds for _ in range(rounds) for seconds in workload.rolling_restart()]
+        return report(workload, {"switchover": times})
 
 
 def cost(rounds: int) -> None:
@@ -69,15 +110,18 @@ def cost(rounds: int) -> None:
 
 
 def main() -> None:
-    rounds = {"failover": settings.size(3, 60), "switchover": settings.size(1, 3), "cost": settings.size(1, 4)}
+    faults = [*FAULTS, *PARTIAL_FAULTS]
+    rounds = {"failover": settings.size(len(faults), 60), "switchover": settings.size(1, 3), "cost": settings.size(1, 4)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kind", choices=rounds)
     parser.add_argument("--rounds", type=int)
+    parser.add_argument("--faults", nargs="+", choices=faults, default=faults)
+    parser.add_argument("--overload", type=int, default=settings.size(10, 600), metavar="SECONDS")
     arguments = parser.parse_args()
     count = arguments.rounds or rounds[arguments.kind]
     if arguments.kind == "cost":
         cost(count)
-    elif not disturb(arguments.kind, count):
+    elif not (switchover(count) if arguments.kind == "switchover" else failover(count, arguments.faults, arguments.overload)):
         sys.exit(1)
 
 

@@ -37,7 +37,7 @@ def create_standby(primary, standby, *arguments):
 
 
 @contextmanager
-def _stopped(pids):
+def stopped(pids):
     try:
         for pid in pids:
             process.send(pid, signal.SIGSTOP)
@@ -49,7 +49,7 @@ def _stopped(pids):
 
 @contextmanager
 def frozen(*servers):
-    with _stopped([server.postmaster.pid for server in servers]), _stopped([pid for server in servers for pid in server.processes()]):
+    with stopped([server.postmaster.pid for server in servers]), stopped([pid for server in servers for pid in server.processes()]):
         yield
 
 
@@ -102,14 +102,14 @@ class Machines:
 
     def __enter__(self):
         try:
-            for pair in itertools.combinations((1, 2, 3), 2):
-                routes = [f"127.0.{source}.1:{server.port}" for source, target in (pair, pair[::-1]) for server in self.on(target)]
+            for pair in itertools.permutations((1, 2, 3), 2):
+                routes = [f"127.0.{pair[0]}.1:{server.port}" for server in self.on(pair[1])]
                 # A stopped process gets SIGHUP if the tests' process group is orphaned.
                 self.relays[pair] = subprocess.Popen([sys.executable, "-I", _HERE / "relay.py", *routes], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                                      start_new_session=True)
                 assert self.relays[pair].stdout.readline()
             for server in self.primaries:
-                server.init().start().query("CREATE EXTENSION orochi")
+                self.initialize(server).start().query("CREATE EXTENSION orochi")
             for server in self.primaries[1:]:
                 self.primaries[0].query("SELECT orochi.add_node('127.0.0.1', %s)", (server.port,))
         except BaseException:
@@ -122,6 +122,7 @@ class Machines:
         problems = [problem for server in started for problem in server.disasters()]
         # A Raft worker that dies is restarted, which would show only as a slow failover.
         problems += [found for server in started for found in server.raft_worker_errors()]
+        problems = [problem for problem in problems if self.is_unexpected(problem)]
         for server in started if failure or problems else ():
             print(f"--- {server.name} at port {server.port}\n{server.log_tail()}")
         for server in self.servers:
@@ -131,10 +132,19 @@ class Machines:
             relay.communicate()
         assert not problems, problems
 
+    def initialize(self, primary):
+        return primary.init()
+
+    def clone(self, primary, standby):
+        return create_standby(primary, standby)
+
     def add_standbys(self):
         for primary, standby in zip(self.primaries, self.servers[3:], strict=True):
-            create_standby(primary, standby).start()
+            self.clone(primary, standby).start()
         self.settle()
+
+    def is_unexpected(self, _problem):
+        return True
 
     def on(self, machine):
         return [server for server in self.servers if server.machine == machine]
@@ -173,4 +183,10 @@ class Machines:
         return frozen(*self.on(machine))
 
     def partition(self, machine):
-        return _stopped([relay.pid for pair, relay in self.relays.items() if machine in pair])
+        return stopped([relay.pid for pair, relay in self.relays.items() if machine in pair])
+
+    def outbound_partition(self, machine):
+        return stopped([relay.pid for (source, _), relay in self.relays.items() if source == machine])
+
+    def inbound_partition(self, machine):
+        return stopped([relay.pid for (_, target), relay in self.relays.items() if target == machine])
