@@ -44,6 +44,6 @@ const SLOTS: &str = "SELECT pg_catalog.format('replication slot \"%s\"', slot_na
         ELSE pg_catalog.format('Start its consumer, or drop the slot. Run: SELECT pg_drop_replication_slot(%L);', slot_name) END
     FROM pg_catalog.pg_replication_slots s
     WHERE wal_status IN ('unreserved', 'lost') OR (wal_status = 'extended' AND NOT active)
-        OR (slot_type = 'physical' AND restart_lsn IS NOT NULL AND slot_name !~ '^orochi_[0-9]+$'
+        OR (slot_type = 'physical' AND restart_lsn IS NOT NULL AND slot_name !~ '^orochi_([0-9]+|archive)$'
             AND (to_jsonb(s) ->> 'inactive_since')::timestamptz < clock_timestamp() - interval '10 s')
     ORDER BY slot_name";

@@ -1,39 +1,17 @@
 """A standby serves as the primary only after it has replayed every acknowledged commit."""
 
-from contextlib import closing, suppress
+from contextlib import closing
 
-import psycopg2
 import pytest
 
-from harness import process, settings
-from harness.machines import CONFIG, control, create_standby
-from harness.server import Server
+from harness import settings
+from harness.machines import control
 from harness.session import perform
+from harness.trio import attempt, await_status, await_true, configure, create_trio, start_standby
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
 TIMEOUT = "orochi.failover_timeout"
-
-
-def attempt(server, sql):
-    with closing(server.connect(name="'orochi admin'")) as session:
-        return perform(session, sql)
-
-
-def await_true(server, sql):
-    def holds():
-        with suppress(psycopg2.OperationalError):
-            return attempt(server, sql).rows == [("t",)]
-    process.wait_until(holds, 90, sql, 0.1)
-
-
-def await_status(server, condition):
-    await_true(server, f"SELECT {condition} FROM orochi.replication_status() WHERE role = 'primary'")
-
-
-def configure(server, config):
-    server.configure(config)
-    server.reload()
 
 
 def commit_rows(primary):
@@ -55,21 +33,8 @@ def restart_intact(primary):
 @pytest.fixture(name="trio")
 def primary_standby_and_witness(installation, copies):
     """With the long timeout, the standby stays in sync during a restart, and Raft's promotion waits for the lease."""
-    config = {**CONFIG, TIMEOUT: "1h", "bgwriter_lru_maxpages": 0, "checkpoint_timeout": "1h"}
-    copies.extend(Server(installation, {**config, "orochi.machine": name}, name=name) for name in "abc")
-    primary, standby, witness = copies
-    for server in (primary, witness):
-        server.init().start().query("CREATE EXTENSION orochi")
-    configure(witness, {TIMEOUT: "2s"})
-    primary.query("CREATE TABLE t (id int)")
-    primary.query("SELECT orochi.add_witness('127.0.0.1', %s)", (witness.port,))
-    return primary, create_standby(primary, standby), witness
-
-
-def start_standby(trio):
-    trio[1].start()
-    for server in trio:
-        await_status(server, "failover_safe")
+    trio = create_trio(installation, copies, {TIMEOUT: "1h", "bgwriter_lru_maxpages": 0, "checkpoint_timeout": "1h"})
+    configure(trio[2], {TIMEOUT: "2s"})
     return trio
 
 

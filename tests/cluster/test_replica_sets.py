@@ -10,6 +10,7 @@ from harness import audit, process, settings
 from harness.machines import CONFIG, control, create_standby, frozen
 from harness.server import Server
 from harness.session import perform
+from harness.trio import attempt
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
@@ -18,11 +19,6 @@ WAITING = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query L
 
 def wait(condition, what):
     return process.wait_until(condition, 90, what, 0.1)
-
-
-def attempt(server, sql):
-    with closing(server.connect(name="'orochi admin'")) as session:
-        return perform(session, sql)
 
 
 def findings(server):

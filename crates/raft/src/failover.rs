@@ -1,12 +1,16 @@
 //! Failover decisions. The [`controller`] runs in the Raft thread, and reaches PostgreSQL through the [`Exchange`].
 
+pub mod archive;
 pub mod controller;
 pub mod replay;
+pub mod vitals;
+pub mod wal;
 
 use super::state::MemberId;
 use super::types::Address;
 use crate::map::NodeId;
 use controller::{Observation, Orders};
+use vitals::Vitals;
 
 #[derive(Clone, Debug, Default)]
 pub struct Instructions {
@@ -15,6 +19,11 @@ pub struct Instructions {
     pub primary: Address,
     /// The node's standbys.
     pub standbys: Vec<MemberId>,
+    /// Those of them that answer heartbeats.
+    pub reachable: Vec<MemberId>,
+    /// The last report of the primary that this server follows, or that has resigned in its favor.
+    pub upstream: Option<Vitals>,
+    pub is_paused: bool,
     /// Members for which this server must keep no replication slot.
     pub obsolete_slots: Vec<MemberId>,
     /// The epoch whose commits this server must replay, as the in-sync standby or the next primary.

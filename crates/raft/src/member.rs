@@ -3,6 +3,7 @@
 mod failover;
 mod heartbeat;
 mod leader;
+mod liveness;
 
 pub use failover::TICK;
 
@@ -202,6 +203,9 @@ impl<C: Channels> Member<C> {
         if !is_session && let Err(reason) = self.check_protocol(message.from, message.protocol) {
             return Reply::Misdirected(reason);
         }
+        if let Some(heard) = lock(&self.heard).get_mut(&message.from) {
+            heard.asked_at = Instant::now();
+        }
         match message.request {
             Request::Append(request) => {
                 *lock(&self.led) = Instant::now();
@@ -226,7 +230,7 @@ impl<C: Channels> Member<C> {
                 relocations.into_iter().for_each(|relocation| self.note_relocation(relocation, is_session));
                 Reply::Done
             }
-            Request::Switchover { primary, epoch, within } => self.request_switchover(primary, epoch, within).await,
+            Request::Switchover(request) => self.request_switchover(request).await,
             _ if !is_session => Reply::Misdirected("this request is only accepted from a local session".into()),
             Request::Leave => {
                 self.depart(Departure::Removed);
@@ -405,7 +409,7 @@ impl<C: Channels> Member<C> {
         let (heard, state) = (lock(&self.heard).clone(), self.machine.applied().state);
         let peers = state.peers(me);
         let other = |peer: &Peer| {
-            let Heard { beat, at, stuck, trouble } = heard.get(&peer.member).cloned().unwrap_or_default();
+            let Heard { beat, at, stuck, trouble, .. } = heard.get(&peer.member).cloned().unwrap_or_default();
             let heard = beat.map(|beat| (beat, at.elapsed().as_millis() as u64));
             let stuck = stuck.map_or(0, |since| since.elapsed().as_millis() as u64);
             Other { member: peer.member, node: peer.node.unwrap_or(0), address: peer.into(), heard, stuck, trouble }
@@ -419,6 +423,7 @@ impl<C: Channels> Member<C> {
             voters: self.voters().into_iter().collect(),
             others: peers.members.iter().filter(|peer| peer.member != me).map(other).collect(),
             joining: state.nodes.iter().filter(|node| !node.active).map(|node| node.member).collect(),
+            is_failover_paused: state.replicas.is_paused,
             machines: state.replicas.machines,
             peers,
         }

@@ -1,6 +1,7 @@
 //! Messages between Raft members, and between backends and their Raft worker. The format is length-prefixed JSON.
 
 use super::failover::replay::Obstacle;
+use super::failover::vitals::Vitals;
 use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
@@ -60,13 +61,18 @@ pub enum Request {
     /// From a session: stops the member and detaches the server.
     Retire,
     /// Asks a primary to hand its node to its standby, if that is ready in time. Other members pass it on.
-    Switchover {
-        primary: MemberId,
-        epoch: u64,
-        within: Duration,
-    },
+    Switchover(Switchover),
     /// From a session: starts a Raft group with this member, at this address.
     Initialize(Address),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Switchover {
+    pub primary: MemberId,
+    pub epoch: u64,
+    pub within: Duration,
+    /// This standby is first made the in-sync one. Version 0.3.0 ignores it.
+    pub target: Option<MemberId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -126,6 +132,15 @@ pub struct Replication {
     pub lags: BTreeMap<MemberId, u64>,
     /// Version 0.3.0 neither sends nor reads this.
     pub obstacle: Option<Obstacle>,
+    #[serde(default)]
+    pub vitals: Box<Vitals>,
+}
+
+impl Replication {
+    /// Whether a standby reports nothing against its promotion.
+    pub fn is_promotable(&self) -> bool {
+        self.obstacle.is_none() && self.vitals.defect.is_none() && !self.vitals.nofailover
+    }
 }
 
 /// How a member is.
@@ -183,6 +198,8 @@ pub struct Status {
     pub joining: Vec<MemberId>,
     pub machines: BTreeMap<MemberId, String>,
     pub peers: Peers,
+    #[serde(default)]
+    pub is_failover_paused: bool,
 }
 
 /// What a member knows of another.

@@ -121,7 +121,7 @@ fn connect(
             (c"dbname", &database),
             (c"user", user),
             (c"password", password),
-            (c"application_name", c"orochi"),
+            (c"application_name", crate::cluster::fence::sessions::PARTICIPANT_APPLICATION),
             (c"client_encoding", c"UTF8"),
             // These detect a lost host within 15 seconds. tcp_user_timeout would also drop a node that stops reading while it waits for a lock.
             (c"keepalives_idle", c"5"),

@@ -1,6 +1,6 @@
 //! Where the fence is checked: at login, when a statement starts, and before a commit.
 
-use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed};
+use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
 use crate::pg::compat::{pointers, workers::Port};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
@@ -12,7 +12,7 @@ use std::ffi::{CStr, c_int, c_void};
 use std::sync::OnceLock;
 
 /// Applications that may log in to a fenced server. Their statements are fenced like any other.
-const ADMITTED_APPLICATIONS: [&CStr; 2] = [c"orochi cluster", c"orochi admin"];
+const ADMITTED_APPLICATIONS: [&CStr; 2] = [sessions::RAFT_APPLICATION, c"orochi admin"];
 
 type AuthenticationHook = Option<unsafe extern "C-unwind" fn(*const Port, c_int)>;
 
@@ -39,7 +39,7 @@ unsafe extern "C-unwind" fn after_authentication(port: *const Port, status: c_in
         if let Some(Some(previous)) = PREVIOUS.get() {
             previous(port, status);
         }
-        if status == 0 && !pg_sys::am_walsender && is_closed() {
+        if status == 0 && !pg_sys::am_walsender {
             check_login(port);
         }
     }
@@ -53,6 +53,10 @@ unsafe extern "C-unwind" fn after_authentication(port: *const Port, status: c_in
 unsafe extern "C-unwind" fn check_login(port: *const Port) {
     // SAFETY: the port lives as long as the process.
     let port = unsafe { &*port };
+    sessions::reserve_slots(port);
+    if !is_closed() {
+        return;
+    }
     let must_admit = || closure().is_none_or(|(mode, _)| matches!(mode, Mode::Probation | Mode::Detached));
     if port.is_unix_socket() || ADMITTED_APPLICATIONS.contains(&port.application_name()) || must_admit() {
         return;

@@ -4,6 +4,7 @@
 //! a deadline, the lease, so it closes by itself if that worker stalls. It covers every database of the server.
 
 mod enforce;
+pub mod sessions;
 pub mod settings;
 
 pub use enforce::{check_copy, check_plan};

@@ -10,6 +10,8 @@ static FAILOVER_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(3_000);
 /// Avoids failing back to a flapping machine.
 static FAILBACK_DELAY_S: GucSetting<i32> = GucSetting::<i32>::new(60);
 pub static REQUIRE_STANDBY: GucSetting<bool> = GucSetting::<bool>::new(false);
+pub static NOFAILOVER: GucSetting<bool> = GucSetting::<bool>::new(false);
+pub static PRESERVE_LOGICAL_SLOTS: GucSetting<bool> = GucSetting::<bool>::new(true);
 pub static FENCING: GucSetting<bool> = GucSetting::<bool>::new(true);
 
 pub(super) fn define() {
@@ -48,6 +50,22 @@ pub(super) fn define() {
         c"Applies to nodes that have a registered standby.",
         &REQUIRE_STANDBY,
         GucContext::Sighup,
+        plain,
+    );
+    GucRegistry::define_bool_guc(
+        c"orochi.nofailover",
+        c"Prevents the promotion of this standby.",
+        c"It is the synchronous standby only while no other is available.",
+        &NOFAILOVER,
+        GucContext::Sighup,
+        plain,
+    );
+    GucRegistry::define_bool_guc(
+        c"orochi.preserve_logical_slots",
+        c"Makes switchover() refuse to lose a logical replication slot.",
+        c"An automatic failover proceeds in any case.",
+        &PRESERVE_LOGICAL_SLOTS,
+        GucContext::Suset,
         plain,
     );
     GucRegistry::define_bool_guc(

@@ -222,6 +222,10 @@ impl Directory {
         self.0.join(Path::new(name).file_name().unwrap_or_default())
     }
 
+    pub fn contains(&self, name: &str) -> bool {
+        self.path(name).exists()
+    }
+
     pub fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
         Ok(serde_json::from_slice(&fs::read(self.path(name))?)?)
     }

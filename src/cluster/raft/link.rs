@@ -9,7 +9,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 /// A connection is made, and a message answered, within this time, or the connection is given up. Who asks may give up earlier; the next then waits.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands a message to the worker there. Bytes are written as hexadecimal digits.
 const STATEMENT: &CStr =
@@ -53,7 +53,7 @@ impl Link {
     }
 
     fn query(&mut self, message: &str) -> Result<Rows, Failure> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RPC_TIMEOUT;
         if let Some(kept) = self.remote.as_ref().filter(|kept| kept.is_usable()) {
             let rows = kept.query(STATEMENT, &[message], until);
             // Followers do not talk between elections, and the other may have restarted since the last: a vote would be lost. Messages may come twice.

@@ -10,8 +10,7 @@ use serde_json::json;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Another member waits for no answer longer than this.
-const MESSAGE: Duration = Duration::from_secs(30);
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long this server's worker may take to say what it knows.
 const QUESTION: Duration = Duration::from_secs(5);
 
@@ -23,7 +22,8 @@ CREATE FUNCTION orochi_internal.cluster_message(message bytea) RETURNS bytea
 fn cluster_message(message: &[u8]) -> Vec<u8> {
     membership::require_superuser().or_raise();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
-    client::exchange(&[&length, message].concat(), MESSAGE).or_raise()
+    // After this time the sender opens another session, so waiting longer would use up the connection slots.
+    client::exchange(&[&length, message].concat(), super::link::RPC_TIMEOUT).or_raise()
 }
 
 /// What this server says to one that wants to add it and listens at a port.
@@ -84,7 +84,7 @@ fn raft_step_down() -> Option<i32> {
             }
             .raise();
         }
-        let status = client::step_down(MESSAGE).or_raise();
+        let status = client::step_down(STEP_DOWN_TIMEOUT).or_raise();
         status.others.iter().find(|other| Some(other.member) == status.beat.leader).map(|other| other.node as i32)
     })
 }

@@ -2,6 +2,7 @@
 
 use super::directory::Directory;
 use super::failover::executor::Executor;
+use super::failover::slots;
 use super::link::Link;
 use super::message::Departure;
 use super::resume;
@@ -74,7 +75,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
 /// Carries out the Raft thread's instructions until the member has left the cluster.
 fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Result<()> {
     directory.prepare()?;
-    let mut executor = Executor::new(directory.identity()?);
+    let mut executor = Executor::new(directory.identity()?)?;
     let exchange = Arc::new(Mutex::new(Exchange { observation: executor.observe(), instructions: None }));
     let shared = exchange.clone();
     let thread = process::spawn_thread("orochi cluster", move || serve(shared))?;
@@ -92,9 +93,13 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
         let instructions = lock(&exchange).instructions.clone();
         if let Some(instructions) = &instructions {
             attempt(&mut || executor.execute(instructions));
-            attempt(&mut || executor.maintain_slots(instructions));
+            attempt(&mut || slots::maintain(instructions));
+            attempt(&mut || executor.maintain_settings(instructions));
+            attempt(&mut || executor.archive.maintain(instructions));
+            attempt(&mut || executor.repair(instructions));
             attempt(&mut transaction::supervise);
         }
+        attempt(&mut fence::sessions::complete_smart_shutdown);
         let observation = executor.observe();
         attempt(&mut || executor.save_acknowledged_position());
         lock(&exchange).observation = observation;

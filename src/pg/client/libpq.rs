@@ -47,6 +47,7 @@ functions! {
     PQerrorMessage: fn(Opaque) -> *const c_char;
     PQparameterStatus: fn(Opaque, *const c_char) -> *const c_char;
     PQsetNoticeReceiver: fn(Opaque, unsafe extern "C" fn(Opaque, Opaque), Opaque) -> Opaque;
+    PQsetErrorVerbosity: fn(Opaque, c_int) -> c_int;
     PQfinish: fn(Opaque);
     PQsetnonblocking: fn(Opaque, c_int) -> c_int;
     PQflush: fn(Opaque) -> c_int;
@@ -183,6 +184,13 @@ impl Connection {
             return Err(OrochiError::OutOfMemory { detail: "Failed to allocate a libpq connection.".into() });
         }
         Ok(Self { raw: Cell::new(raw), library })
+    }
+
+    /// Includes the SQLSTATE in messages, the only place where a failed login reports it.
+    pub fn report_sqlstates(&self) {
+        const PQERRORS_VERBOSE: c_int = 2;
+        // SAFETY: the function accepts an open or a null connection.
+        unsafe { (self.library.PQsetErrorVerbosity)(self.raw.get(), PQERRORS_VERBOSE) };
     }
 
     /// Goes on connecting.

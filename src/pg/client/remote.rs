@@ -29,15 +29,29 @@ pub struct Remote {
 impl Remote {
     /// Connects with parameters as libpq names them.
     pub fn connect(parameters: &[(&CStr, &str)], until: Instant, look: fn()) -> Result<Self, Failure> {
+        Self::start(parameters, look)?.log_in(until)
+    }
+
+    /// Logs in and out. The message of a refusal includes its SQLSTATE.
+    pub fn try_login(parameters: &[(&CStr, &str)], until: Instant) -> Result<(), Failure> {
+        let remote = Self::start(parameters, || {})?;
+        remote.connection.report_sqlstates();
+        remote.log_in(until).map(drop)
+    }
+
+    fn start(parameters: &[(&CStr, &str)], look: fn()) -> Result<Self, Failure> {
         let unreachable = |message: String| Failure { message };
         let values: Result<Vec<CString>, _> = parameters.iter().map(|(_, value)| CString::new(*value)).collect();
         let values = values.map_err(|_| unreachable("parameter contains a null byte".into()))?;
         let pairs: Vec<(&CStr, &CStr)> =
             parameters.iter().zip(&values).map(|((name, _), value)| (*name, value.as_c_str())).collect();
         let connection = Connection::start(&pairs).map_err(|error| unreachable(error.to_string()))?;
-        let remote = Self { connection, look, busy: Cell::new(false) };
-        remote.wait(Progress::Write, until, || remote.connection.go_on_connecting())?;
-        Ok(remote)
+        Ok(Self { connection, look, busy: Cell::new(false) })
+    }
+
+    fn log_in(self, until: Instant) -> Result<Self, Failure> {
+        self.wait(Progress::Write, until, || self.connection.go_on_connecting())?;
+        Ok(self)
     }
 
     /// Whether the connection is of use for another statement.

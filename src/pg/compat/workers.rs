@@ -82,7 +82,9 @@ pub struct Port {
     can_accept_connections: c_int,
     #[cfg(feature = "pg18")]
     local_host: [u8; 64],
-    database_user_and_options: [*const std::ffi::c_void; 4],
+    database_name: *const std::ffi::c_char,
+    user_name: *const std::ffi::c_char,
+    options: [*const std::ffi::c_void; 2],
     application_name: *const std::ffi::c_char,
 }
 
@@ -92,6 +94,11 @@ struct SocketAddress(libc::sockaddr_storage, libc::socklen_t);
 impl Port {
     pub fn is_unix_socket(&self) -> bool {
         c_int::from(self.remote_address.0.ss_family) == libc::AF_UNIX
+    }
+
+    pub fn user_name(&self) -> &CStr {
+        // SAFETY: null, or a terminated string that lives as long as the port.
+        if self.user_name.is_null() { c"" } else { unsafe { CStr::from_ptr(self.user_name) } }
     }
 
     /// As given in the startup packet. The setting is assigned only after authentication.

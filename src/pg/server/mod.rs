@@ -2,6 +2,7 @@
 
 pub mod authentication;
 pub mod background_task;
+pub mod clients;
 pub mod database;
 pub mod disk;
 pub mod function_language;
@@ -11,6 +12,7 @@ pub mod locked_settings;
 pub mod lwlock;
 pub mod memory_limit;
 pub mod owner_code;
+pub mod postmaster;
 pub mod process;
 pub mod random;
 pub mod recovery;
@@ -19,6 +21,7 @@ pub mod restored;
 pub mod session_settings;
 pub mod shared_words;
 pub mod shmem;
+pub mod slots;
 pub mod threads;
 pub mod timestamps;
 pub mod top_level;

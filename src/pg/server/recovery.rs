@@ -52,8 +52,14 @@ pub fn is_paused() -> bool {
 /// Whether a setting is lower than the primary's, so that resuming would shut the server down. No other pause occurs
 /// in the middle of a record.
 pub fn is_paused_for_settings() -> bool {
+    is_paused() && is_applying() && is_paused()
+}
+
+/// Whether replay is in the middle of a record.
+pub fn is_applying() -> bool {
     // SAFETY: reads shared memory under its spinlock; the timeline is optional.
-    is_paused() && unsafe { pg_sys::GetCurrentReplayRecPtr(null_mut()) } != replayed().1 && is_paused()
+    let current = unsafe { pg_sys::GetCurrentReplayRecPtr(null_mut()) };
+    current != replayed().1
 }
 
 pub fn is_promotion_triggered() -> bool {

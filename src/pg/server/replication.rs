@@ -1,4 +1,4 @@
-//! Controlling streaming replication from a process that is connected to no database: slots, WAL senders, settings and promotion.
+//! Controlling streaming replication from a process that is connected to no database: WAL senders, settings and promotion.
 
 use super::worker::in_transaction;
 use crate::pg::compat::pointers;
@@ -29,11 +29,8 @@ pub fn setting(name: &CStr) -> String {
     }
 }
 
-/// ALTER SYSTEM and a reload, unless the setting has that value already. Between transactions.
+/// ALTER SYSTEM and a reload, which has no effect if any configuration file has an error. Between transactions.
 pub fn configure(name: &CStr, value: &str) {
-    if setting(name) == value {
-        return;
-    }
     let text = format!("ALTER SYSTEM SET {} = {}", name.to_string_lossy(), spi::quote_literal(value));
     let text = CString::new(text).unwrap_or_default();
     // SAFETY: the text is one ALTER SYSTEM statement, which needs no catalog. The files are read outside a transaction.
@@ -50,12 +47,17 @@ pub fn configure(name: &CStr, value: &str) {
 
 fn signal_postmaster(signal: i32) {
     // SAFETY: the postmaster is this process's parent.
-    unsafe { libc::kill(pg_sys::PostmasterPid, signal) };
+    unsafe { libc::kill(super::postmaster::pid(), signal) };
 }
 
 /// Unlike a fast shutdown, this releases no commit that waits for a standby.
 pub fn shut_down_immediately() {
     signal_postmaster(libc::SIGQUIT);
+}
+
+/// Requests a fast shutdown. Any thread may call it.
+pub fn shut_down() {
+    signal_postmaster(libc::SIGINT);
 }
 
 /// Requests promotion, as `pg_promote()` does. Recovery can end before the end of the received WAL.
@@ -79,45 +81,6 @@ pub fn flush_wal() {
         let header = if next % (pg_sys::wal_segment_size as Lsn) < page { 40 } else { 24 };
         pg_sys::XLogFlush(if next % page == header { next - header } else { next });
     }
-}
-
-/// A physical replication slot.
-pub struct Slot {
-    pub name: String,
-    /// The WAL sender that uses it, or 0.
-    pub pid: i32,
-}
-
-pub fn slots() -> Vec<Slot> {
-    // SAFETY: shared memory has `max_replication_slots` slots, whose names are always terminated. A slot that changes meanwhile is seen in the next call.
-    unsafe {
-        let read = |index| {
-            let slot = (&raw const (*pg_sys::ReplicationSlotCtl).replication_slots).cast::<pg_sys::ReplicationSlot>();
-            let slot = slot.add(index).read_volatile();
-            let name = || CStr::from_ptr(slot.data.name.data.as_ptr()).to_string_lossy().into_owned();
-            (slot.in_use && slot.data.database == pg_sys::InvalidOid)
-                .then(|| Slot { name: name(), pid: slot.active_pid })
-        };
-        (0..pg_sys::max_replication_slots as usize).filter_map(read).collect()
-    }
-}
-
-/// Creates a persistent slot that reserves WAL at once.
-pub fn create_slot(name: &str) {
-    crate::pg::compat::workers::create_physical_slot(&CString::new(name).unwrap_or_default());
-    // SAFETY: this process has just created, and so acquired, the slot.
-    unsafe {
-        pg_sys::ReplicationSlotReserveWal();
-        pg_sys::ReplicationSlotMarkDirty();
-        pg_sys::ReplicationSlotSave();
-        pg_sys::ReplicationSlotRelease();
-    }
-}
-
-/// Raises an error if the slot is in use.
-pub fn drop_slot(name: &str) {
-    // SAFETY: the name is terminated, and this process holds no slot.
-    unsafe { pg_sys::ReplicationSlotDrop(CString::new(name).unwrap_or_default().as_ptr(), true) };
 }
 
 pub struct WalSender {
@@ -157,4 +120,37 @@ pub fn commits_wait() -> bool {
     // SAFETY: in both layouts the byte follows the array `lsn`.
     let status = unsafe { (&raw const (*pg_sys::WalSndCtl).lsn).add(1).cast::<u8>().read_volatile() };
     status & if is_boolean { 1 } else { 2 } != 0
+}
+
+/// Ends the waits for a synchronous standby without a reload. The next reload restores what the setting says.
+pub fn release_commits() {
+    // SAFETY: does what the checkpointer does for an empty setting, under SyncRepLock. The function treats null as
+    // empty and raises nothing, so this process's value is restored.
+    unsafe {
+        let names = (&raw mut pg_sys::SyncRepStandbyNames).replace(null_mut());
+        pg_sys::SyncRepUpdateSyncStandbysDefined();
+        pg_sys::SyncRepStandbyNames = names;
+    }
+}
+
+/// From `pg_stat_archiver`.
+#[derive(Default)]
+pub struct Archiver {
+    pub archived: i64,
+    pub failed: i64,
+    pub last_failed: String,
+}
+
+pub fn archiver() -> Archiver {
+    // SAFETY: the result is this process's snapshot, which lasts for the transaction. The name is terminated.
+    in_transaction(|| unsafe {
+        let stats = &*pg_sys::pgstat_fetch_stat_archiver();
+        let last_failed = CStr::from_ptr(stats.last_failed_wal.as_ptr()).to_string_lossy().into_owned();
+        Archiver { archived: stats.archived_count, failed: stats.failed_count, last_failed }
+    })
+}
+
+pub fn wake_archiver() {
+    // SAFETY: sets the archiver's latch, if that process exists.
+    unsafe { pg_sys::PgArchWakeup() }
 }

@@ -284,6 +284,9 @@ fn recover() {
         pg_sys::LWLockReleaseAll();
         pg_sys::ConditionVariableCancelSleep();
         pg_sys::pgstat_report_wait_end();
+        if !pg_sys::MyReplicationSlot.is_null() {
+            pg_sys::ReplicationSlotRelease();
+        }
     }
     abort_transaction();
     report_activity(None);

@@ -6,7 +6,7 @@
 //! A fast shutdown would then wait for the standby forever, so it turns into an immediate one after about [`SHUTDOWN_GRACE_SECONDS`].
 
 use crate::pg::pg_sys::{self, SyncCommitLevel};
-use crate::pg::server::replication;
+use crate::pg::server::{postmaster, replication};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
@@ -153,7 +153,7 @@ fn defer(signal: &Signal) {
     // SAFETY: a process in a transaction has a PGPROC. WAL senders change the field, so it is read as volatile.
     let state = unsafe { (&raw const (*pg_sys::MyProc).syncRepState).read_volatile() };
     if state == pg_sys::SYNC_REP_WAITING as c_int
-        && is_shutting_down()
+        && postmaster::is_shutting_down()
         && SECONDS_IN_SHUTDOWN.fetch_add(1, SeqCst) >= SHUTDOWN_GRACE_SECONDS
     {
         let message =
@@ -172,17 +172,4 @@ fn set_timer(seconds: libc::time_t) {
         // SAFETY: the timer exists until the process exits.
         unsafe { libc::timer_settime(TIMER.load(SeqCst), 0, &raw const once, null_mut()) };
     }
-}
-
-/// The postmaster publishes its state only in its lock file.
-fn is_shutting_down() -> bool {
-    let mut buffer = [0u8; 4096];
-    // SAFETY: the buffer is passed with its length. If `open` fails, the other calls fail harmlessly.
-    let length = unsafe {
-        let file = libc::open(c"postmaster.pid".as_ptr(), libc::O_RDONLY);
-        let length = libc::read(file, buffer.as_mut_ptr().cast(), buffer.len());
-        libc::close(file);
-        length
-    };
-    buffer[..usize::try_from(length).unwrap_or(0)].ends_with(b"\nstopping\n")
 }

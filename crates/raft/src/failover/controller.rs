@@ -12,6 +12,7 @@
 //! Raft promotes it, before recovery ends, and afterwards. A promoted standby that fails the check hands the node back.
 
 use super::replay::Obstacle;
+use super::vitals::Vitals;
 use crate::runtime::Instant;
 use crate::state::MemberId;
 use crate::state::replicas::{Change, ReplicaSet, Stamp};
@@ -40,6 +41,11 @@ impl Settings {
         self.failover_timeout * 9 / 10
     }
 
+    /// A server that does not finish a step of its own for this long is hung, not just slow.
+    pub fn stall_timeout(&self) -> Duration {
+        self.failover_timeout * 3
+    }
+
     fn standby_timeout(&self) -> Duration {
         self.failover_timeout * 2 / 3
     }
@@ -65,6 +71,11 @@ pub struct Observation {
     pub obstacle: Option<Obstacle>,
     /// The answer to [`Controller::replay_epoch`]; `None` while it is unknown.
     pub replay: Option<Replay>,
+    pub vitals: Vitals,
+    /// Probes have found a defect for the failover timeout.
+    pub is_defective: bool,
+    /// For how long the Raft thread has run without a newer observation.
+    pub age: Duration,
 }
 
 /// Whether a server has replayed all WAL that it acknowledged in an epoch, and can leave or has left recovery.
@@ -121,10 +132,29 @@ pub struct Reports<'a> {
     /// The new primary no longer needs this server's vote or resignation.
     pub may_shut_down: bool,
     pub should_fail_back: bool,
-    /// The standbys that report an [`Obstacle`].
-    pub obstructed: Vec<MemberId>,
+    /// This server has a lasting defect.
+    pub is_defective: bool,
+    /// Most voters have just stopped reaching this server, which may explain why its standby has.
+    pub may_be_unreachable: bool,
+    /// The standby that a pending switchover names.
+    pub target: Option<MemberId>,
+    /// The standbys that report something against their promotion.
+    pub unfit: Vec<MemberId>,
+    /// The standbys whose last heartbeat has failed.
+    pub disconnected: Vec<MemberId>,
     /// The standbys that are reachable and not in recovery, such as a former primary.
     pub out_of_recovery: Vec<MemberId>,
+}
+
+impl Reports<'_> {
+    /// Lower for a better in-sync standby.
+    fn rank(&self, standby: MemberId) -> (bool, bool) {
+        (self.unfit.contains(&standby), self.target != Some(standby))
+    }
+}
+
+fn is_recent(time: Instant, seen: &Observation, now: Instant) -> bool {
+    now < time + seen.settings.standby_timeout() / 2
 }
 
 /// The primary that a standby last followed.
@@ -242,7 +272,8 @@ impl Controller {
             (false, true) => {
                 self.served = None;
                 self.predecessor = Some(Predecessor { member: set.primary, epoch, is_recalled: false });
-                if set.in_sync == Some(self.me) && reports.is_primary_lost {
+                if set.in_sync == Some(self.me) && reports.is_primary_lost && !set.is_paused && !seen.vitals.nofailover
+                {
                     let promote = Change::Promote { stamp: set.stamp, is_planned: false };
                     return (Orders::FinishReplay, has_replayed.then_some(promote));
                 }
@@ -302,11 +333,16 @@ impl Term {
         let lease = reports.leases.get(&standby).map(|(until, _)| *until).filter(|_| self.is_barrier_passed);
         let is_ready = lease.is_some() && self.is_caught_up(standby, seen, reports, now);
 
-        let can_replay = !reports.obstructed.contains(&standby);
+        let is_fit = !reports.unfit.contains(&standby);
+        let is_granting = reports.leases.get(&standby).is_some_and(|(_, requested)| is_recent(*requested, seen, now));
+        let can_take_over = set.in_sync == Some(standby) && is_fit && is_granting && !set.is_paused;
         let has_replayed = |position| progress.is_some_and(|progress| progress.replayed >= position);
 
         let mut change = None;
-        if self.proposed_at.is_some()
+        if can_take_over && (reports.is_defective || reports.may_be_unreachable) {
+            // As safe as the standby's own proposal: it still waits for the lease, and checks its replay.
+            change = reports.is_defective.then_some(Change::Promote { stamp, is_planned: false });
+        } else if self.proposed_at.is_some()
             && (self.should_replace(standby, set, seen, reports, now) || set.in_sync.is_some_and(|it| it != standby))
         {
             change = Some(Change::SetInSync { stamp, standby: None });
@@ -314,7 +350,8 @@ impl Term {
             self.proposed_at = Some(stamp.sequence);
             change = Some(Change::SetInSync { stamp, standby: Some(standby) });
         } else if is_ready
-            && can_replay
+            && is_fit
+            && reports.target.is_none_or(|target| target == standby)
             && progress.is_some_and(|progress| progress.replayed + MAX_REPLAY_LAG > seen.position)
         {
             let is_stable =
@@ -331,7 +368,7 @@ impl Term {
             (None, None) => Access::Closed,
             (Some(switchover), Some(until)) if now < switchover.began + DRAIN_TIME => Access::Draining(until),
             (Some(switchover), _) => {
-                if now > switchover.began + SWITCHOVER_TIMEOUT || !can_replay {
+                if now > switchover.began + SWITCHOVER_TIMEOUT || !is_fit {
                     // A new stamp invalidates the proposal below.
                     change = change.or(Some(Change::SetInSync { stamp, standby: set.in_sync }));
                 } else if seen.is_closed && has_replayed(*switchover.final_position.get_or_insert(seen.position)) {
@@ -356,10 +393,10 @@ impl Term {
         }
     }
 
-    /// One that cannot replay is better than none: it still stores the commits.
+    /// One that cannot be promoted is better than none: it still stores the commits.
     fn best_standby(&self, set: &ReplicaSet, seen: &Observation, reports: &Reports, now: Instant) -> Option<MemberId> {
         let caught_up = set.standbys.iter().copied().filter(|standby| self.is_caught_up(*standby, seen, reports, now));
-        caught_up.min_by_key(|standby| reports.obstructed.contains(standby))
+        caught_up.min_by_key(|standby| reports.rank(*standby))
     }
 
     fn should_replace(
@@ -370,9 +407,8 @@ impl Term {
         reports: &Reports,
         now: Instant,
     ) -> bool {
-        let can_replay = |standby| !reports.obstructed.contains(&standby);
         self.is_lost(standby, seen, reports, now)
-            || !can_replay(standby) && self.best_standby(set, seen, reports, now).is_some_and(can_replay)
+            || self.best_standby(set, seen, reports, now).is_some_and(|best| reports.rank(best) < reports.rank(standby))
     }
 
     fn track(&mut self, seen: &Observation, now: Instant) {
@@ -389,8 +425,7 @@ impl Term {
     }
 
     fn is_caught_up(&self, standby: MemberId, seen: &Observation, reports: &Reports, now: Instant) -> bool {
-        let is_recent =
-            |time: Option<Instant>| time.is_some_and(|time| now < time + seen.settings.standby_timeout() / 2);
+        let is_recent = |time: Option<Instant>| time.is_some_and(|time| is_recent(time, seen, now));
         seen.standbys.contains_key(&standby)
             && is_recent(self.trackers.get(&standby).and_then(|tracker| tracker.complete_at))
             && is_recent(reports.leases.get(&standby).map(|(_, requested)| *requested))
@@ -398,8 +433,12 @@ impl Term {
 
     /// It has stopped flushing WAL or granting leases.
     fn is_lost(&self, standby: MemberId, seen: &Observation, reports: &Reports, now: Instant) -> bool {
-        let advanced = self.trackers.get(&standby).map(|tracker| tracker.advanced_at);
+        let advanced = self.trackers.get(&standby).map(|tracker| tracker.advanced_at + seen.age);
         let granted = reports.leases.get(&standby).map(|(_, requested)| *requested);
-        now > advanced.min(granted).unwrap_or(self.began) + seen.settings.standby_timeout()
+        // A server that has closed both connections is stopped, not slow.
+        let is_stopped =
+            granted.is_some() && reports.disconnected.contains(&standby) && !seen.standbys.contains_key(&standby);
+        now > advanced.min(granted).unwrap_or(self.began)
+            + seen.settings.standby_timeout() / if is_stopped { 4 } else { 1 }
     }
 }

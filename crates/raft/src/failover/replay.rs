@@ -2,15 +2,13 @@
 //!
 //! PostgreSQL acknowledges WAL when it is flushed, but can end recovery earlier, and forgets the position at a restart.
 
+use super::wal::{Position, Wal};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// `SizeOfXLogShortPHD`, and `SizeOfXLogLongPHD` for the first page of a segment.
-const PAGE_HEADER: u64 = 24;
-const LONG_PAGE_HEADER: u64 = 40;
 /// The file is overwritten in place, within one disk sector.
 const FILE_SIZE: usize = 128;
 
@@ -34,66 +32,12 @@ impl Obstacle {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    pub timeline: u32,
-    pub lsn: u64,
-}
-
 /// The WAL receiver's flush position.
 #[derive(Clone, Copy)]
 pub struct Received {
     pub position: Position,
     /// False if this is only the position from which streaming was requested.
     pub has_streamed: bool,
-}
-
-/// A server's `pg_wal`.
-pub struct Wal {
-    pub directory: PathBuf,
-    pub page_size: u64,
-    pub segment_size: u64,
-}
-
-impl Wal {
-    /// Whether the WAL between two positions is only the beginning of a record. A WAL sender splits records at page
-    /// boundaries, so a lost primary can leave one behind, which is never replayed.
-    fn is_partial_record(&self, start: Position, end: Position) -> bool {
-        start.timeline == end.timeline
-            && start.lsn < end.lsn
-            && end.lsn.is_multiple_of(self.page_size)
-            && self.record_length(start).is_ok_and(|length| {
-                length > end.lsn - start.lsn - (self.header_bytes(end.lsn) - self.header_bytes(start.lsn))
-            })
-    }
-
-    /// The total size of the page headers that begin before a position.
-    fn header_bytes(&self, lsn: u64) -> u64 {
-        lsn.div_ceil(self.page_size) * PAGE_HEADER + lsn.div_ceil(self.segment_size) * (LONG_PAGE_HEADER - PAGE_HEADER)
-    }
-
-    /// `xl_tot_len` of the record that follows a position.
-    fn record_length(&self, Position { timeline, lsn }: Position) -> io::Result<u64> {
-        let name = format!("{timeline:08X}{:08X}{:08X}", lsn >> 32, (lsn & u64::from(u32::MAX)) / self.segment_size);
-        let (header, mut length) = (self.header_bytes(lsn + 1) - self.header_bytes(lsn), [0; 4]);
-        File::open(self.directory.join(name))?.read_exact_at(&mut length, lsn % self.segment_size + header)?;
-        Ok(u32::from_ne_bytes(length).into())
-    }
-
-    /// Whether the history that leads to `end` includes `position`.
-    fn includes(&self, end: Position, position: Position) -> io::Result<bool> {
-        if end.timeline <= position.timeline {
-            return Ok(end.timeline == position.timeline && end.lsn >= position.lsn);
-        }
-        let history = fs::read(self.directory.join(format!("{:08X}.history", end.timeline)))?;
-        let switch_point = String::from_utf8_lossy(&history).lines().find_map(|line| {
-            let mut fields = line.split_whitespace();
-            fields.next().filter(|timeline| timeline.parse() == Ok(position.timeline))?;
-            let (high, low) = fields.next()?.split_once('/')?;
-            Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
-        });
-        Ok(switch_point >= Some(position.lsn))
-    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,30 +107,13 @@ impl ReplayTracker {
 #[cfg(test)]
 mod unit {
     use super::*;
-
-    const PAGE: u64 = 8192;
-    const SEGMENT: u64 = 4 * PAGE;
-
-    struct Scratch(PathBuf);
+    use crate::failover::wal::scratch::{PAGE, SEGMENT, Scratch};
 
     impl Scratch {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("orochi-{name}-{}", std::process::id()));
-            fs::create_dir_all(&path).unwrap();
-            Self(path)
-        }
-
         fn tracker(&self, epoch: u64) -> ReplayTracker {
-            let wal = Wal { directory: self.0.clone(), page_size: PAGE, segment_size: SEGMENT };
-            let mut tracker = ReplayTracker::load(wal, self.0.join("acknowledged"));
+            let mut tracker = ReplayTracker::load(self.wal(), self.0.join("acknowledged"));
             tracker.set_epoch(Some(epoch));
             tracker
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
         }
     }
 

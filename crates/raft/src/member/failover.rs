@@ -2,9 +2,10 @@
 
 use super::{Member, lock};
 use crate::failover::Instructions;
-use crate::failover::controller::{Access, Controller, Observation, Orders, Reports};
+use crate::failover::controller::{Access, Controller, Orders, Reports};
+use crate::failover::vitals::Vitals;
 use crate::log::Store;
-use crate::message::{Replication, Reply, Request};
+use crate::message::{Replication, Reply, Request, Switchover};
 use crate::network::Channels;
 use crate::runtime::{Instant, sleep, spawn, timeout};
 use crate::state::replicas::{Change, ReplicaSet};
@@ -41,6 +42,8 @@ pub struct Failover {
     granted_until: Instant,
     lease: Duration,
     resigned_at: Option<Instant>,
+    /// Of the last request for a switchover.
+    target: Option<MemberId>,
     /// The last proposal, when it was sent, and to whom.
     sent: Option<(Change, Instant, MemberId)>,
 }
@@ -61,6 +64,7 @@ impl Failover {
             granted_until: now + lease,
             lease,
             resigned_at: None,
+            target: None,
             sent: None,
         })
     }
@@ -95,15 +99,17 @@ impl<C: Channels> Member<C> {
         Reply::Lease { duration: duration * 49 / 50, beat }
     }
 
-    pub(super) async fn request_switchover(&self, primary: MemberId, epoch: u64, within: Duration) -> Reply {
+    pub(super) async fn request_switchover(&self, request: Switchover) -> Reply {
+        let Switchover { primary, epoch, within, target } = request;
         if let Some(address) = self.network.address_of(primary) {
-            let reply = self.network.to(primary, &address).ask(Request::Switchover { primary, epoch, within }).await;
+            let reply = self.network.to(primary, &address).ask(Request::Switchover(request)).await;
             return reply.unwrap_or_else(|error| Reply::Unknown(error.to_string()));
         }
         if primary != self.identity.member || self.replica_set().is_none_or(|set| set.stamp.epoch != epoch) {
             return Reply::Unknown("the node has another primary".into());
         }
-        lock(&self.failover).controller.switch_until = Some(Instant::now() + within);
+        let mut failover = lock(&self.failover);
+        (failover.controller.switch_until, failover.target) = (Some(Instant::now() + within), target);
         Reply::Done
     }
 
@@ -111,6 +117,7 @@ impl<C: Channels> Member<C> {
         let (seen, set) = (lock(&self.exchange).observation.clone(), self.replica_set());
         let epoch = set.map(|set| set.stamp.epoch);
         let missing = self.silent_for(seen.settings.failover_timeout);
+        let defect = self.lasting_defect().or(seen.vitals.defect);
         let failover = lock(&self.failover);
         let has_resigned = failover.resigned_at.is_some() && seen.has_resigned;
         Replication {
@@ -119,6 +126,7 @@ impl<C: Channels> Member<C> {
             position: seen.position,
             missing,
             obstacle: seen.obstacle,
+            vitals: Box::new(Vitals { defect, ..seen.vitals }),
             serves: epoch.filter(|_| failover.controller.served == epoch && !seen.in_recovery),
             resigned_from: failover.controller.served.filter(|_| has_resigned),
             lags: seen
@@ -151,7 +159,9 @@ impl<C: Channels> Member<C> {
             if let Some(change) = change.or(relocation.map(Change::Relocate)) {
                 self.send(change);
             }
-            sleep(if is_replicated || is_on_probation { TICK } else { self.pace.look }).await;
+            let interval = if is_replicated || is_on_probation { TICK } else { self.pace.look };
+            lock(&self.exchange).observation.age += interval;
+            sleep(interval).await;
         }
     }
 
@@ -173,15 +183,23 @@ impl<C: Channels> Member<C> {
         };
         let silence = now.saturating_duration_since(failover.asked_at);
         let (standbys, silent) = (set.standbys.iter().copied(), self.silent_for(2 * self.pace.beat));
+        let keeps_slots = |standby| says(standby, &|it| seen.vitals.slots_missing_on(&it.vitals).next().is_none());
         let reports = Reports {
             leases: &failover.leases,
             is_lease_over: now > failover.granted_until || set.standbys.iter().any(has_resigned),
-            is_primary_lost: set.in_sync == Some(me) && self.is_lost(set.primary, silence, &seen),
+            is_primary_lost: set.in_sync == Some(me)
+                && silence > seen.settings.failover_timeout
+                && self.is_cut_off(set.primary),
             may_shut_down: failover
                 .resigned_at
                 .is_some_and(|since| now > since + if is_dispensable() { SHUTDOWN_GRACE } else { HANDOVER_TIMEOUT }),
-            should_fail_back: self.machine.read(|state| state.should_fail_back(set)),
-            obstructed: standbys.clone().filter(|standby| says(*standby, &|it| it.obstacle.is_some())).collect(),
+            should_fail_back: self.machine.read(|state| state.should_fail_back(set))
+                && set.in_sync.is_some_and(keeps_slots),
+            is_defective: self.lasting_defect().is_some(),
+            may_be_unreachable: self.is_unreachable_for(self.pace.beat / 2),
+            target: failover.target.filter(|_| failover.controller.switch_until.is_some_and(|until| now < until)),
+            disconnected: standbys.clone().filter(|standby| !self.answers(*standby)).collect(),
+            unfit: standbys.clone().filter(|standby| says(*standby, &|it| !it.is_promotable())).collect(),
             out_of_recovery: standbys
                 .filter(|standby| !silent.contains(standby) && says(*standby, &|it| !it.in_recovery))
                 .collect(),
@@ -204,11 +222,22 @@ impl<C: Channels> Member<C> {
             Orders::Serve { access: Access::Closed, .. } => failover.leases.is_empty(),
             _ => false,
         };
+        let upstream = if set.primary == me {
+            set.standbys.iter().copied().find(has_resigned)
+        } else {
+            says(set.primary, &|it| it.serves == Some(set.stamp.epoch)).then_some(set.primary)
+        };
+        let upstream = upstream
+            .and_then(|member| Some(Vitals::clone(&lock(&self.heard).get(&member)?.beat.as_ref()?.replication.vitals)));
+        let reachable = set.standbys.iter().copied().filter(|standby| self.answers(*standby)).collect();
         let instructions = self.machine.read(|state| {
             let own_set = set.standbys.iter().chain([&set.primary]).filter(|_| orders == Orders::Follow);
             Instructions {
                 primary: state.address_of(set.primary).unwrap_or_default(),
                 standbys: set.standbys.clone(),
+                reachable,
+                upstream,
+                is_paused: set.is_paused,
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
                 replay_epoch: failover.controller.replay_epoch(set),
                 node: set.stamp.node,
@@ -221,15 +250,14 @@ impl<C: Channels> Member<C> {
         Ok(change)
     }
 
-    fn is_lost(&self, primary: MemberId, silence: Duration, seen: &Observation) -> bool {
-        silence > seen.settings.failover_timeout
-            && self.has_majority(self.pace.beat, |beat| beat.replication.missing.contains(&primary))
-    }
-
     /// Nobody waits for the outcome: each change is conditional, and shows in the state. A proposal to a frozen leader thus delays nothing.
     fn send(&self, change: Change) {
-        let leader = self.metrics().current_leader.filter(|_| self.has_majority(3 * self.pace.beat, |_| true));
-        let Some(leader) = leader.filter(|_| !self.makes_way.load(Ordering::Relaxed)) else { return };
+        let leader = self.latest_leader().filter(|_| self.has_majority(3 * self.pace.beat, |_| true));
+        let Some(leader) =
+            leader.filter(|leader| *leader != self.identity.member || !self.makes_way.load(Ordering::Relaxed))
+        else {
+            return;
+        };
         let sent = &mut lock(&self.failover).sent;
         if sent.as_ref().is_some_and(|(last, at, to)| *last == change && *to == leader && at.elapsed() < RETRY_INTERVAL)
         {

@@ -1,6 +1,6 @@
 //! Heartbeats between all members. They detect failures, and carry leases and new addresses.
 
-use super::{Member, Task, lock};
+use super::{Member, Pace, Task, lock};
 use crate::message::{Beat, Departure, Reply, Request};
 use crate::network::{Channels, Way};
 use crate::runtime::{Instant, sleep, timeout};
@@ -20,6 +20,8 @@ pub struct Heard {
     pub beat: Option<Beat>,
     /// When it last answered, or else was first asked.
     pub at: Instant,
+    /// When it last sent a request, or else began to answer again.
+    pub asked_at: Instant,
     /// Since when it has applied nothing, though this member is further.
     pub stuck: Option<Instant>,
     pub trouble: Option<String>,
@@ -27,7 +29,14 @@ pub struct Heard {
 
 impl Default for Heard {
     fn default() -> Self {
-        Self { beat: None, at: Instant::now(), stuck: None, trouble: None }
+        Self { beat: None, at: Instant::now(), asked_at: Instant::now(), stuck: None, trouble: None }
+    }
+}
+
+impl Heard {
+    /// Whether it has answered the last heartbeat, and the next answer is not overdue.
+    pub(super) fn is_fresh(&self, pace: Pace) -> bool {
+        self.beat.is_some() && self.trouble.is_none() && self.at.elapsed() < 2 * pace.beat
     }
 }
 
@@ -57,6 +66,7 @@ impl<C: Channels> Member<C> {
         let (voters, silent) = (self.voters(), self.silent_for(3 * self.pace.beat));
         2 * voters.iter().filter(|voter| !silent.contains(voter)).count() > voters.len()
             && !self.makes_way.load(Ordering::Relaxed)
+            && !self.should_not_lead()
     }
 
     /// A relocation counts before Raft has agreed on it, because the quorum may depend on it.
@@ -125,10 +135,15 @@ impl<C: Channels> Member<C> {
                 let is_same =
                     heard.trouble.is_none() && heard.beat.as_ref().is_some_and(|last| last.applied == beat.applied);
                 let stuck = (beat.applied < applied).then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
-                *heard = Heard { beat: Some(beat), at: now, stuck, trouble: None };
+                let asked_at = if heard.is_fresh(self.pace) { heard.asked_at } else { now };
+                *heard = Heard { beat: Some(beat), at: now, asked_at, stuck, trouble: None };
             }
             Err(trouble) => heard.trouble = Some(trouble),
         }
+    }
+
+    pub(super) fn answers(&self, member: MemberId) -> bool {
+        lock(&self.heard).get(&member).is_some_and(|heard| heard.is_fresh(self.pace))
     }
 
     /// The members that have not answered for this long.

@@ -55,6 +55,9 @@ impl<C: Channels> Member<C> {
             let goal = if goal.contains(&me) { goal } else { &membership.get_joint_config()[0] };
             return self.change(ChangeMembers::ReplaceAllVoters(goal.clone())).await;
         }
+        if self.should_not_lead() {
+            return self.make_way(metrics).await;
+        }
         let (peers, voters) = (state.peers(me), self.voters());
         if let Some(change) = self.changed_machine(&state).filter(|_| peers.has_replicas()) {
             return self.write(Command::Replicas(change)).await;

@@ -23,6 +23,15 @@ pub struct Replicas {
     pub machines: BTreeMap<MemberId, String>,
     /// When each member's address was last changed.
     pub relocated_at: BTreeMap<MemberId, u64>,
+    /// Only a switchover promotes a standby.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+}
+
+impl Replicas {
+    pub(crate) fn exist(&self) -> bool {
+        !self.members.is_empty()
+    }
 }
 
 /// A standby or, without a node, a witness.
@@ -56,6 +65,8 @@ pub struct ReplicaSet {
     pub standbys: Vec<MemberId>,
     /// The only standby that may be promoted.
     pub in_sync: Option<MemberId>,
+    /// As [`Replicas::is_paused`].
+    pub is_paused: bool,
 }
 
 /// A new address. Of two for one member, the later wins.
@@ -114,6 +125,7 @@ pub enum Change {
     },
     /// The first command of a restored cluster.
     Restore(Restored),
+    SetPaused(bool),
 }
 
 type Checked<T> = Result<T, Refusal>;
@@ -140,6 +152,11 @@ impl State {
             Change::Add { node, address } => self.add_replica(*node, address),
             Change::Remove { member } => self.remove_replica(*member),
             Change::SetInSync { stamp, standby } => self.set_in_sync(*stamp, *standby),
+            Change::SetPaused(is_paused) => {
+                self.replicas.is_paused = *is_paused;
+                Ok(Outcome::Done)
+            }
+            Change::Promote { is_planned: false, .. } if self.replicas.is_paused => conflict("Failover is paused."),
             Change::Promote { stamp, is_planned } => self.promote(*stamp, *is_planned),
             Change::Replace { node, epoch, standby, address } => self.replace(*node, *epoch, *standby, address),
             Change::Relocate(relocation) => self.relocate(relocation),
@@ -313,6 +330,7 @@ impl State {
             primary: primary.member,
             standbys: standbys.map(|standby| standby.member).collect(),
             in_sync: sync.in_sync,
+            is_paused: self.replicas.is_paused,
         })
     }
 
@@ -326,6 +344,7 @@ impl State {
         let machines = &self.replicas.machines;
         let load = |member| self.active().filter(|node| machines.get(&node.member) == machines.get(&member)).count();
         self.has_failed_over(set.stamp.node)
+            && !set.is_paused
             && set.in_sync.is_some_and(|standby| load(set.primary) >= load(standby) + 2)
     }
 

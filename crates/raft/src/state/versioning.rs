@@ -38,6 +38,7 @@ impl replicas::Change {
             | Self::Replace { node: _, epoch: _, standby: _, address: _ }
             | Self::Relocate(Relocation { member: _, address: _, at: _ })
             | Self::SetMachine { member: _, machine: _ } => Version::V1,
+            Self::SetPaused(_) => Version::V2,
             Self::Restore(restored) => {
                 let Restored {
                     database: _,

@@ -1,16 +1,14 @@
-//! SQL functions that add, move and remove standbys and witnesses, and switch over.
+//! SQL functions that add, move and remove standbys and witnesses.
 
-use super::controller::SWITCHOVER_TIMEOUT;
 use super::executor::{STANDBY_NAMES, named_standby};
 use super::slot_name;
-use super::status::replay_problem;
 use crate::audit;
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::{self, valid_address, wait_for};
-use crate::cluster::raft::message::{Reply, Request, Status};
+use crate::cluster::raft::message::{Request, Status};
 use crate::cluster::raft::resume::protocol::{self, Description, STEP_TIMEOUT};
 use crate::cluster::raft::state::replicas::{Change, Relocation};
 use crate::cluster::raft::state::{Command, MemberId, Outcome};
@@ -25,16 +23,16 @@ use pgrx::prelude::*;
 use serde_json::json;
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long a switchover waits for the standby to catch up, before any client is paused.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the worker may take to create a standby's slot.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an address change waits for a quorum.
 const RELOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn not_ready(what: String, detail: impl Into<String>, hint: &'static str) -> OrochiError {
+pub fn not_ready(what: String, detail: impl Into<String>, hint: &'static str) -> OrochiError {
     membership::refuse(what, PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, Some(hint))
 }
 
-fn no_such(what: String) -> OrochiError {
+pub fn no_such(what: String) -> OrochiError {
     OrochiError::NoSuchObject {
         what: format!("{what} does not exist"),
         hint: "orochi.replication_status() lists all servers.",
@@ -47,7 +45,7 @@ fn find(what: String, test: impl Fn(&Peer) -> bool) -> Result<(Status, Peer), Or
     status.zip(peer).ok_or_else(|| no_such(what))
 }
 
-fn find_primary(node: i32) -> Result<(Status, Peer), OrochiError> {
+pub fn find_primary(node: i32) -> Result<(Status, Peer), OrochiError> {
     find(format!("node {node}"), |peer| peer.role == Role::Primary && peer.node == Some(node.cast_unsigned()))
 }
 
@@ -87,7 +85,7 @@ fn own_node(what: &str, version: Version) -> Result<NodeId, OrochiError> {
     }
 }
 
-fn propose(change: Change) -> Result<MemberId, OrochiError> {
+pub fn propose(change: Change) -> Result<MemberId, OrochiError> {
     match client::propose(Command::Replicas(change), STEP_TIMEOUT)? {
         Outcome::Joining { member, .. } => Ok(member),
         Outcome::Done => Ok(0),
@@ -111,8 +109,8 @@ fn register_standby(address: Address) -> Result<JsonB, OrochiError> {
     }
     let member = propose(Change::Add { node: Some(own_node(&what, Support::initial_version()?)?), address })?;
     let slot = slot_name(member);
-    let has_slot = || Ok(replication::slots().iter().any(|known| known.name == slot).then_some(()));
-    if wait_for(Instant::now() + CATCH_UP_TIMEOUT, has_slot).is_err() {
+    let has_slot = || Ok(server::slots::find(&slot));
+    if wait_for(Instant::now() + SLOT_TIMEOUT, has_slot).is_err() {
         propose(Change::Remove { member })?;
         return Err(not_ready(
             what,
@@ -165,30 +163,6 @@ fn relocate(member: MemberId, address: Address) -> Result<(), OrochiError> {
     Ok(())
 }
 
-fn switch(node: i32) -> Result<(), OrochiError> {
-    let (status, primary) = find_primary(node)?;
-    let refuse = |detail, hint| not_ready(format!("could not switch over node {node}"), detail, hint);
-    let failed = |detail| refuse(detail, "Check orochi.replication_status(), then retry.");
-    let Some(standby) = status.peers.standbys_of(node.cast_unsigned()).find(|standby| standby.in_sync) else {
-        return Err(failed("It has no standby that is in sync."));
-    };
-    if let Some((detail, hint)) = replay_problem(&status, standby) {
-        return Err(refuse(detail, hint));
-    }
-    let request = Request::Switchover { primary: primary.member, epoch: primary.epoch, within: CATCH_UP_TIMEOUT };
-    if !view::has_quorum(&status) || !matches!(client::ask(request, STEP_TIMEOUT)?, Reply::Done) {
-        return Err(failed("Its primary or a majority of the voters is unreachable."));
-    }
-    let is_done = || {
-        let (status, new) = find_primary(node)?;
-        let serves = view::beat_of(&status, new.member).is_some_and(|beat| beat.replication.serves == Some(new.epoch));
-        // The old primary must answer before it shuts down.
-        Ok((new.member != primary.member && (serves || status.member == primary.member)).then_some(()))
-    };
-    wait_for(Instant::now() + CATCH_UP_TIMEOUT + 2 * SWITCHOVER_TIMEOUT, is_done)
-        .map_err(|_| failed("The standby did not take over in time."))
-}
-
 #[pg_extern(sql = false)]
 fn add_standby(host: &str, port: i32) -> JsonB {
     audit::immediate("add_standby", |operation| {
@@ -234,14 +208,6 @@ fn update_replica(member: i64, host: &str, port: i32) {
         operation.address(host, port).details(json!({"member": member}));
         membership::require_superuser().or_raise();
         find_replica(member).and_then(|(_, peer)| relocate(peer.member, valid_address(host, port)?)).or_raise();
-    })
-}
-
-#[pg_extern(sql = false)]
-fn switchover(node: i32) {
-    audit::immediate("switchover", |operation| {
-        operation.object(&format!("node {node}"));
-        membership::require_superuser().and_then(|()| switch(node)).or_raise();
     })
 }
 

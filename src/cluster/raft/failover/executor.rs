@@ -1,8 +1,12 @@
 //! Carries out the controller's orders on this server, and observes the result.
 
+use super::archive::ArchiveMonitor;
 use super::controller::{Access, Observation, Orders, Progress, Replay, Settings};
-use super::replay::ReplayMonitor;
-use super::{Instructions, slot_name};
+use super::managed_settings::ManagedSettings;
+use super::probe::Probe;
+use super::repair::Repair;
+use super::replay::{ReplayMonitor, wal};
+use super::{Instructions, findings, slot_name, slots};
 use crate::audit::{Event, Operation};
 use crate::cluster::fence::{self, Mode, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
@@ -10,8 +14,9 @@ use crate::cluster::raft::membership::not_written;
 use crate::cluster::raft::state::MemberId;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::{self, database, replication};
+use crate::pg::server::{self, database, recovery, replication};
 use crate::workers::registry;
+use orochi_raft::failover::vitals::Vitals;
 use orochi_raft::runtime::Instant;
 use serde_json::json;
 use std::ffi::{CStr, CString};
@@ -20,29 +25,11 @@ use std::time::Duration;
 pub const STANDBY_NAMES: &CStr = c"synchronous_standby_names";
 const PRIMARY_SLOT: &CStr = c"primary_slot_name";
 const PRIMARY_CONNINFO: &CStr = c"primary_conninfo";
+const WAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The standby in a value of `synchronous_standby_names` that Orochi has written.
 pub fn named_standby() -> Option<MemberId> {
     replication::setting(STANDBY_NAMES).strip_prefix("FIRST 1 (\"orochi_")?.strip_suffix("\")")?.parse().ok()
-}
-
-fn drop_slots(members: &[MemberId]) {
-    for slot in
-        replication::slots().iter().filter(|slot| member_of(slot).is_some_and(|member| members.contains(&member)))
-    {
-        // Its standby reconnects at once, so the slot is free only for a moment.
-        if slot.pid != 0 {
-            server::process::terminate(slot.pid);
-        }
-        for _ in (0..1000).take_while(|_| replication::slots().iter().any(|it| it.pid != 0 && it.pid == slot.pid)) {
-            server::process::wait(Duration::from_millis(1));
-        }
-        replication::drop_slot(&slot.name);
-    }
-}
-
-fn member_of(slot: &replication::Slot) -> Option<MemberId> {
-    slot.name.strip_prefix("orochi_")?.parse().ok()
 }
 
 pub struct Executor {
@@ -53,11 +40,32 @@ pub struct Executor {
     promotion: Option<Operation>,
     replay: ReplayMonitor,
     replay_epoch: Option<u64>,
+    pub archive: ArchiveMonitor,
+    settings: ManagedSettings,
+    probe: Probe,
+    repair: Repair,
+    wal: WalCheck,
+    is_defective: bool,
+    is_shutting_down: bool,
+}
+
+/// The last result of [`Executor::check_wal`].
+#[derive(Default)]
+struct WalCheck {
+    at: Option<Instant>,
+    position: u64,
+    oldest: u64,
 }
 
 impl Executor {
-    pub fn new(identity: Identity) -> Self {
-        Self {
+    pub fn new(identity: Identity) -> std::io::Result<Self> {
+        let mut settings = ManagedSettings::default();
+        // The previous worker may have released the commits without changing the running value.
+        if named_standby().is_some() {
+            settings.distrust(STANDBY_NAMES);
+        }
+        Ok(Self {
+            probe: Probe::start(identity.clone())?,
             identity,
             wait_for: named_standby(),
             closed_as: None,
@@ -65,7 +73,13 @@ impl Executor {
             promotion: None,
             replay: ReplayMonitor::load(),
             replay_epoch: None,
-        }
+            archive: ArchiveMonitor::load(),
+            settings,
+            repair: Repair::load(),
+            wal: WalCheck::default(),
+            is_defective: false,
+            is_shutting_down: false,
+        })
     }
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
@@ -82,8 +96,9 @@ impl Executor {
             Orders::Serve { access, wait_for } => self.serve(access, wait_for),
             Orders::Follow | Orders::FinishReplay => {
                 self.name_standby(None);
-                replication::configure(PRIMARY_SLOT, &slot_name(self.identity.member));
-                replication::configure(PRIMARY_CONNINFO, &self.conninfo(instructions));
+                self.settings.set(PRIMARY_SLOT, &slot_name(self.identity.member));
+                let conninfo = self.conninfo(instructions);
+                self.settings.set(PRIMARY_CONNINFO, &conninfo);
                 if instructions.orders == Orders::FinishReplay {
                     self.replay.expedite();
                 }
@@ -104,7 +119,7 @@ impl Executor {
             }
             Orders::Resign { shut_down } => {
                 self.close(Mode::Superseded);
-                if shut_down && settings::FENCING.get() {
+                if shut_down && settings::FENCING.get() && !std::mem::replace(&mut self.is_shutting_down, true) {
                     pgrx::log!(
                         "orochi: shutting down, because {} is now the primary of this node; run orochi_ctl prestart to rejoin as its standby",
                         instructions.primary
@@ -132,8 +147,7 @@ impl Executor {
     pub fn release(&mut self) {
         self.name_standby(None);
         let peers = Peers::read().unwrap_or_default();
-        let standbys = peers.node.into_iter().flat_map(|node| peers.standbys_of(node));
-        drop_slots(&standbys.map(|standby| standby.member).collect::<Vec<_>>());
+        slots::remove(|member, _| peers.get(member).is_some_and(|peer| peer.node == peers.node));
     }
 
     fn close(&mut self, mode: Mode) {
@@ -162,7 +176,9 @@ impl Executor {
         }
         self.name_standby(wait_for);
         // In strict mode, not even the first commit after a promotion may skip the wait.
-        if access == Access::Open && (wait_for.is_none() || replication::commits_wait()) {
+        if access == Access::Open
+            && (wait_for.is_none() || !settings::REQUIRE_STANDBY.get() || replication::commits_wait())
+        {
             fence::set(Mode::Open, None);
         }
         if std::mem::take(&mut self.is_promoting) {
@@ -174,9 +190,12 @@ impl Executor {
     fn name_standby(&mut self, standby: Option<MemberId>) {
         self.wait_for = standby;
         let standby = standby.filter(|_| settings::FENCING.get());
-        if standby != named_standby() {
+        if standby.is_none() && named_standby().is_some() {
+            replication::release_commits();
+        }
+        if standby != named_standby() || self.settings.is_pending(STANDBY_NAMES) {
             let value = standby.map(|standby| format!("FIRST 1 (\"{}\")", slot_name(standby)));
-            replication::configure(STANDBY_NAMES, &value.unwrap_or_default());
+            self.settings.set(STANDBY_NAMES, &value.unwrap_or_default());
         }
     }
 
@@ -184,28 +203,28 @@ impl Executor {
     fn conninfo(&self, instructions: &Instructions) -> String {
         let quote = |text: &str| text.replace('\\', "\\\\").replace('\'', "\\'");
         format!(
-            "host='{}' port={} user='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
+            "host='{}' port={} user='{}' dbname='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
             quote(&instructions.primary.host),
             instructions.primary.port,
             quote(&self.identity.user),
+            quote(&self.identity.database),
             slot_name(self.identity.member)
         )
     }
 
-    /// Separate from [`Self::execute`]: running out of slots must not stop a failover.
-    pub fn maintain_slots(&self, instructions: &Instructions) {
-        drop_slots(&instructions.obsolete_slots);
-        if matches!(instructions.orders, Orders::Serve { .. } | Orders::Promote) {
-            let existing: Vec<_> = replication::slots().iter().filter_map(member_of).collect();
-            let missing = instructions.standbys.iter().filter(|standby| !existing.contains(standby));
-            missing.for_each(|standby| replication::create_slot(&slot_name(*standby)));
-        }
+    pub fn repair(&mut self, instructions: &Instructions) {
+        self.repair.step(instructions);
+    }
+
+    /// Separate from [`Self::execute`], because a failover does not depend on these.
+    pub fn maintain_settings(&mut self, instructions: &Instructions) {
+        slots::synchronize_logical(instructions, &mut self.settings);
         // Base backups of this server would inherit these settings.
         if matches!(instructions.orders, Orders::Serve { .. })
             && replication::setting(PRIMARY_SLOT) == slot_name(self.identity.member)
         {
-            replication::configure(PRIMARY_CONNINFO, "");
-            replication::configure(PRIMARY_SLOT, "");
+            self.settings.set(PRIMARY_CONNINFO, "");
+            self.settings.set(PRIMARY_SLOT, "");
         }
     }
 
@@ -213,13 +232,25 @@ impl Executor {
         self.replay.tracker.save().map_err(not_written).or_raise();
     }
 
+    /// An idle primary flushes its WAL. If commits hang, so does this thread, which the Raft thread notices.
+    fn check_wal(&mut self) {
+        if self.wal.at.is_none_or(|at| at.elapsed() > WAL_CHECK_INTERVAL) {
+            let position = replication::position();
+            if position == self.wal.position && self.wait_for.is_some() && !server::in_recovery() {
+                replication::flush_wal();
+            }
+            self.wal = WalCheck { at: Some(Instant::now()), position, oldest: wal().oldest().unwrap_or(0) };
+        }
+    }
+
     pub fn observe(&mut self) -> Observation {
+        self.check_wal();
         let in_recovery = server::in_recovery();
         // WAL that arrives during the promotion may end in a partial record, which would later count as missing.
         let (is_complete, obstacle) =
             if in_recovery && self.is_promoting { (None, None) } else { self.replay.observe(in_recovery) };
-        let slots = replication::slots();
-        let member = |pid| slots.iter().find(|slot| slot.pid == pid).and_then(member_of);
+        let slots = server::slots::list();
+        let member = |pid| slots.iter().find(|slot| slot.pid == pid).and_then(slots::member_of);
         let senders = replication::wal_senders();
         let (named, is_settled) = if settings::FENCING.get() {
             let named = named_standby();
@@ -231,13 +262,29 @@ impl Executor {
             (self.wait_for, true)
         };
         let streaming = senders.iter().filter(|sender| sender.is_streaming);
+        let settings = Settings {
+            machine: settings::machine(),
+            failover_timeout: settings::failover_timeout(),
+            failback_delay: settings::failback_delay(),
+            require_standby: settings::REQUIRE_STANDBY.get(),
+        };
+        let (defect, is_defective) = self.probe.result(&settings);
+        if let Some(defect) = defect.filter(|_| is_defective && !self.is_defective) {
+            pgrx::log!("orochi: this server cannot act as a primary. {}", findings::of_defect(defect).0);
+        }
+        self.is_defective = is_defective;
         Observation {
-            settings: Settings {
-                machine: settings::machine(),
-                failover_timeout: settings::failover_timeout(),
-                failback_delay: settings::failback_delay(),
-                require_standby: settings::REQUIRE_STANDBY.get(),
+            settings,
+            vitals: Vitals {
+                defect,
+                nofailover: settings::NOFAILOVER.get(),
+                timeline: recovery::flushed().map(|(timeline, _)| timeline),
+                oldest_wal: self.wal.oldest,
+                backlog: self.archive.backlog(),
+                logical_slots: slots::logical(&slots, in_recovery),
             },
+            is_defective,
+            age: Duration::ZERO,
             in_recovery,
             obstacle,
             replay: self.replay_epoch.zip(is_complete).map(|(epoch, is_complete)| Replay { epoch, is_complete }),

@@ -1,11 +1,18 @@
 //! Standbys, failover and switchover.
 //!
 //! The [`controller`] decides in the Raft thread, and the [`executor`] acts on PostgreSQL in the worker's main thread.
-//! [`commands`] and [`status`] are the SQL interface.
+//! [`commands`], [`maintenance`] and [`status`] are the SQL interface.
 
+mod archive;
 mod commands;
 pub mod executor;
+mod findings;
+mod maintenance;
+mod managed_settings;
+mod probe;
+mod repair;
 mod replay;
+pub mod slots;
 pub mod status;
 
 use orochi_raft::failover::{Instructions, controller};

@@ -2,7 +2,8 @@
 
 use crate::cluster::raft::directory::DIRECTORY;
 use crate::pg::server::{recovery, replication};
-use orochi_raft::failover::replay::{Obstacle, Position, Received, ReplayTracker, Wal};
+use orochi_raft::failover::replay::{Obstacle, Received, ReplayTracker};
+use orochi_raft::failover::wal::{Position, Wal};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,15 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each wakeup can cause a connection attempt and a log message.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 
-fn position((timeline, lsn): (u32, u64)) -> Position {
+pub fn wal() -> Wal {
+    Wal {
+        directory: "pg_wal".into(),
+        page_size: pgrx::pg_sys::XLOG_BLCKSZ.into(),
+        segment_size: recovery::segment_size(),
+    }
+}
+
+pub fn position((timeline, lsn): (u32, u64)) -> Position {
     Position { timeline, lsn }
 }
 
@@ -39,9 +48,7 @@ pub struct ReplayMonitor {
 
 impl ReplayMonitor {
     pub fn load() -> Self {
-        let (page_size, segment_size) = (pgrx::pg_sys::XLOG_BLCKSZ.into(), recovery::segment_size());
-        let wal = Wal { directory: "pg_wal".into(), page_size, segment_size };
-        let tracker = ReplayTracker::load(wal, Path::new(DIRECTORY).join(FILE));
+        let tracker = ReplayTracker::load(wal(), Path::new(DIRECTORY).join(FILE));
         Self { tracker, progress: (Position::default(), Instant::now()), woken_at: None }
     }
 

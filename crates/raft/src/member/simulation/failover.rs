@@ -5,6 +5,8 @@
 use super::*;
 use crate::failover::controller::{Access, Observation, Orders, Progress, Replay, Settings};
 use crate::failover::replay::Obstacle;
+use crate::failover::vitals::{Defect, Vitals};
+use crate::message::Switchover;
 use crate::state::replicas::Change;
 
 /// A server's data directory and shared memory. Member ids equal ports.
@@ -28,6 +30,7 @@ pub struct Postgres {
     is_limit_hidden: bool,
     /// Recovery has ended before the end of WAL.
     is_short: bool,
+    defect: Option<Defect>,
 }
 
 impl Postgres {
@@ -63,6 +66,9 @@ impl Postgres {
                 .iter()
                 .map(|(standby, at)| (*standby, Progress { flushed: *at, replayed: *at }))
                 .collect(),
+            vitals: Vitals { defect: self.defect, ..Vitals::default() },
+            is_defective: self.defect.is_some(),
+            ..Observation::default()
         }
     }
 
@@ -164,7 +170,7 @@ fn use_server(world: &mut World, port: u16, history: &mut History, checks_lease:
 async fn disturb(world: &Shared, servers: u16) {
     let set = newest(world).replica_set(1);
     let [port, other, choice, time] =
-        [servers.into(), servers.into(), 14, 6_000].map(|limit| lock(world).random.below(limit));
+        [servers.into(), servers.into(), 16, 6_000].map(|limit| lock(world).random.below(limit));
     let primary = set.as_ref().map_or(1, |set| set.primary as u16);
     let (port, other) = (if time % 2 == 0 { primary } else { port as u16 + 1 }, other as u16 + 1);
     match choice {
@@ -176,9 +182,13 @@ async fn disturb(world: &Shared, servers: u16) {
         7 | 8 => {
             let member = lock(world).servers[&primary].member.clone();
             if let Some((member, set)) = member.zip(set) {
-                member.request_switchover(set.primary, set.stamp.epoch, Duration::from_secs(5)).await;
+                let (target, within) = (set.standbys.get(usize::from(other) - 1).copied(), Duration::from_secs(5));
+                member
+                    .request_switchover(Switchover { primary: set.primary, epoch: set.stamp.epoch, within, target })
+                    .await;
             }
         }
+        9 => lock(world).servers.get_mut(&port).unwrap().postgres.defect = Some(Defect::DiskFull),
         _ => heal(world),
     }
     sleep(Duration::from_millis(time)).await;
@@ -195,6 +205,7 @@ fn limit_replay(world: &mut World, percent: u64) {
 fn heal(world: &Shared) {
     lock(world).cut.clear();
     lock(world).trouble = 0;
+    lock(world).servers.values_mut().for_each(|server| server.postgres.defect = None);
     revive(world);
 }
 

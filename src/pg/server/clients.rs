@@ -1,0 +1,45 @@
+//! The client connections of this server.
+
+use crate::pg::compat::workers::session_status;
+use crate::pg::pg_sys;
+use std::ffi::{CStr, CString};
+
+pub struct Client {
+    pub application: CString,
+    /// Between transactions.
+    pub is_idle: bool,
+}
+
+/// Only in a transaction.
+pub fn list() -> Vec<Client> {
+    // SAFETY: the transaction's snapshot has this many entries, each with a terminated copy of the application name.
+    unsafe {
+        (1..=pg_sys::pgstat_fetch_stat_numbackends())
+            .filter_map(|index| session_status(index).as_ref())
+            .filter(|status| status.st_backendType == pg_sys::BackendType::B_BACKEND)
+            .map(|status| Client {
+                application: CStr::from_ptr(status.st_appname).into(),
+                is_idle: status.st_state == pg_sys::BackendState::STATE_IDLE,
+            })
+            .collect()
+    }
+}
+
+/// Whether `max_connections` allows this many more.
+pub fn has_free_slots(count: i32) -> bool {
+    // SAFETY: counts a shared list under its spinlock. The count is positive, as the function asserts.
+    count <= 0
+        || unsafe {
+            #[cfg(feature = "pg15")]
+            let result = pg_sys::HaveNFreeProcs(count);
+            #[cfg(not(feature = "pg15"))]
+            let result = pg_sys::HaveNFreeProcs(count, &mut 0);
+            result
+        }
+}
+
+/// Only in a transaction. Needs no database.
+pub fn is_superuser(role: &CStr) -> bool {
+    // SAFETY: lookups in a shared catalog, by a terminated name. An invalid OID is no superuser's.
+    unsafe { pg_sys::superuser_arg(pg_sys::get_role_oid(role.as_ptr(), true)) }
+}
