@@ -2,6 +2,7 @@
 
 pub mod authentication;
 pub mod background_task;
+pub mod clients;
 pub mod config_files;
 pub mod database;
 pub mod disk;
@@ -13,6 +14,7 @@ pub mod lwlock;
 pub mod memory_limit;
 pub mod owner_code;
 pub mod parameter;
+pub mod postmaster;
 pub mod process;
 pub mod random;
 pub mod recovery;
@@ -21,6 +23,7 @@ pub mod restored;
 pub mod session_settings;
 pub mod shared_words;
 pub mod shmem;
+pub mod slots;
 pub mod threads;
 pub mod timestamps;
 pub mod top_level;
