@@ -8,6 +8,7 @@ pub mod wal;
 
 use super::state::MemberId;
 use super::types::Address;
+use crate::drift::Fingerprint;
 use crate::map::NodeId;
 use controller::{Observation, Orders};
 use vitals::Vitals;
@@ -37,6 +38,7 @@ pub struct Instructions {
 #[derive(Default)]
 pub struct Exchange {
     pub observation: Observation,
+    pub configuration: Fingerprint,
     /// `None` until the first decision.
     pub instructions: Option<Instructions>,
 }

@@ -5,6 +5,7 @@ use super::failover::vitals::Vitals;
 use super::state::replicas::Relocation;
 use super::state::{Command, MemberId, Outcome};
 use super::types::{Address, LogId, Types};
+use crate::drift::Fingerprint;
 use crate::map::NodeId;
 use crate::peers::Peers;
 use crate::version::{Range, Version};
@@ -132,6 +133,8 @@ pub struct Replication {
     pub lags: BTreeMap<MemberId, u64>,
     /// Version 0.3.0 neither sends nor reads this.
     pub obstacle: Option<Obstacle>,
+    #[serde(default)]
+    pub configuration: Fingerprint,
     #[serde(default)]
     pub vitals: Box<Vitals>,
 }

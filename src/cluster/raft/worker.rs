@@ -1,5 +1,6 @@
 //! The Raft worker, one process per member. Its main thread interacts with PostgreSQL, and a second thread runs Raft.
 
+use super::configuration::drift;
 use super::directory::Directory;
 use super::failover::executor::Executor;
 use super::failover::slots;
@@ -76,7 +77,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
 fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Result<()> {
     directory.prepare()?;
     let mut executor = Executor::new(directory.identity()?)?;
-    let exchange = Arc::new(Mutex::new(Exchange { observation: executor.observe(), instructions: None }));
+    let exchange = Arc::new(Mutex::new(Exchange { observation: executor.observe(), ..Exchange::default() }));
     let shared = exchange.clone();
     let thread = process::spawn_thread("orochi cluster", move || serve(shared))?;
     let mut logged_at: Option<Instant> = None;
@@ -88,8 +89,10 @@ fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Re
             seat.record("configuring replication", failure);
         }
     };
+    let mut settings = drift::Monitor::default();
     let started = Instant::now();
     while !thread.is_finished() {
+        attempt(&mut || settings.refresh(&exchange));
         let instructions = lock(&exchange).instructions.clone();
         if let Some(instructions) = &instructions {
             attempt(&mut || executor.execute(instructions));

@@ -114,6 +114,7 @@ impl<C: Channels> Member<C> {
     }
 
     pub(super) fn replication(&self) -> Replication {
+        let configuration = lock(&self.exchange).configuration.clone();
         let (seen, set) = (lock(&self.exchange).observation.clone(), self.replica_set());
         let epoch = set.map(|set| set.stamp.epoch);
         let missing = self.silent_for(seen.settings.failover_timeout);
@@ -125,6 +126,7 @@ impl<C: Channels> Member<C> {
             in_recovery: seen.in_recovery,
             position: seen.position,
             missing,
+            configuration,
             obstacle: seen.obstacle,
             vitals: Box::new(Vitals { defect, ..seen.vitals }),
             serves: epoch.filter(|_| failover.controller.served == epoch && !seen.in_recovery),
@@ -184,6 +186,10 @@ impl<C: Channels> Member<C> {
         let silence = now.saturating_duration_since(failover.asked_at);
         let (standbys, silent) = (set.standbys.iter().copied(), self.silent_for(2 * self.pace.beat));
         let keeps_slots = |standby| says(standby, &|it| seen.vitals.slots_missing_on(&it.vitals).next().is_none());
+        let has_no_drift = |standby| {
+            let own = lock(&self.exchange).configuration.clone();
+            says(standby, &|it| it.configuration.drift_from(&own).is_empty())
+        };
         let reports = Reports {
             leases: &failover.leases,
             is_lease_over: now > failover.granted_until || set.standbys.iter().any(has_resigned),
@@ -194,7 +200,8 @@ impl<C: Channels> Member<C> {
                 .resigned_at
                 .is_some_and(|since| now > since + if is_dispensable() { SHUTDOWN_GRACE } else { HANDOVER_TIMEOUT }),
             should_fail_back: self.machine.read(|state| state.should_fail_back(set))
-                && set.in_sync.is_some_and(keeps_slots),
+                && set.in_sync.is_some_and(keeps_slots)
+                && set.in_sync.is_some_and(has_no_drift),
             is_defective: self.lasting_defect().is_some(),
             may_be_unreachable: self.is_unreachable_for(self.pace.beat / 2),
             target: failover.target.filter(|_| failover.controller.switch_until.is_some_and(|until| now < until)),

@@ -14,6 +14,7 @@ use crate::pg::server::{replication, worker};
 use orochi_raft::drift::{Fingerprint, Rule, SETTINGS, Value};
 use orochi_raft::failover::Exchange;
 use orochi_raft::runtime::lock;
+use std::borrow::Cow;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -85,7 +86,7 @@ fn encode(key: &str, parameter: Parameter, rule: Rule, value: &str) -> Result<Va
 }
 
 /// Why a standby's settings make it unfit to replace its primary: a detail and a hint. It names no values.
-pub fn drift_problem(status: &Status, standby: &Peer) -> Option<(String, &'static str)> {
+pub fn drift_problem(status: &Status, standby: &Peer) -> Option<(Cow<'static, str>, &'static str)> {
     let primary = status.peers.primary_of(standby.node?).filter(|primary| primary.member != standby.member)?;
     let fingerprint = |peer: &Peer| view::beat_of(status, peer.member).map(|beat| &beat.replication.configuration);
     let drift = fingerprint(standby)?.drift_from(fingerprint(primary)?);
@@ -97,5 +98,5 @@ pub fn drift_problem(status: &Status, standby: &Peer) -> Option<(String, &'stati
     };
     let hint = "Compare them with orochi.cluster_settings(name), and align them with orochi.set_cluster_setting() or on the standby. \
         Then restart the servers that orochi.pending_restarts() lists, in that order.";
-    (!drift.is_empty()).then_some((detail, hint))
+    (!drift.is_empty()).then(|| (detail.into(), hint))
 }

@@ -14,7 +14,7 @@ use crate::cluster::raft::state::replicas::{Change, Relocation};
 use crate::cluster::raft::state::{Command, MemberId, Outcome};
 use crate::cluster::raft::types::Address;
 use crate::cluster::raft::upgrade::Support;
-use crate::cluster::raft::{client, resume, view};
+use crate::cluster::raft::{client, configuration, resume, view};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, replication};
 use crate::workers::EXTENSION;
@@ -142,6 +142,7 @@ fn register_witness(address: Address) -> Result<MemberId, OrochiError> {
     {
         return Ok(status.member);
     }
+    configuration::copy_to(&address)?;
     let member = propose(Change::Add { node: None, address: address.clone() })?;
     let join = protocol::Request::Join { identity: protocol::invitation(member)?, is_outdated: false };
     if let Err(error) = protocol::call::<()>(&address, &user, &join) {

@@ -3,6 +3,7 @@
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::fence::settings;
 use crate::cluster::map::NodeId;
+use crate::cluster::raft::configuration::drift::drift_problem;
 use crate::cluster::raft::message::Status;
 use crate::cluster::raft::view;
 use crate::pg::server::{self, replication::setting};
@@ -61,7 +62,7 @@ pub fn promotion_problem(status: &Status, standby: &Peer) -> Option<Finding> {
     }
     let defect = vitals.defect.map(of_defect);
     let defect = defect.map(|(detail, hint)| (format!("The standby cannot take over. {detail}").into(), hint));
-    replay_problem(status, standby).or(defect)
+    replay_problem(status, standby).or(defect).or_else(|| drift_problem(status, standby))
 }
 
 pub fn lost_slots(status: &Status, standby: &Peer) -> Option<Finding> {
@@ -175,7 +176,7 @@ pub fn trouble(status: &Status, peer: &Peer) -> Option<Finding> {
         _ if report?.missing.contains(&status.member) => {
             ("That server cannot connect to this one.", "Check pg_hba.conf here and the password file there.")
         }
-        _ => return replay_problem(status, peer),
+        _ => return replay_problem(status, peer).or_else(|| drift_problem(status, peer)),
     }))
 }
 

@@ -67,7 +67,7 @@ async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Pa
         let store = Store::new(disk.open()?)?;
         let wires = Wires { world: world.clone(), port };
         let observation = lock(&world).servers[&port].postgres.observe(port);
-        let exchange = Arc::new(Mutex::new(Exchange { observation, instructions: None }));
+        let exchange = Arc::new(Mutex::new(Exchange { observation, ..Exchange::default() }));
         let member = Member::resume(identity, "test", store, Arc::new(publish), wires, exchange, pace).await?;
         lock(&world).servers.entry(port).or_default().member = Some(member.clone());
         member.run().await
