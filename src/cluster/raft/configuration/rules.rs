@@ -26,11 +26,12 @@ const PER_SERVER: [&str; 12] = [
     "orochi.http_port",
 ];
 const PATH_SUFFIXES: [&str; 7] = ["_file", "_keyfile", "_files", "_dir", "_directory", "_directories", "_library_path"];
-const RESERVED: [&str; 8] = [
+const RESERVED: [&str; 9] = [
     "synchronous_standby_names",
     "primary_conninfo",
     "primary_slot_name",
     "synchronized_standby_slots",
+    "sync_replication_slots",
     "hot_standby",
     "recovery_min_apply_delay",
     "allow_alter_system",
