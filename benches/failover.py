@@ -72,7 +72,8 @@ def failover(rounds: int, faults: list[str], overload_seconds: int) -> bool:
                 node = choices.randint(1, 3)
                 times[fault].append(workload.fail(fault, node))
                 print(f"round {number + 1}: {fault} of machine {machines.primaries[node - 1].machine}, {times[fault][-1]:.2f} s", flush=True)
-                machines.settle()
+                with workload.throttled():
+                    machines.settle()
             is_stable = not overload_seconds or overload(machines, overload_seconds)
         is_met = report(workload, times)
         machines.restore()

@@ -202,7 +202,7 @@ def test_pause_and_nofailover(start):
     await_exit(primary)
     time.sleep(QUIET_SECONDS)
     configure(standby, {"orochi.nofailover": "on"})
-    await_true(witness, "SELECT bool_or(detail LIKE '%nofailover%') FROM orochi.replication_status()")
+    await_warning(witness, "nofailover")
     assert "nofailover" in attempt(witness, "SELECT orochi.switchover(1)").detail
     witness.query("SELECT orochi.resume_failover()")
     time.sleep(QUIET_SECONDS)

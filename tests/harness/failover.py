@@ -57,6 +57,14 @@ class Workload:
         if not failure:
             process.wait_until(lambda: not any(thread.is_alive() for thread in self.threads), 120, "the clients end")
 
+    @contextlib.contextmanager
+    def throttled(self):
+        """Leaves most of the CPU to rejoining servers, and restores the full load before it ends."""
+        pause, self.pause = self.pause, 0.5
+        yield
+        self.pause = pause
+        time.sleep(1)
+
     def perform(self, session, kind, *keys):
         operation = Operation(kind, next(self.ids), keys, time.monotonic(), outcome="unknown")
         self.history.append(operation)

@@ -2,7 +2,6 @@
 
 import contextlib
 import ctypes
-import os
 import shutil
 import signal
 import subprocess
@@ -15,11 +14,16 @@ from .machines import Machines, create_standby, frozen, stopped
 VOLUME_FAULTS = ("full_data_volume", "full_wal_volume")
 PARTIAL_FAULTS = (*VOLUME_FAULTS, "hung_postmaster", "smart_shutdown", "damaged_standby_wal", "inbound_partition", "outbound_partition", "failing_archive")
 _CLONE_NEWNS = 0x20000
+_VOLUME_BYTES = 2 << 30
 
 
 def isolate_mounts():
     """Moves this thread into a mount namespace of its own, so that no volume outlives it. Returns whether it may."""
     return ctypes.CDLL(None).unshare(_CLONE_NEWNS) == 0 and subprocess.run(["mount", "--make-rprivate", "/"], check=False).returncode == 0
+
+
+def _resize(volume, size):
+    return subprocess.run(["mount", "-o", f"remount,size={size}", volume], check=False, capture_output=True).returncode == 0
 
 
 class FragileMachines(Machines):
@@ -32,7 +36,7 @@ class FragileMachines(Machines):
             for volume in (server.root / "data_volume", server.root / "wal_volume"):
                 volume.mkdir()
                 if has_volumes:
-                    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1g,mode=755", "volume", volume], check=True)
+                    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={_VOLUME_BYTES},mode=755", "volume", volume], check=True)
                     self.volumes.append(volume)
                 process.give_away(volume)
 
@@ -69,16 +73,14 @@ class FragileMachines(Machines):
 
     @contextlib.contextmanager
     def _full(self, machine, volume):
-        fillers = [server.root / volume / "filler" for server in self.on(machine)]
-        for filler in fillers:
-            with open(filler, "ab", buffering=0) as file, contextlib.suppress(OSError):
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(filler).free - (32 << 20))
-                while file.write(bytes(1 << 20)):
-                    pass
+        paths = [server.root / volume for server in self.on(machine)]
+        for path in paths:
+            # Shrinking is much faster than filling.
+            process.wait_until(lambda path=path: _resize(path, shutil.disk_usage(path).used), 10, "the volume shrinks")
         self._await_takeover(machine)
         yield
-        for filler in fillers:
-            filler.unlink()
+        for path in paths:
+            assert _resize(path, _VOLUME_BYTES)
 
     def full_data_volume(self, machine):
         return self._full(machine, "data_volume")
