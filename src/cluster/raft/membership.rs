@@ -2,6 +2,7 @@
 
 mod admission;
 pub mod local_objects;
+pub mod own_address;
 
 pub use local_objects::require_no_local_objects;
 
@@ -9,6 +10,7 @@ use super::client;
 use super::directory::{Directory, Identity};
 use super::groups;
 use super::link;
+use super::resume::protocol;
 use super::state::{Command, Outcome, Refusal};
 use super::types::Address;
 use super::upgrade::{self, Support};
@@ -58,6 +60,7 @@ pub fn set_tables(tables: Tables) {
     TABLES.get_or_init(|| tables);
     admission::register();
     local_objects::define_setting();
+    own_address::define_setting();
 }
 
 pub fn tables() -> Result<&'static Tables, OrochiError> {
@@ -134,9 +137,11 @@ pub fn connect_to_node(node: &map::Node) -> Result<Remote, OrochiError> {
 }
 
 /// Tells two servers from each other, and from copies of themselves.
+const INSTANCE: &CStr =
+    c"SELECT system_identifier || ' ' || extract(epoch FROM pg_postmaster_start_time()) FROM pg_control_system()";
+
 fn instance() -> Result<String, OrochiError> {
-    let query = "SELECT system_identifier || ' ' || pg_postmaster_start_time() FROM pg_control_system()";
-    let found = server::with_system_names(|| Spi::get_one::<String>(query));
+    let found = server::with_system_names(|| Spi::get_one::<String>(&INSTANCE.to_string_lossy()));
     found
         .ok()
         .flatten()
@@ -155,16 +160,23 @@ fn distributed_tables() -> i64 {
 pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
     require_superuser()?;
     let host = server::with_system_names(|| Spi::get_one::<String>("SELECT host(inet_client_addr())"));
-    let way = match (host, u16::try_from(port)) {
-        (Ok(Some(host)), Ok(port)) => {
-            let address = Address { host, port };
-            match connect(&address, &server::user_name()) {
-                Ok(_) => Ok(address),
-                Err(failure) => Err(format!("{address}: {}", failure.message)),
-            }
-        }
+    candidate(match (host, u16::try_from(port)) {
+        (Ok(Some(host)), Ok(port)) => own_address::reachable(Address { host, port }),
         _ => Err("an unknown address: the connection does not use TCP/IP".into()),
-    };
+    })
+}
+
+/// The same for a caller that knows its own address.
+pub fn describe_to(caller: Address, instance: &str) -> Result<Candidate, OrochiError> {
+    let ask = |remote: Remote| remote.query(INSTANCE, &[], Instant::now() + RPC_TIMEOUT);
+    candidate(match connect(&caller, &server::user_name()).and_then(ask) {
+        Ok(rows) if rows.concat().pop().flatten().as_deref() == Some(instance) => Ok(caller),
+        Ok(_) => Err(format!("{caller}: reached a different server")),
+        Err(failure) => Err(format!("{caller}: {}", failure.message)),
+    })
+}
+
+fn candidate(way: Result<Address, String>) -> Result<Candidate, OrochiError> {
     let directory = Directory::default();
     let known =
         || directory.lost().map_or_else(|| directory.identity(), Ok).map_or_else(|e| e.to_string(), |i| i.cluster);
@@ -224,17 +236,25 @@ pub fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiEr
     let query = c"SELECT extversion FROM pg_catalog.pg_extension WHERE extname = 'orochi'";
     let database = database::name(database::current()).unwrap_or_default();
     let rows = remote.query(query, &[], until).map_err(failed)?;
-    if rows.is_empty() {
+    let Some(extension) = rows.concat().pop().flatten() else {
         let hint = Some("Run CREATE EXTENSION orochi in that database on the remote server.");
         return Err(refuse(format!("Extension \"orochi\" is not installed in its database \"{database}\"."), hint));
-    }
-    let port = server::port().to_string();
-    let query = c"SELECT orochi_internal.cluster_candidate($1::int)";
-    let rows = remote.query(query, &[&port], until).map_err(failed)?;
-    let answer = rows.first().and_then(|row| row.first()?.as_deref()).unwrap_or_default();
-    let candidate: Candidate = serde_json::from_str(answer).map_err(|_| {
-        refuse("It has a different version of Orochi.".into(), Some("Install the same version on all servers."))
-    })?;
+    };
+    let candidate: Candidate = match own_address::declared()? {
+        Some(caller) if Version::of_extension(&extension) >= Version::V2 => {
+            let request = protocol::Request::Examine { caller, instance: instance()? };
+            protocol::call(address, &server::user_name(), &request)?
+        }
+        declared => {
+            let query = c"SELECT orochi_internal.cluster_candidate($1::int)";
+            let rows = remote.query(query, &[&server::port().to_string()], until).map_err(failed)?;
+            let answer = rows.first().and_then(|row| row.first()?.as_deref()).unwrap_or_default();
+            let found: Candidate = serde_json::from_str(answer).map_err(|_| {
+                refuse("It has a different version of Orochi.".into(), Some("Install the same version on all servers."))
+            })?;
+            Candidate { way: found.way.map(|seen| declared.unwrap_or(seen)), ..found }
+        }
+    };
     if candidate.instance == instance()? {
         return Err(refuse("The address refers to this server.".into(), None));
     }
@@ -245,7 +265,7 @@ pub fn examine(remote: &Remote, address: &Address) -> Result<Candidate, OrochiEr
     }
     if let Err(trouble) = &candidate.way {
         let hint = Some(
-            "Nodes connect in both directions. Check listen_addresses and pg_hba.conf on this server, and the password file on the remote server.",
+            "Nodes connect in both directions. Check listen_addresses and pg_hba.conf on this server, and the password file on the remote server. To use another address, set orochi.advertise_host, or call orochi.update_node() on a node.",
         );
         return Err(refuse(format!("It cannot connect to this server at {trouble}."), hint));
     }

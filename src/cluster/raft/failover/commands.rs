@@ -60,8 +60,8 @@ fn find_replica(member: i64) -> Result<(Status, Peer), OrochiError> {
 /// A server of its own becomes a cluster of one node, at `version`.
 fn own_node(what: &str, version: Version) -> Result<NodeId, OrochiError> {
     if map::current()?.is_none() && !Directory::default().is_member() {
-        let hint = "Connect through the network address that the other servers will use.";
-        let address = resume::connected_address()
+        let hint = "Set orochi.advertise_host, or connect through the network address that the other servers will use.";
+        let address = membership::own_address::of_founder()?
             .ok_or_else(|| not_ready(what.into(), "This server's own address is not known.", hint))?;
         database::lock_extension(EXTENSION, true);
         membership::found(address, &server::user_name(), version)?;

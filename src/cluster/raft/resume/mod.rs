@@ -10,13 +10,12 @@ mod refound;
 pub use record::{note_departure, register};
 
 use super::directory::{Directory, Identity};
-use super::membership::{self, not_written};
+use super::membership::{self, not_written, own_address};
 use super::types::Address;
 use crate::audit;
 use crate::cluster::fence::{self, peers::Role};
 use crate::cluster::map::NodeId;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::server::{self, replication};
 use pgrx::prelude::*;
 use protocol::{DETECTION_TIME, Description, Request, call};
@@ -87,12 +86,6 @@ pub fn set_address(node: NodeId, address: Address) -> Result<bool, OrochiError> 
     intent.write().map(|()| true)
 }
 
-/// The address to which the client has connected; `None` on a Unix socket.
-pub fn connected_address() -> Option<Address> {
-    let host = select::one("SELECT pg_catalog.host(pg_catalog.inet_server_addr())", &[]).ok()??;
-    Some(Address { host, port: server::port() })
-}
-
 /// The last step, which also forgets the intent.
 fn reconcile() -> Result<(), OrochiError> {
     if is_outdated() {
@@ -125,8 +118,10 @@ impl Resumption {
             candidates.extend(
                 self.record.peers.members.iter().filter(|peer| peer.node == Some(self.node)).map(Address::from),
             );
+            candidates.extend(own_address::advertised()?);
             candidates.extend(candidates.first().map(|known| Address { port: server::port(), ..known.clone() }));
-            candidates.extend(connected_address());
+            candidates.extend(own_address::connected());
+            candidates.extend(own_address::connected().as_ref().and_then(own_address::by_name));
         }
         if host.is_some() || port.is_some() {
             let host = host.or(candidates.first().map(|known| known.host.as_str())).unwrap_or_default();

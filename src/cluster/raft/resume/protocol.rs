@@ -38,6 +38,11 @@ pub const DETECTION_TIME: Duration = Duration::from_secs(5);
 pub enum Request {
     /// Returns a [`Description`].
     Describe,
+    /// To a server that is to be added, which must reach the caller at this address. Returns a [`membership::Candidate`].
+    Examine {
+        caller: Address,
+        instance: String,
+    },
     /// To a member with a quorum: replaces a lost node. Returns the new member's [`Identity`].
     Admit {
         node: NodeId,
@@ -172,6 +177,7 @@ pub fn handle(text: &str) -> Result<String, OrochiError> {
     let done = |()| Response::Done(Value::Null);
     let response = match request {
         Request::Describe => Response::Done(json!(Description::of_this_server()?)),
+        Request::Examine { caller, instance } => Response::Done(json!(membership::describe_to(caller, &instance)?)),
         Request::Admit { node, address, standby } => {
             refusable(admit(node, address, standby).map(|identity| json!(identity)))?
         }
