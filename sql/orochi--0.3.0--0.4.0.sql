@@ -10,6 +10,11 @@ REVOKE EXECUTE ON FUNCTION @extschema@.finalize_upgrade() FROM PUBLIC;
 COMMENT ON FUNCTION @extschema@.cluster_version() IS 'protocol version that all servers of the cluster use';
 COMMENT ON FUNCTION @extschema@.finalize_upgrade() IS 'raises the cluster version once all servers are upgraded; prevents downgrades';
 
+CREATE FUNCTION @extschema@.forget_cluster() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'forget_cluster_wrapper';
+REVOKE EXECUTE ON FUNCTION @extschema@.forget_cluster() FROM PUBLIC;
+COMMENT ON FUNCTION @extschema@.forget_cluster() IS 'makes a removed node a standalone server';
+
 CREATE OR REPLACE FUNCTION orochi_internal.leaves(relation regclass) RETURNS SETOF oid
     LANGUAGE sql STABLE PARALLEL SAFE
 BEGIN ATOMIC

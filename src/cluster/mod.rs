@@ -15,6 +15,7 @@
 //! - [`connection`]: connections to other nodes. [`transaction`]: two-phase commit. [`snapshot`]: consistent reads
 //!   across nodes.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
+//! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
 //! - [`health`]: extends `orochi.health()` to all servers.
 
@@ -32,6 +33,7 @@ pub mod part;
 pub mod placement;
 pub mod raft;
 pub mod read;
+pub mod removal;
 pub mod settings;
 mod shard_pruning;
 mod shippable;
@@ -47,6 +49,7 @@ pub fn init() {
     crate::pg::server::shmem::register(&map::AREA);
     transaction::register();
     fence::register();
+    removal::register();
     deadlock::register();
     definition::register();
     connection::register();

@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::{fence, map, snapshot};
+use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
 use crate::pg::memory::reserve;
@@ -78,6 +78,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             } else if (*plan).commandType != CmdType::CMD_SELECT || (*plan).hasModifyingCTE {
                 reserve::require();
                 guards::check_user_plan(plan);
+                removal::check_writes();
             }
             if serializable::is_active() {
                 reserve::require();

@@ -1,6 +1,9 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
 use super::as_keeper;
+use crate::cluster::removal;
+use crate::pg::error::OrRaise;
+use crate::pg::executor::select;
 use crate::pg::pg_sys;
 use crate::pg::server::{self, top_level, worker};
 use crate::workers::JOB_KIND;
@@ -49,6 +52,12 @@ pub extern "C-unwind" fn orochi_job_main(argument: pg_sys::Datum) {
 }
 
 fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
+    let policy_table = "SELECT j.hypertable::oid FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.run_id = $1";
+    if removal::is_removed()
+        && let Some(table) = select::one(policy_table, &[run.into()])?
+    {
+        removal::check_table(table).or_raise();
+    }
     Spi::get_one_with_args("SELECT orochi_internal.begin_run($1)", &[run.into()])
 }
 

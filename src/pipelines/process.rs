@@ -7,6 +7,7 @@ use super::out_of_memory::{self, Backoff};
 use super::replay::replay;
 use super::source::Trouble;
 use super::stream::{READING, Stream, WRITING};
+use crate::cluster::removal;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::pg_sys;
 use crate::pg::server::{self, worker};
@@ -69,9 +70,14 @@ fn claim(pipeline: i64, owner: pg_sys::Oid) -> Option<Result<Loader, Trouble>> {
     let query = format!("SELECT {} FROM orochi_internal.begin_pipeline($1, $2)", Definition::COLUMNS);
     let definition = catalog::query(&query, &[pipeline.into(), owner.into()], |row| Definition::read(&row)).pop()?;
     Some(definition.map_err(|error| Trouble::failing(error.what)).and_then(|definition| {
-        definition.check_privileges()?;
+        check_can_run(&definition)?;
         Ok(Loader::new(pipeline, definition))
     }))
+}
+
+fn check_can_run(definition: &Definition) -> Result<(), Trouble> {
+    removal::check_table(definition.target).map_err(|error| Trouble::failing(error.to_string()))?;
+    definition.check_privileges()
 }
 
 struct Worker {
@@ -125,7 +131,7 @@ impl Worker {
         let query = "SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = $1 AND p.pid = pg_backend_pid() AND p.state = 'running'
             AND pg_table_is_visible(p.target) IS NOT NULL AND p.owner = $2";
         let arguments = [self.loader.pipeline.into(), server::current_user().into()];
-        !catalog::query(query, &arguments, |_| Ok(())).is_empty() && self.loader.definition.check_privileges().is_ok()
+        !catalog::query(query, &arguments, |_| Ok(())).is_empty() && check_can_run(&self.loader.definition).is_ok()
     }
 
     fn check(&mut self, is_failing: bool) {

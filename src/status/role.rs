@@ -1,7 +1,7 @@
 //! Whether clients should be sent to this server.
 
 use crate::cluster::fence::{self, peers::Peers};
-use crate::cluster::map;
+use crate::cluster::{map, removal};
 use crate::pg::server;
 
 /// LOCK_FILE_LINE_PM_STATUS, counted from 0.
@@ -15,6 +15,8 @@ pub enum Role {
     Fenced,
     /// A restored or copied node, or an unregistered standby of one.
     Detached,
+    /// A former node, whose tables are no longer updated.
+    Removed,
     /// A cluster member without data.
     Witness,
     Stopping,
@@ -28,6 +30,8 @@ impl Role {
             Self::Stopping
         } else if map::of_server().is_err() {
             Self::Detached
+        } else if removal::is_removed() {
+            Self::Removed
         } else if Peers::read().is_some_and(|peers| peers.node.is_none()) {
             Self::Witness
         } else if server::in_recovery() {
@@ -49,6 +53,7 @@ impl Role {
             Self::Standby => "standby",
             Self::Fenced => "fenced",
             Self::Detached => "detached",
+            Self::Removed => "removed",
             Self::Witness => "witness",
             Self::Stopping => "stopping",
         }

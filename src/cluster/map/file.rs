@@ -17,6 +17,9 @@ use std::time::{Duration, Instant};
 /// Where the map is, seen from the data directory, which is every process's working directory.
 pub const FILE: &str = "orochi_cluster/map.json";
 
+/// The last map of a server that was removed from its cluster.
+pub const FORMER_FILE: &str = "orochi_cluster.former";
+
 /// Backup tools skip this file, and remove it when they restore over a data directory.
 pub const MARKER: &str = "orochi_cluster/pgsql_tmp.original";
 
@@ -43,7 +46,7 @@ const NOT_LOOKED: u8 = 0;
 const ABSENT: u8 = 1;
 const POSSIBLE: u8 = 2;
 
-/// True if the server is known to have had no map since it was started. Raises nothing.
+/// True if the server is known to have had no map, not even a former one, since it was started. Raises nothing.
 #[inline]
 pub fn is_absent() -> bool {
     AREA.get().is_some_and(|known| known.state.load(Ordering::Acquire) == ABSENT)
@@ -105,7 +108,7 @@ pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     let found = read(Path::new(FILE));
     CONFIRMED.set((is_at_rest && matches!(found, Ok(Some(_)))).then_some((now, changes)));
     if shared.state.load(Ordering::Relaxed) == NOT_LOOKED {
-        let state = if matches!(found, Ok(None)) { ABSENT } else { POSSIBLE };
+        let state = if matches!(found, Ok(None)) && !Path::new(FORMER_FILE).exists() { ABSENT } else { POSSIBLE };
         // It may have been written meanwhile.
         let _ = shared.state.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
     }

@@ -129,11 +129,30 @@ impl Directory {
             self.replace(peers::FILE, |_| serde_json::to_vec_pretty(&state.peers(member)))?;
         }
         match state.map(member) {
-            Some(map) => map::change(|| self.replace(map::FILE, |inode| map::to_bytes(&map, inode))),
+            Some(map) => {
+                map::change(|| self.replace(map::FILE, |inode| map::to_bytes(&map, inode)))?;
+                self.forget_removal()
+            }
             None if state.replicas.retired.contains(&member) => self.invalidate_map(),
-            None if state.has_removed(member) => map::change(|| self.delete(map::FILE)),
+            None if state.has_removed(member) => self.mark_removed(),
             // Until it has the log, a resumed copy keeps its invalid map.
             None => Ok(()),
+        }
+    }
+
+    /// Turns the map, if there is one, into the former map. The server never passes for a standalone one meanwhile.
+    pub fn mark_removed(&self) -> io::Result<()> {
+        self.change_former_map(|former| map::change(|| fs::rename(self.path(map::FILE), former)))
+    }
+
+    pub fn forget_removal(&self) -> io::Result<()> {
+        self.change_former_map(|former| fs::remove_file(former))
+    }
+
+    fn change_former_map(&self, change: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        match change(&self.0.with_file_name(map::FORMER_FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            changed => changed.and_then(|()| File::open(self.0.with_file_name("."))?.sync_all()),
         }
     }
 

@@ -4,6 +4,7 @@ use super::directory::Directory;
 use super::message::{Beat, Other};
 use super::view;
 use crate::cluster::map::{self, RESUME_HINT};
+use crate::cluster::removal;
 use crate::monitor::health::{HealthRow, Status};
 use std::time::Duration;
 
@@ -15,6 +16,11 @@ const STUCK_MS: u64 = 5_000;
 
 /// Checks that this server is a member and has a quorum, and reports unreachable nodes.
 pub fn check(rows: &mut Vec<HealthRow>) {
+    if removal::is_removed() {
+        let detail =
+            "This server was removed from its cluster, and refuses writes to distributed and reference tables.";
+        return rows.push(HealthRow::new(CHECK, Status::Fail, detail).hint(removal::HINT));
+    }
     let directory = Directory::default();
     if !directory.is_member() && map::of_server().is_err() {
         let row = HealthRow::new(CHECK, Status::Fail, "This server was a node before it was upgraded.");

@@ -16,7 +16,7 @@ use super::types::Address;
 use super::upgrade::{self, Support};
 use super::worker;
 use crate::cluster::connection::credentials;
-use crate::cluster::{definition, map, map::NodeId, map::Version};
+use crate::cluster::{definition, map, map::NodeId, map::Version, removal};
 use crate::pg::check_for_interrupts;
 use crate::pg::client::remote::{Failure, Remote};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -35,6 +35,8 @@ use std::time::{Duration, Instant};
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long another server may take to answer a question.
 const RPC_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a running node may take to learn of its removal.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What has to happen to tables when servers come and go. `cluster::tables` registers it.
@@ -345,6 +347,9 @@ pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
 
 /// Makes this server a cluster of one.
 pub fn found(address: Address, user: &str, version: Version) -> Result<Identity, OrochiError> {
+    if removal::is_removed() {
+        return Err(removal::error());
+    }
     let mut name = [0; 16];
     let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut name));
     read.map_err(|error| OrochiError::Internal(format!("could not generate random values: {error}")))?;
@@ -431,6 +436,20 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
         Outcome::Done => Ok(()),
         outcome => Err(refused(outcome)),
     }
+}
+
+/// Makes a removed node a standalone server.
+pub fn forget() -> Result<(), OrochiError> {
+    let has_left = || Ok(matches!(map::of_server(), Ok(None)).then_some(()));
+    wait_for(Instant::now() + DEPARTURE_TIMEOUT, has_left).map_err(|_| {
+        refuse(
+            "cannot forget the cluster of this server".into(),
+            PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "The server has not been removed, or has not learned of it yet.",
+            Some("Call orochi.remove_node() first, and check that this server can reach the other nodes."),
+        )
+    })?;
+    Directory::default().forget_removal().map_err(not_written)
 }
 
 /// Forgets where the shards of tables were that have been dropped. The caller holds the DDL lock.

@@ -70,6 +70,13 @@ fn remove_node(node: i32) {
     })
 }
 
+#[pg_extern(sql = false)]
+fn forget_cluster() {
+    audit::immediate("forget_cluster", |_| {
+        membership::require_superuser().and_then(|()| membership::forget()).or_raise();
+    })
+}
+
 /// Has another node lead if this one does, and says which leads then.
 #[pg_extern(volatile, parallel_unsafe)]
 fn raft_step_down() -> Option<i32> {
@@ -190,6 +197,10 @@ GRANT SELECT ON @extschema@.nodes TO PUBLIC;
 COMMENT ON VIEW @extschema@.nodes IS 'nodes of the cluster and their shard counts; a standalone server lists only itself';
 COMMENT ON FUNCTION @extschema@.add_node(text, int) IS 'adds a server to the cluster as a node; the first call creates the cluster';
 COMMENT ON FUNCTION @extschema@.remove_node(int) IS 'removes a node that holds no shards from the cluster';
+CREATE FUNCTION @extschema@.forget_cluster() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'forget_cluster_wrapper';
+REVOKE EXECUTE ON FUNCTION @extschema@.forget_cluster() FROM PUBLIC;
+COMMENT ON FUNCTION @extschema@.forget_cluster() IS 'makes a removed node a standalone server';
 COMMENT ON FUNCTION @extschema@.cluster_health() IS 'Raft leader, quorum and reachability of each node';
 COMMENT ON FUNCTION @extschema@.raft_node_status() IS 'Raft state of this node';
 COMMENT ON FUNCTION @extschema@.raft_step_down() IS 'transfers Raft leadership to another node if this node is the leader';

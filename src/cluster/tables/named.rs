@@ -138,6 +138,11 @@ impl Named {
         self.ours.is_empty() && !self.has_shared_objects && self.shard.is_none()
     }
 
+    /// Whether it names a distributed or reference table.
+    pub fn has_tables(&self) -> bool {
+        !self.ours.is_empty()
+    }
+
     /// The same without shards, which a statement may name that changes nothing.
     pub fn without_shards(self) -> Self {
         Self { shard: None, ..self }

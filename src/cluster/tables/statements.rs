@@ -14,7 +14,7 @@ use super::{
     sequences, table_ddl, waiting,
 };
 use crate::cluster::definition::Distribution;
-use crate::cluster::map;
+use crate::cluster::{map, removal};
 use crate::partitioning::obstacles::Aim;
 use crate::partitioning::parts::{self, subcommands};
 use crate::pg::commands::truncate::triggers::Suspended;
@@ -221,6 +221,10 @@ unsafe fn task(
         }
         if named.is_local() && waiting::may_refer(node) {
             return Some(Task::Guard);
+        }
+        // A removed node's tables can still be dumped and dropped.
+        if named.has_tables() && !matches!((*node).type_, NodeTag::T_LockStmt | NodeTag::T_DropStmt) {
+            removal::check().or_raise();
         }
         // A copy of a node has no map, and is of use for what is not distributed.
         if named.is_local() || map::current().or_raise().is_none() {

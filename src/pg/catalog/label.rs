@@ -3,7 +3,11 @@
 use std::ffi::{CStr, CString};
 use std::sync::{Once, OnceLock};
 
+use crate::pg::access::row_scan;
 use crate::pg::pg_sys;
+
+/// `pg_seclabel` and its index.
+const CATALOG: (u32, u32) = (3596, 3597);
 
 /// The provider whose labels say what a hypertable's chunks are like.
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";
@@ -97,6 +101,17 @@ pub fn get(relation: pg_sys::Oid, column: i32, provider: &CStr) -> Option<String
         pg_sys::pfree(label.cast());
         Some(text)
     }
+}
+
+/// The relations that have a label of this provider. Needs no snapshot.
+pub fn relations(provider: &CStr) -> Vec<pg_sys::Oid> {
+    // SAFETY: the scan has no keys, and the catalog's first column is an OID that is never null.
+    let mut objects = unsafe {
+        row_scan::catalog_rows(CATALOG.0.into(), CATALOG.1, &[], |row| *pg_sys::GETSTRUCT(row).cast::<pg_sys::Oid>())
+    };
+    objects.dedup();
+    objects.retain(|object| get(*object, 0, provider).is_some());
+    objects
 }
 
 /// Sets or removes the label of a relation or a column. The caller has checked permissions and the label.

@@ -130,6 +130,8 @@ impl Admission {
                 remove(node)?;
                 wait_for_maps(Instant::now() + UNDO_TIMEOUT, |map| map.node(node).is_none())?;
                 self.run_here(&format!("DROP TABLE {MARKER}"))?;
+                // It has never served as a node. If this fails, its health() names the function.
+                let _ = self.query("SELECT orochi.forget_cluster()", &[]);
             }
             Ok::<_, OrochiError>(())
         };
@@ -186,5 +188,5 @@ fn leave_if_abandoned() -> Result<(), OrochiError> {
         return Ok(());
     }
     pgrx::log!("node {} leaves the cluster because add_node() was interrupted", map.me);
-    remove(map.me)
+    remove(map.me).and_then(|()| super::forget())
 }

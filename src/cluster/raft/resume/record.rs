@@ -126,6 +126,7 @@ pub fn save() -> Result<(), OrochiError> {
 
 /// For the Raft worker, which cannot reach the table.
 pub fn note_departure() -> io::Result<()> {
+    Directory::default().mark_removed()?;
     Directory::default().saved_identity().map_or(Ok(()), |identity| fs::write(DEPARTURE_FILE, identity.database))
 }
 
