@@ -156,8 +156,14 @@ impl Decoder {
         // SAFETY: input functions validate their text. With parts, the result is an array or record of cstrings, and the new value is
         // built from one decoded part for each of them.
         unsafe {
-            let parsed =
-                pg_sys::InputFunctionCall(&mut self.input, text.as_ptr().cast_mut(), self.parameter, self.typmod);
+            // The parameter is the type itself, or that of an array's elements.
+            let is_xml = self.parameter == pg_sys::XMLOID;
+            let mut parse =
+                || pg_sys::InputFunctionCall(&mut self.input, text.as_ptr().cast_mut(), self.parameter, self.typmod);
+            let parsed = match is_xml && !server::session_settings::equals(c"xmloption", c"content") {
+                true => server::with_setting(c"xmloption", Some(c"content"), parse),
+                false => parse(),
+            };
             match &mut self.parts {
                 Parts::None => parsed,
                 Parts::Bounds(kind, decoder) => range::parse(*kind, text, &mut |bound| decoder.decode(bound))

@@ -18,7 +18,6 @@ const FORWARDED_IF_SET: &[&str] = &[
     "default_text_search_config",
     "hash_mem_multiplier",
     "jit",
-    "lc_monetary",
     "lc_numeric",
     "lc_time",
     "lock_timeout",
@@ -30,8 +29,8 @@ const FORWARDED_IF_SET: &[&str] = &[
     "xmloption",
 ];
 
-/// Forwarded wherever their value comes from.
-const ALWAYS_FORWARDED: [&CStr; 3] = [c"TimeZone", c"application_name", c"synchronous_commit"];
+/// Forwarded wherever their value comes from. Both ends must agree on the text of `money`.
+const ALWAYS_FORWARDED: [&CStr; 4] = [c"TimeZone", c"application_name", c"lc_monetary", c"synchronous_commit"];
 
 fn is_forwarded(name: &str) -> bool {
     // The coordinator takes the consistent snapshots for all nodes.

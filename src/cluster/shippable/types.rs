@@ -5,7 +5,7 @@ use crate::pg::catalog;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Const, Oid};
 
-/// Whether every node has the type and reads its text as the same value. The text of `money` depends on the server's locale.
+/// Whether every node has the type and reads its text as the same value. The text of `money` depends on `lc_monetary`, which can change after planning.
 pub fn is_transferable(kind: Oid) -> bool {
     catalog::type_kind(kind) != pg_sys::TYPTYPE_PSEUDO
         && !catalog::type_contains(kind, &[pg_sys::MONEYOID])

@@ -1,7 +1,7 @@
 //! Distributed and reference tables: creation and DDL propagation.
 //!
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
-//! - [`convert`]: in-place distribution. [`shard`]: shard creation. [`obstacles`]: unsupported features.
+//! - [`convert`]: in-place distribution. [`shard`]: shard creation. [`obstacles`], [`column_types`]: unsupported features.
 //!   [`undistribute`]: conversion to a local table.
 //! - [`reference`], [`single_shard`], [`partitions`], [`hypertable`]: the other kinds of table. [`new_tables`]:
 //!   distribution at CREATE TABLE.
@@ -28,6 +28,7 @@ mod added;
 mod alter_index;
 pub mod alter_table;
 mod attachments;
+mod column_types;
 mod convert;
 mod database;
 mod ddl_propagation;

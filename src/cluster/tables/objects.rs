@@ -3,9 +3,10 @@
 use super::ddl_propagation::{AllNodes, ask};
 use super::named::{self, Named};
 use super::views::Reads;
-use super::{schema_sync, table_ddl};
+use super::{column_types, schema_sync, table_ddl};
 use crate::cluster::map;
 use crate::cluster::settings;
+use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
@@ -20,6 +21,8 @@ pub struct Definition {
     search_path: String,
     /// Tables of the cluster that may be gone or changed afterwards, with their names.
     tables: Vec<(Oid, String)>,
+    /// Tables whose column types are supported, and may change with a composite type.
+    retyped: Vec<Oid>,
     /// The view that it makes: who needs it depends on what it reads.
     view: Option<*mut RangeVar>,
 }
@@ -145,7 +148,10 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
             true => done(server::with_system_names(schema_sync::named_tables)),
             false => Vec::new(),
         };
-        Some(Definition { text: text(), search_path: server::search_path(), tables, view })
+        let alters_type = (*node).type_ == NodeTag::T_AlterTableStmt;
+        let mut retyped = if alters_type { label::relations(label::DISTRIBUTED) } else { Vec::new() };
+        retyped.retain(|table| column_types::check(*table).is_ok());
+        Some(Definition { text: text(), search_path: server::search_path(), tables, retyped, view })
     }
 }
 
@@ -172,6 +178,7 @@ pub unsafe fn after(definition: &Definition) {
         }
         drop(AllNodes::begin().or_raise());
     }
+    definition.retyped.iter().try_for_each(|table| column_types::check(*table)).or_raise();
     match run(definition) {
         Ok(()) => {}
         Err(error) if is_missing(&error) => {

@@ -1,6 +1,7 @@
 //! Table features that a cluster does not support. Each raises an error instead of being dropped silently.
 
 use crate::partitioning::obstacles::{Aim, KINDS, Obstacle, check_all};
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
@@ -60,6 +61,7 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
 
 /// Raises an error if a table has something that other nodes could not have.
 pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+    super::column_types::check(table).or_raise();
     check_all(&OBSTACLES, table, column, aim)
 }
 

@@ -240,12 +240,14 @@ pub fn contains_oid_alias(kind: Oid) -> bool {
     type_contains(kind, &OID_ALIASES)
 }
 
-/// Looks through domains, arrays and composite types.
+/// Looks through domains, arrays, ranges and composite types.
 pub fn type_contains(kind: Oid, wanted: &[Oid]) -> bool {
     crate::pg::memory::stack::check_depth();
     wanted.contains(&kind)
         || match type_kind(kind) {
             pg_sys::TYPTYPE_DOMAIN => type_contains(base_type(kind), wanted),
+            pg_sys::TYPTYPE_RANGE => type_contains(range_subtype(kind), wanted),
+            pg_sys::TYPTYPE_MULTIRANGE => type_contains(multirange_range(kind), wanted),
             pg_sys::TYPTYPE_COMPOSITE => field_types(kind).into_iter().any(|field| type_contains(field, wanted)),
             _ => Some(element_type(kind))
                 .is_some_and(|element| element != pg_sys::InvalidOid && type_contains(element, wanted)),

@@ -10,6 +10,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
+use crate::pg::server::session_settings;
 use crate::pg::{catalog, compat};
 use pgrx::IntoDatum;
 use std::ffi::CStr;
@@ -36,27 +37,24 @@ pub struct RowBuffer {
     /// Then the shard number and the ctid of each row.
     locations: Vec<(u32, ItemPointerData)>,
     returned: usize,
+    /// `lc_monetary` when the scan began, if the text of its rows depends on that.
+    monetary_locale: Option<String>,
 }
 
 impl RowBuffer {
     /// # Safety
     /// The current memory context must be the query's, and `descriptor` that of the scan's rows.
-    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Result<Self, OrochiError> {
+    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Self {
         // SAFETY: the scan slot keeps its descriptor.
         let attributes = unsafe { compat::attributes(descriptor) };
         let columns = query.columns.iter().map(|&(number, format)| {
             let position = number as usize - 1;
             let attribute = &attributes[position];
-            if [pg_sys::MONEYOID, pg_sys::MONEYARRAYOID].contains(&attribute.atttypid) {
-                return Err(OrochiError::Unsupported {
-                    what: "columns of type money cannot be read from other nodes".into(),
-                    hint: Some("The text format of money depends on the session's locale. Use numeric instead."),
-                });
-            }
             let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
-            Ok(Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) })
+            Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) }
         });
-        let columns = columns.collect::<Result<_, _>>()?;
+        let columns: Vec<_> = columns.collect();
+        let has_money = columns.iter().any(|column| catalog::type_contains(column.kind, &[pg_sys::MONEYOID]));
         let (values, nulls) =
             attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
         let locked_table = query.locking.is_some_and(Locking::is_deferred).then_some((query.table, query.reader));
@@ -67,7 +65,7 @@ impl RowBuffer {
                 new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
             )
         };
-        Ok(Self {
+        Self {
             store,
             descriptor,
             row_memory,
@@ -77,7 +75,8 @@ impl RowBuffer {
             locked_table,
             locations: Vec::new(),
             returned: 0,
-        })
+            monetary_locale: has_money.then(|| session_settings::get(c"lc_monetary")),
+        }
     }
 
     /// The types of the columns that nodes send.
@@ -113,6 +112,12 @@ impl RowBuffer {
     }
 
     pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
+        if self.monetary_locale.as_ref().is_some_and(|locale| *locale != session_settings::get(c"lc_monetary")) {
+            return Err(OrochiError::Unsupported {
+                what: "cannot change lc_monetary while a query reads money values from other nodes".into(),
+                hint: Some("Set it before the query or cursor begins."),
+            });
+        }
         let width = self.columns.iter().map(|column| column.format.width()).sum::<usize>();
         let unexpected = || OrochiError::Internal(format!("node {node} has returned unexpected columns"));
         for row in 0..answer.rows() {

@@ -130,8 +130,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
         let (State { fetcher, rows, is_fetched, cache, .. }, slot) = (state(scan.cast()), (*scan).ss_ScanTupleSlot);
         if !*is_fetched {
             let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
-            let rows =
-                rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query).or_raise());
+            let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
             pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
             if let Some(map) = map::current().or_raise()
                 && !cache.serve(fetcher, &map, rows, slot).or_raise()
