@@ -10,6 +10,7 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
 use crate::cluster::tables::AllNodes;
+use crate::cluster::transaction::ddl_lock;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -36,7 +37,8 @@ pub fn quiet_wait() -> Duration {
 /// Does everything but commit. Returns when statements began to wait.
 pub fn run(running: &Move) -> Result<Instant, OrochiError> {
     settings::limit_lock_waits(Duration::ZERO);
-    let map = AllNodes::begin()?.ok_or_else(|| restart("This server has left the cluster."))?.map;
+    ddl_lock::acquire_for_move()?;
+    let map = AllNodes::connect()?.ok_or_else(|| restart("This server has left the cluster."))?.map;
     let nodes: Vec<_> = map.nodes.iter().map(|node| node.id).collect();
     Request::Begin { version: map.version }.broadcast(&nodes)?;
     let begun =

@@ -6,6 +6,7 @@ use super::views::Reads;
 use super::{column_types, schema_sync, table_ddl};
 use crate::cluster::map;
 use crate::cluster::settings;
+use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -76,6 +77,12 @@ pub fn may_concern(tag: NodeTag) -> bool {
     )
 }
 
+/// Such a statement can run during a shard move. Renaming a role cannot, because nodes exchange roles by name.
+fn changes_only_roles(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    matches!(tag, T_CreateRoleStmt | T_AlterRoleStmt | T_AlterRoleSetStmt | T_DropRoleStmt | T_GrantRoleStmt)
+}
+
 /// Whether a statement is for all nodes though it names no table of theirs.
 ///
 /// # Safety
@@ -140,7 +147,9 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
             return None;
         }
         let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);
-        if view.is_none() {
+        if changes_only_roles((*node).type_) {
+            ddl_lock::acquire_allowing_moves().or_raise();
+        } else if view.is_none() {
             // Whoever waits for the turn must not hold what another one needs for his.
             drop(AllNodes::begin().or_raise());
         }

@@ -25,6 +25,9 @@ const LOCK_TIMEOUT: &CStr = c"500ms";
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A move's cutover locks this table on all nodes until it has committed there. It must not be in doubt at the point, because
+/// `resume_node()` finds the shards before prepared transactions are resolved.
+const LOCK_CUTOVER: &str = "LOCK TABLE orochi_internal.shard_cutover IN ROW SHARE MODE";
 const LOCK: &str = "LOCK TABLE orochi_internal.distributed_transaction IN EXCLUSIVE MODE";
 const RESERVE: &str =
     "INSERT INTO orochi_internal.restore_point (name) VALUES ($1) ON CONFLICT DO NOTHING RETURNING name";
@@ -75,7 +78,7 @@ fn create(name: &str) -> Result<Vec<(i32, i64, i64, String)>, OrochiError> {
         });
     }
     reserve(name)?;
-    ddl_lock::acquire()?;
+    ddl_lock::acquire_allowing_moves()?;
     let map = current_map()?;
     let mut rows = Vec::new();
     for (node, lsn) in map.nodes.iter().zip(write_points(&map, name)) {
@@ -125,6 +128,7 @@ fn write_points(map: &ClusterMap, name: &str) -> Vec<String> {
         map.nodes.iter().map(|node| node_query::run(map, node.id, statement, parameters).or_raise().concat()).collect()
     };
     let write = || {
+        on_all(LOCK_CUTOVER, &[]);
         on_all(LOCK, &[]);
         on_all("SELECT pg_create_restore_point($1)::text", &[name])
     };

@@ -17,12 +17,14 @@ const ARCHIVING: &str = "SELECT 'setting archive_command', format('WAL archiving
     WHERE (current_setting('archive_mode') = 'always' OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery()) AND files > 0
         AND (last_failed_time > archived OR seconds >= 10 AND archived < clock_timestamp() - interval '10 s')";
 
-/// Values and error texts are not shown, because they may contain credentials.
+/// Values and error texts are not shown, because they may contain credentials. A setting that was removed from the files is named only
+/// in the error text. After recovery, removing a recovery setting needs no restart.
 const CONFIGURATION: &str = "SELECT DISTINCT coalesce('setting ' || s.name, 'configuration file'),
         CASE WHEN s.context = 'postmaster' THEN 'The configured value is invalid, or needs a restart.'
             ELSE 'A configuration file has an error, which can prevent the next start.' END,
         'Correct the entries that have an error in pg_file_settings, then reload the configuration or restart the server.'
-    FROM pg_file_settings f LEFT JOIN pg_settings s ON lower(s.name) = lower(f.name) WHERE f.error IS NOT NULL
+    FROM pg_file_settings f LEFT JOIN pg_settings s ON lower(s.name) = lower(f.name) OR f.sourcefile IS NULL AND s.name = split_part(f.error, '\"', 2)
+    WHERE f.error IS NOT NULL AND (f.sourcefile IS NULL AND s.name ~ '^(recovery_target.*|hot_standby)$' AND NOT pg_is_in_recovery()) IS NOT TRUE
     UNION ALL SELECT 'pg_hba.conf', format('Line %s is invalid, so the file cannot be reloaded and the next start will fail.', line_number),
         'Correct the line and reload the configuration. pg_hba_file_rules has the error.'
     FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL";

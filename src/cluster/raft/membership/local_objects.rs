@@ -33,11 +33,11 @@ pub fn are_ignored() -> bool {
 fn list(node: NodeId) -> Result<Option<String>, OrochiError> {
     let Some(map) = map::current()?.filter(|_| !are_ignored()) else { return Ok(None) };
     let ask = |node| {
-        let rows = connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &[], Instant::now() + RPC_TIMEOUT);
+        let rows = connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &[""], Instant::now() + RPC_TIMEOUT);
         rows.ok()?.concat().pop()?
     };
     Ok(match node == map.me {
-        true => server::with_system_names(|| select::one(QUERY, &[]))
+        true => server::with_system_names(|| select::one(QUERY, &["".into()]))
             .map_err(|error| OrochiError::Internal(error.to_string()))?,
         false => map.node(node).and_then(ask),
     })

@@ -20,6 +20,9 @@ use std::ffi::CStr;
 /// pg_dump calls this function only when it dumps the data of the whole database.
 const WHOLE_DATABASE: &str = "orochi_internal.jobs_to_dump()";
 
+/// This job belongs to the physical backups of a cluster, so a dump is complete without it.
+const RESTORE_POINT_JOB: &CStr = c"orochi.restore_point_job";
+
 thread_local! {
     /// The start time of the last transaction that imported a snapshot.
     static IMPORTED: Cell<Option<TimestampTz>> = const { Cell::new(None) };
@@ -120,12 +123,14 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
 
 fn check_other_nodes() -> Result<(), OrochiError> {
     let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
-    nodes.others().try_for_each(|link| match ask(link, local_objects::QUERY, &[])?.pop() {
-        None => Ok(()),
-        Some(names) => Err(unsupported(
-            format!("the dump would lack the local objects of node {}", link.node().id),
-            &format!("Only that node has {names}."),
-            "Run pg_dump on that node, or omit them with PGOPTIONS='-c orochi.ignore_local_objects=on'.",
-        )),
+    nodes.others().try_for_each(|link| {
+        match ask(link, local_objects::QUERY, &[Some(RESTORE_POINT_JOB.into())])?.pop() {
+            None => Ok(()),
+            Some(names) => Err(unsupported(
+                format!("the dump would lack the local objects of node {}", link.node().id),
+                &format!("Only that node has {names}."),
+                "Run pg_dump on that node, or omit them with PGOPTIONS='-c orochi.ignore_local_objects=on'.",
+            )),
+        }
     })
 }
