@@ -25,6 +25,7 @@ pub fn register() {
 }
 
 /// Whether this server was removed from a cluster. Raises nothing.
+#[inline]
 pub fn is_removed() -> bool {
     !map::is_absent() && matches!(map::of_server(), Ok(None)) && Path::new(map::FORMER_FILE).exists()
 }
@@ -68,10 +69,9 @@ pub extern "C-unwind" fn check_writes() {
 unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
     // SAFETY: reads a variable of this process.
     let has_written = || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId;
-    if !map::is_absent()
-        && matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
-        && has_written()
+    if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
         && is_removed()
+        && has_written()
     {
         check_writes();
     }

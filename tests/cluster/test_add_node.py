@@ -125,6 +125,7 @@ def test_interrupted(servers):
     ok(blocker, "CREATE TABLE kinds ()")
     assert perform(session, ADD, (second.port,)).error[0] == "42P07"
     ok(blocker, "DROP TABLE kinds")
+    assert not ok(blocker, "SELECT FROM orochi.health() WHERE detail LIKE '%was removed%'")
 
     # The copy waits for the outcome of this table.
     ok(blocker, "BEGIN; CREATE TABLE kinds ()")

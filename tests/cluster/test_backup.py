@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 from psycopg2 import errors
 
-from harness import objects, process, settings, tellers
+from harness import machines, moves, objects, process, settings, tellers
 from harness.cluster import Cluster
+from harness.server import Server
 from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")
@@ -146,16 +147,17 @@ def test_health_warns_about_old_points(cluster):
     assert not cluster.query(check)
 
 
-@pytest.mark.parametrize("blocker", ["ALTER TABLE purse ADD note text", "LOCK orochi_internal.distributed_transaction IN ROW EXCLUSIVE MODE"])
+@pytest.mark.parametrize("blocker", ["ALTER TABLE purse ADD note text", "LOCK orochi_internal.distributed_transaction IN ROW EXCLUSIVE MODE",
+                                     "LOCK orochi_internal.shard_cutover IN EXCLUSIVE MODE"])
 def test_point_waits_for_ddl_and_commits(cluster, blocker):
     """The name of a failed attempt is not used again."""
     holder, session = cluster.connect(3), cluster.connect(2)
     ok(session, "SELECT count(*) FROM purse")
     ok(holder, f"BEGIN; {blocker}")
-    assert perform_within(session, 1200, create(blocker[:4])).error[0] == "57014"
+    assert perform_within(session, 1200, create(blocker[:30])).error[0] == "57014"
     ok(holder, "ROLLBACK")
     with pytest.raises(errors.DuplicateObject):
-        cluster.query(create(blocker[:4]), node=2)
+        cluster.query(create(blocker[:30]), node=2)
 
 
 def test_scheduled_points(cluster):
@@ -166,6 +168,8 @@ def test_scheduled_points(cluster):
     assert cluster.query("SELECT job_id FROM orochi.jobs") == [(job,)]
     process.wait_until(lambda: cluster.query(scheduled, node=3) != first, TIMEOUT, "the new job runs", 0.1)
     assert len(cluster.query(scheduled, node=3)) == 1
+    assert "COPY public.purse" in cluster.servers[1].run("pg_dump", cluster.servers[1].dsn()).stdout
+    assert "restore_point_job" in perform(cluster.connect(), "SELECT orochi.drain_node(1)").detail
     cluster.query(f"SELECT orochi.delete_job({job})")
 
 
@@ -242,3 +246,48 @@ def test_replace_one_node(nodes):
     with transfers(nodes):
         pass
     assert_recovered(nodes)
+
+
+@pytest.mark.slow
+def test_restore_to_a_point_during_a_move(nodes, copies):
+    """Also with --target-timeline, after which the nodes are healthy and take standbys."""
+    first, source = nodes[0], moves.placement(nodes[0], "purse", 0)
+    move = f"SELECT orochi.move_shard('purse', 0, {source % 3 + 1}, wait => false)"
+    on_all(nodes, cron_command("incr"))
+    with ThreadPoolExecutor() as pool, contextlib.closing(first.connect()) as reader:
+        ok(reader, "BEGIN; PREPARE delays_the_cutover AS TABLE purse")
+        first.query(move)
+        process.wait_until(lambda: first.query("SELECT FROM orochi.shard_moves() WHERE state = 'catching up'"), TIMEOUT, "the shard is copied")
+        ddl = pool.submit(nodes[2].query, "COMMENT ON TABLE purse IS 'after the move'")
+        process.wait_until(lambda: first.query("SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"), TIMEOUT, "DDL waits")
+        session = nodes[1].connect(options={"statement_timeout": f"{TIMEOUT}s"})
+        ok(session, "CREATE ROLE clerk; ALTER ROLE clerk LOGIN; GRANT keeper TO clerk")
+        with transfers(nodes):
+            points = ok(session, create("moving"))
+        assert not ddl.done()
+    ddl.result()
+    moves.settle(nodes)
+    assert moves.placement(first, "purse", 0) != source
+    on_all(nodes, blocks("Restore points")[1])
+    for server in nodes:
+        server.stop("immediate")
+    for server, (_, timeline, *_) in zip(nodes, points, strict=True):
+        shell(server, blocks("Restore all nodes")[1].replace("--delta", f"--delta --target-timeline={timeline}"), "moving")
+        server.start()
+    for server in nodes:
+        shell(server, *blocks("Resume"))
+    assert_recovered(nodes)
+    moves.settle(nodes)
+    assert moves.placement(first, "purse", 0) == source
+    assert ok(nodes[2].connect(user="clerk"), "SELECT sum(amount) FROM purse") == [(tellers.TOTAL,)]
+    first.query(move)
+    moves.settle(nodes)
+    assert moves.placement(first, "purse", 0) != source
+    assert_recovered(nodes)
+
+    assert first.query("SELECT FROM pg_file_settings WHERE error IS NOT NULL")
+    assert not first.query("SELECT object, detail FROM orochi.health() WHERE \"check\" = 'configuration' AND status <> 'ok'")
+    copies.append(standby := Server(first.installation, {"orochi.machine": "other"}, name="standby"))
+    machines.create_standby(first, standby).start()
+    process.wait_until(lambda: first.query("SELECT FROM pg_stat_replication WHERE sync_state = 'sync'"), TIMEOUT, "the standby streams")
+    first.query("SELECT orochi.remove_replica(member) FROM orochi.replication_status() WHERE role = 'standby'")

@@ -10,7 +10,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
-use crate::pg::server::session_settings;
 use crate::pg::{catalog, compat};
 use pgrx::IntoDatum;
 use std::ffi::CStr;
@@ -37,8 +36,6 @@ pub struct RowBuffer {
     /// Then the shard number and the ctid of each row.
     locations: Vec<(u32, ItemPointerData)>,
     returned: usize,
-    /// `lc_monetary` when the scan began, if the text of its rows depends on that.
-    monetary_locale: Option<String>,
 }
 
 impl RowBuffer {
@@ -53,8 +50,7 @@ impl RowBuffer {
             let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
             Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) }
         });
-        let columns: Vec<_> = columns.collect();
-        let has_money = columns.iter().any(|column| catalog::type_contains(column.kind, &[pg_sys::MONEYOID]));
+        let columns = columns.collect();
         let (values, nulls) =
             attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
         let locked_table = query.locking.is_some_and(Locking::is_deferred).then_some((query.table, query.reader));
@@ -65,18 +61,7 @@ impl RowBuffer {
                 new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
             )
         };
-        Self {
-            store,
-            descriptor,
-            row_memory,
-            columns,
-            values,
-            nulls,
-            locked_table,
-            locations: Vec::new(),
-            returned: 0,
-            monetary_locale: has_money.then(|| session_settings::get(c"lc_monetary")),
-        }
+        Self { store, descriptor, row_memory, columns, values, nulls, locked_table, locations: Vec::new(), returned: 0 }
     }
 
     /// The types of the columns that nodes send.
@@ -112,12 +97,6 @@ impl RowBuffer {
     }
 
     pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
-        if self.monetary_locale.as_ref().is_some_and(|locale| *locale != session_settings::get(c"lc_monetary")) {
-            return Err(OrochiError::Unsupported {
-                what: "cannot change lc_monetary while a query reads money values from other nodes".into(),
-                hint: Some("Set it before the query or cursor begins."),
-            });
-        }
         let width = self.columns.iter().map(|column| column.format.width()).sum::<usize>();
         let unexpected = || OrochiError::Internal(format!("node {node} has returned unexpected columns"));
         for row in 0..answer.rows() {
