@@ -17,6 +17,9 @@ jobs:
         on_18: [1, 0]
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The rolling upgrade test builds the previous release.
+          fetch-depth: 0
       - uses: actions/cache/restore@v4
         with:
           path: |

@@ -1,0 +1,13 @@
+"""A cluster that runs the previous release's library is upgraded under load. benches/rolling_upgrade.py limits the pauses."""
+
+import pytest
+
+from harness import settings
+from harness.rolling_upgrade import upgrade_under_load
+
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+
+
+@pytest.mark.slow
+def test_no_write_is_lost(installation):
+    upgrade_under_load(installation)
