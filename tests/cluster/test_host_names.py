@@ -27,7 +27,7 @@ def certificate_for_localhost(monkeypatch):
     """Servers and programs verify a certificate without an IP address. The tests' own connections do not."""
     with scratch.directory("tls") as root:
         process.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-keyout", "key", "-out", "crt"], root)
-        environment = {**process.environment(), "PGSSLMODE": "verify-full", "PGSSLROOTCERT": str(root / "crt")}
+        environment = {**process.environment(), "HOME": str(root), "PGSSLMODE": "verify-full", "PGSSLROOTCERT": str(root / "crt")}
         monkeypatch.setattr(process, "environment", lambda: environment)
         yield {"ssl": "on", "ssl_cert_file": root / "crt", "ssl_key_file": root / "key"}
 

@@ -93,7 +93,7 @@ def test_pipelines_and_jobs(make_cluster):
     first.query("SELECT orochi.remove_node(2)")
     last.http.wait_for("/primary", 503, "removed")
     (last.root / "new.json").write_text('{"id": 7}\n')
-    last.psql(f"""CREATE PROCEDURE fill(job int, config jsonb) LANGUAGE sql AS '{INSERT}';
+    last.psql(f"""CREATE PROCEDURE fill(job int, config jsonb) LANGUAGE plpgsql AS 'BEGIN {INSERT}; END';
         SELECT orochi.add_job('fill', '1 day'); SELECT orochi.alter_job(job_id, next_start => now()) FROM orochi.jobs""")
     process.wait_until(lambda: last.scalar("SELECT count(DISTINCT job_id) FROM orochi.job_runs WHERE message = %s", (MESSAGE,)) == "2", TIMEOUT, "both jobs fail")
     process.wait_until(lambda: MESSAGE in str(last.query("SELECT detail FROM orochi.pipeline_status(1)")), TIMEOUT, "the pipeline stops")
