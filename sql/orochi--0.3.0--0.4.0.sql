@@ -27,6 +27,10 @@ COMMENT ON FUNCTION @extschema@.pause_failover() IS 'suspends automatic failover
 COMMENT ON FUNCTION @extschema@.resume_failover() IS 'resumes automatic failover and failback';
 COMMENT ON FUNCTION @extschema@.failover_paused() IS 'whether automatic failover is paused';
 COMMENT ON FUNCTION @extschema@.restart_server() IS 'shuts this server down, for its supervisor to restart it';
+CREATE FUNCTION @extschema@.forget_cluster() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'forget_cluster_wrapper';
+REVOKE EXECUTE ON FUNCTION @extschema@.forget_cluster() FROM PUBLIC;
+COMMENT ON FUNCTION @extschema@.forget_cluster() IS 'makes a removed node a standalone server';
 
 CREATE OR REPLACE FUNCTION orochi_internal.leaves(relation regclass) RETURNS SETOF oid
     LANGUAGE sql STABLE PARALLEL SAFE

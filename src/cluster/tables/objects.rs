@@ -3,9 +3,11 @@
 use super::ddl_propagation::{AllNodes, ask};
 use super::named::{self, Named};
 use super::views::Reads;
-use super::{schema_sync, table_ddl};
+use super::{column_types, schema_sync, table_ddl};
 use crate::cluster::map;
 use crate::cluster::settings;
+use crate::cluster::transaction::ddl_lock;
+use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
@@ -20,6 +22,8 @@ pub struct Definition {
     search_path: String,
     /// Tables of the cluster that may be gone or changed afterwards, with their names.
     tables: Vec<(Oid, String)>,
+    /// Tables whose column types are supported, and may change with a composite type.
+    retyped: Vec<Oid>,
     /// The view that it makes: who needs it depends on what it reads.
     view: Option<*mut RangeVar>,
 }
@@ -71,6 +75,12 @@ pub fn may_concern(tag: NodeTag) -> bool {
             | T_GrantRoleStmt
             | T_ReassignOwnedStmt
     )
+}
+
+/// Such a statement can run during a shard move. Renaming a role cannot, because nodes exchange roles by name.
+fn changes_only_roles(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    matches!(tag, T_CreateRoleStmt | T_AlterRoleStmt | T_AlterRoleSetStmt | T_DropRoleStmt | T_GrantRoleStmt)
 }
 
 /// Whether a statement is for all nodes though it names no table of theirs.
@@ -137,7 +147,9 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
             return None;
         }
         let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);
-        if view.is_none() {
+        if changes_only_roles((*node).type_) {
+            ddl_lock::acquire_allowing_moves().or_raise();
+        } else if view.is_none() {
             // Whoever waits for the turn must not hold what another one needs for his.
             drop(AllNodes::begin().or_raise());
         }
@@ -145,7 +157,10 @@ pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> Stri
             true => done(server::with_system_names(schema_sync::named_tables)),
             false => Vec::new(),
         };
-        Some(Definition { text: text(), search_path: server::search_path(), tables, view })
+        let alters_type = (*node).type_ == NodeTag::T_AlterTableStmt;
+        let mut retyped = if alters_type { label::relations(label::DISTRIBUTED) } else { Vec::new() };
+        retyped.retain(|table| column_types::check(*table).is_ok());
+        Some(Definition { text: text(), search_path: server::search_path(), tables, retyped, view })
     }
 }
 
@@ -172,6 +187,7 @@ pub unsafe fn after(definition: &Definition) {
         }
         drop(AllNodes::begin().or_raise());
     }
+    definition.retyped.iter().try_for_each(|table| column_types::check(*table)).or_raise();
     match run(definition) {
         Ok(()) => {}
         Err(error) if is_missing(&error) => {
