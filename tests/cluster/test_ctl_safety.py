@@ -77,7 +77,7 @@ def programs_with(server, **scripts):
     """Options that replace some of PostgreSQL's programs with shell scripts. In those, $real is the original."""
     directory = server.root / "bin"
     shutil.rmtree(directory, ignore_errors=True)
-    for name in ("psql", "postgres", "pg_rewind", "pg_basebackup"):
+    for name in ("psql", "postgres", "pg_controldata", "pg_rewind", "pg_basebackup"):
         put(directory / name, f"#!/bin/sh\nreal={server.installation.bindir / name}\n" + scripts.get(name, 'exec $real "$@"')).chmod(0o755)
     return "--bindir", directory
 
@@ -194,7 +194,7 @@ def test_failed_and_interrupted_clones(pair):
         assert contents(*directories) == before
 
     # Each run gets one step further, and only the first needs the primary.
-    command = [sys.executable, "-c", DYING, 2, standby.root / "orochi_ctl.py", "prestart", "-D", standby.data]
+    command = [sys.executable, "-c", DYING, 2, standby.root / "orochi_ctl", "prestart", "-D", standby.data]
     assert process.run([*command, "--clone", "--bindir", standby.installation.bindir], standby.root, check=False).returncode == 9
     assert not (standby.data / "global").exists()
     offline = [*command, *programs_with(standby, psql="exit 2")]

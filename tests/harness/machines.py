@@ -3,9 +3,10 @@
 The servers of machine N have PGHOSTADDR=127.0.N.1, where relays to the other machines listen. Clients connect directly, so they reach an isolated machine too.
 """
 
+import functools
 import itertools
 import re
-import shutil
+import runpy
 import signal
 import subprocess
 import sys
@@ -23,9 +24,22 @@ CONFIG = {"max_slot_wal_keep_size": "1GB", "shared_buffers": "32MB", "wal_retrie
 _HERE = Path(__file__).resolve().parent
 
 
+@functools.cache
+def _bundle():
+    return runpy.run_path(str(_HERE.parents[1] / "bin/bundle.py"))["bundle"]()
+
+
+def control_program(server):
+    """A copy of orochi_ctl that the server's user can read."""
+    program = server.root / "orochi_ctl"
+    if not program.exists():
+        program.write_bytes(_bundle())
+    return program
+
+
 def control(server, command, *arguments, check=True):
-    """Runs orochi_ctl, from a copy that the server's user can read."""
-    program = shutil.copy(_HERE.parents[1] / "bin/orochi_ctl.py", server.root)
+    """Runs orochi_ctl on the server's data directory."""
+    program = control_program(server)
     options = ["-D", server.data, "--bindir", server.installation.bindir, *arguments]
     return process.run(["env", *getattr(server, "variables", ()), sys.executable, program, command, *options], server.root, check=check)
 

@@ -1,0 +1,1 @@
+"""Deploys and operates highly available Orochi clusters."""

@@ -1,0 +1,53 @@
+"""The commands prestart and archive-wal."""
+
+import argparse
+import contextlib
+from pathlib import Path
+
+from .common import Failure, say
+from .configuration import configure, read_settings, with_includes
+from .members import CLUSTER, REPLAY_LIMITS
+from .ownership import running_servers
+from .programs import Instance
+from .rejoin import Rejoin
+
+#: Tells the server that it may shut down for a repair, because prestart runs before it is restarted.
+SUPERVISED = "pgsql_tmp.prestart"
+
+
+def raise_limits(instance: Instance, config_file: Path, of_primary: dict[str, int]) -> None:
+    """Replay stores a parameter change in pg_control before it stops there, so this also works without the primary."""
+    control, auto = instance.control_data(), instance.data / "postgresql.auto.conf"
+    configured = {name.lower() for file in with_includes(config_file, auto) for _, name, _ in read_settings(file)}
+    for name, label in REPLAY_LIMITS.items():
+        # Orochi's default, which postgres -C does not know.
+        effective = "max_connections" if name == "max_prepared_transactions" and name not in configured else name
+        current, needed = int(instance.setting(config_file, effective)), max(int(control[f"{label} setting"]), of_primary.get(name, 0))
+        if current < needed:
+            say(f"raising {name} from {current} to {needed} in {auto}, to replay the primary's WAL")
+            configure(auto, {name: needed})
+
+
+def prestart(options: argparse.Namespace) -> None:
+    instance = Instance(options.pgdata, options.bindir)
+    # The lock file is no proof: its process id is reused after a reboot, and backends outlive a killed postmaster.
+    for process in running_servers():
+        with contextlib.suppress(OSError):
+            if (process / "cwd").samefile(instance.data):
+                raise Failure(f"the server in {instance.data} is running (process {process.name})")
+    rejoin = Rejoin(instance, options)
+    rejoin.run(options.clone, options.own_tablespaces)
+    # Neither step may keep the server from starting, for example on a full disk.
+    try:
+        if (instance.data / "standby.signal").exists():
+            raise_limits(instance, rejoin.config_file, rejoin.primary["limits"] if rejoin.primary else {})
+    except (Failure, OSError) as error:
+        say(f"could not compare the settings with the primary's: {error}")
+    with contextlib.suppress(OSError):
+        (instance.data / CLUSTER / SUPERVISED).touch()
+
+
+def archive_wal(options: argparse.Namespace) -> None:
+    archiver = Rejoin(Instance(options.pgdata, options.bindir), options).archiver
+    if not archiver.retry_kept(None):
+        raise Failure("not all WAL files were archived")
