@@ -32,11 +32,65 @@ def seconds(text: str) -> int:
     return int(text)
 
 
+def megabytes(text: str) -> int:
+    if not (match := re.fullmatch(r"([1-9]\d*)([MGT])B", text)):
+        raise argparse.ArgumentTypeError("expected a size such as 512MB or 16GB")
+    return int(match[1]) << 10 * "MGT".index(match[2])
+
+
+def add_setup_commands(add: AddCommand) -> None:
+    init = add("init", "setup", "set up the first machine of a new cluster")
+    init.add_argument("--machines", required=True, metavar="HOST,HOST,HOST", help="all machines, beginning with this one")
+    init.add_argument("--layout", choices=["ring", "single"], default="ring",
+                      help="ring (default): a node and a standby on each machine; single: one node, its standbys, and a witness on the last machine")
+    init.add_argument("--database", default="app", help="the distributed database (default: %(default)s)")
+    init.add_argument("--locale", default="C.UTF-8", help="as for initdb (default: %(default)s)")
+    init.add_argument("--allow", action="append", metavar="CIDR", help="a network of the machines or their clients (default: the directly connected ones)")
+    join = add("join", "setup", "set up another machine of the cluster, or replace a lost one")
+    join.add_argument("member", metavar="HOST", help="a machine that is already set up")
+    for command, scope in (init, "all machines"), (join, "this machine"):
+        command.add_argument("--host", help="this machine's name in --machines (default: the one with a local address)")
+        command.add_argument("--port", type=int, default=5432, help="the port on all machines; a ring also uses the next (default: %(default)s)")
+        command.add_argument("--password-file", type=Path, metavar="FILE", help="contains the superuser's password (default: prompt)")
+        command.add_argument("--tls-cert", type=path, metavar="FILE", help="this machine's certificate")
+        command.add_argument("--tls-key", type=path, metavar="FILE", help="its private key")
+        command.add_argument("--tls-ca", type=path, metavar="FILE", help="the authority that has signed all machines' certificates")
+        command.add_argument("--data-root", type=path, default="/var/lib/postgresql/orochi", help="parent of the data directories (default: %(default)s)")
+        command.add_argument("--memory", type=megabytes, metavar="SIZE", help="memory for all servers of this machine (default: RAM, or the cgroup's limit)")
+        command.add_argument("--set", type=setting, action="append", default=[], metavar="NAME=VALUE", help=f"a setting for {scope}")
+        command.add_argument("--nofailover", action="store_true", help="never promote a standby on this machine")
+        command.add_argument("--disable-debian-cluster", action="store_true", help="stop a Debian cluster that uses one of the ports; its data stays")
+        add_step_options(command)
+
+
+def add_step_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--dry-run", action="store_true", help="make the checks and print the steps")
+    command.add_argument("--timeout", type=seconds, default=600, metavar="SECONDS", help="how long to wait for each step (default: %(default)s)")
+
+
+def add_cluster_commands(add: AddCommand) -> None:
+    status = add("status", "operations", "list all servers; the exit status is 3 unless all are healthy and every node can fail over")
+    status.add_argument("--json", action="store_true", help="print JSON")
+    pause = add("pause", "operations", "suspend automatic failover for maintenance")
+    resume = add("resume", "operations", "resume automatic failover")
+    switchover = add("switchover", "operations", "promote a standby of a node")
+    switchover.add_argument("node", type=int, nargs="?", help="the node (default: that of --to, or the only one)")
+    switchover.add_argument("--to", metavar="STANDBY", help="its member number, HOST or HOST:PORT (default: the in-sync standby)")
+    restart = add("restart", "restart", "restart all servers one at a time, with switchovers")
+    restart.add_argument("--pending", action="store_true", help="only those in orochi.pending_restarts()")
+    restart.add_argument("--force", action="store_true", help="accept an outage: skip unreachable servers, and restart primaries in place if necessary")
+    add_step_options(restart)
+    for command in status, pause, resume, switchover, restart:
+        command.add_argument("-d", "--dbname", metavar="CONNINFO", help="a superuser's connection to any server (default: the cluster of init or join)")
+
+
 def add_server_commands(add: AddCommand) -> None:
     create = add("create-standby", "standby", "register a standby and clone it from a node's primary")
     before = add("prestart", "prestart", "run before every start: rewinds or clones the server if it needs that")
     archive = add("archive-wal", "prestart", "archive the WAL files that prestart could not archive")
-    for command in create, before, archive:
+    provision = add("provision", "provision", "used by init, join and their units: create a data directory if it is missing")
+    provision.add_argument("--first", action="store_true", help="it is the cluster's first server")
+    for command in create, before, archive, provision:
         command.add_argument("-D", "--pgdata", type=path, required=True, help="the data directory")
     create.add_argument("--primary", required=True, metavar="CONNINFO", help="a superuser's connection to the distributed database on the primary")
     create.add_argument("--host", required=True, help="the address at which the other servers will reach the standby")
@@ -67,6 +121,8 @@ def parse_arguments() -> argparse.Namespace:
         command.set_defaults(module=module, program=program)
         return command
 
+    add_setup_commands(add)
+    add_cluster_commands(add)
     add_server_commands(add)
     return parser.parse_args()
 

@@ -14,11 +14,16 @@ def sync(path: Path) -> None:
         os.close(descriptor)
 
 
-def write(path: Path, text: str) -> None:
+def write(path: Path, text: str, mode: int | None = None, owner: tuple[int, int] | None = None) -> None:
     """Atomically and durably."""
     new = path.with_name(path.name + ".new")
     new.unlink(missing_ok=True)
-    new.write_text(text, errors="surrogateescape")
+    with new.open("x", errors="surrogateescape") as file:
+        file.write(text)
+        if owner:
+            os.fchown(file.fileno(), *owner)
+        if mode:
+            os.fchmod(file.fileno(), mode)
     sync(new)
     new.rename(path)
     sync(path.parent)

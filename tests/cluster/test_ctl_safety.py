@@ -1,4 +1,4 @@
-"""orochi_ctl leaves other servers' files alone, keeps the old data until a clone is complete, and passes on no recovery targets."""
+"""orochi_ctl leaves other servers' files alone, loses no data or WAL in a rewind or clone, and gives standbys settings that can replay."""
 
 import shutil
 import sys
@@ -255,3 +255,70 @@ def test_recovery_settings_are_not_passed_on(pair):
     start_following(first, second)
     assert not second.query(RECOVERY_SETTINGS)
     assert contents(outside.parent, linked.parent) == before
+
+
+@pytest.mark.slow
+def test_replay_limits_are_raised(pair):
+    primary, standby = pair
+    start_following(primary, create_standby(primary, standby))
+    limits = {"max_connections": 120, "max_worker_processes": 20, "max_wal_senders": 12, "max_prepared_transactions": 130, "max_locks_per_transaction": 70}
+    primary.configure(limits)
+    primary.restart()
+    wait(lambda: "insufficient parameter settings" in standby.log_text(), "replay stops")
+    standby.stop("immediate")
+    assert control(standby, "prestart", *programs_with(standby, psql="exit 2")).stderr.count("raising") == len(limits)
+    assert (standby.data / "orochi_cluster/pgsql_tmp.prestart").exists()
+    start_following(primary, standby)
+
+    stop_following(primary, standby)
+    primary.configure({"max_connections": 140})
+    primary.restart()
+    await_sync(primary, False)
+    assert "raising max_connections from 120 to 140" in control(standby, "prestart").stderr
+    start_following(primary, standby)
+
+
+@pytest.mark.slow
+def test_requested_clone_with_an_invalidated_slot(pair):
+    primary, standby = pair
+    start_following(primary, create_standby(primary, standby))
+    stop_following(primary, standby)
+    request = put(standby.data / "orochi_cluster/pgsql_tmp.clone", "")
+    assert "postponing" in control(standby, "prestart", *programs_with(standby, psql="exit 2")).stderr
+    assert CLONED in control(standby, "prestart").stderr and not request.exists()
+    assert CLONED not in control(standby, "prestart").stderr
+
+    primary.psql("ALTER SYSTEM SET max_slot_wal_keep_size = 0; ALTER SYSTEM SET wal_keep_size = 0; SELECT pg_reload_conf()")
+    primary.psql("SELECT pg_switch_wal(); CHECKPOINT;" * 3)
+    assert "invalidating" in primary.log_text()
+    primary.psql("ALTER SYSTEM RESET max_slot_wal_keep_size; SELECT pg_reload_conf()")
+    put(request, "")
+    assert CLONED in control(standby, "prestart").stderr
+    start_following(primary, standby)
+
+
+@pytest.mark.slow
+def test_unarchived_wal_survives_a_rewind(pair):
+    old, new = pair
+    start_following(old, create_standby(old, new))
+    switch = "INSERT INTO t SELECT max(id) + 1 FROM t; SELECT pg_walfile_name(pg_switch_wal())"
+    plain, duplicate, different, hanging = (old.scalar(switch) for _ in range(4))
+    switch_over(old, new)
+    wal, archive, kept = old.data / "pg_wal", put(old.root / "archive"), old.root / "data.unarchived"
+    forked = hanging[:16] + f"{int(hanging[16:], 16) + 1:08X}"
+    expected = {name: (wal / name).read_bytes() for name in (plain, duplicate, different, hanging)}
+    for name in *expected, forked:
+        put(wal / f"archive_status/{name}.ready", "")
+    put(archive / duplicate, "").write_bytes(expected[duplicate])
+    put(archive / different, "partial")
+    command = f"test ! -f {archive}/%f && cp %p {archive}/%f"
+    old.configure({"archive_mode": "on", "archive_command": f"test %f != {hanging} || sleep 600; {command}", "restore_command": f"cp {archive}/%f %p"})
+    assert "may lack" in control(old, "prestart", "--archive-timeout", 8).stderr
+    assert {path.name for path in kept.iterdir()} == {different, hanging}
+
+    (archive / different).unlink()
+    old.configure({"archive_command": command})
+    start_following(new, old)
+    control(old, "archive-wal")
+    assert not kept.exists() and sorted(path.name for path in archive.iterdir()) == sorted(expected)
+    assert all((archive / name).read_bytes() == content for name, content in expected.items())

@@ -1,0 +1,84 @@
+"""Queries on the servers of a running cluster."""
+
+import argparse
+import re
+from urllib.parse import quote as percent_encode
+
+from .common import Failure, Json, quote
+from .deployment import MANIFEST, Address, Deployment, address_of, environment_with, superuser_at
+from .members import refuse_password
+from .programs import Programs
+
+CONNECT_TIMEOUT = 5
+QUERY_TIMEOUT = 60
+MEMBERS = "SELECT json_build_object('members', json_agg(status)) FROM orochi.replication_status() status"
+
+
+def with_options(server: str, options: Json) -> str:
+    """Overrides options of a connection string, a URI or a database name."""
+    if re.match(r"postgres(ql)?://", server):
+        return server + "?&"["?" in server] + "&".join(f"{name}={percent_encode(str(value), safe='')}" for name, value in options.items())
+    return " ".join([server if "=" in server or not server else f"dbname={quote(server)}", *(f"{name}={quote(value)}" for name, value in options.items())])
+
+
+def describe(member: Json) -> str:
+    return f"{member['role']} {address_of(member)}"
+
+
+class Client:
+    """Uses one connection string for all servers, with their addresses substituted. The address None leaves it unchanged."""
+
+    def __init__(self, programs: Programs, server: str, addresses: list[Address | None]) -> None:
+        self.programs, self.server, self.addresses = programs, server, addresses
+        #: The server that gave the last result of `members`.
+        self.answering: Address | None = None
+
+    @staticmethod
+    def of_deployment(deployment: Deployment, options: argparse.Namespace) -> "Client":
+        topology, programs = deployment.topology, Programs(options.bindir, environment_with(deployment.libpq_variables()))
+        nearest_first = sorted(topology.roles(), key=lambda address: address.host != deployment.host)
+        return Client(programs, superuser_at(topology.founder, topology.database), [*nearest_first])
+
+    @staticmethod
+    def of_options(options: argparse.Namespace) -> "Client":
+        if options.dbname is None and MANIFEST.exists():
+            return Client.of_deployment(Deployment.load(), options)
+        refuse_password(options.dbname or "")
+        return Client(Programs(options.bindir), options.dbname or "", [None])
+
+    def conninfo(self, address: Address | None) -> str:
+        target = {**address._asdict(), "hostaddr": "", "target_session_attrs": "any"} if address else {}
+        return with_options(self.server, {"application_name": "orochi admin", "connect_timeout": CONNECT_TIMEOUT, **target})
+
+    def query(self, address: Address | None, sql: str, timeout: float = QUERY_TIMEOUT, **variables: object) -> Json:
+        return self.programs.query(self.conninfo(address), sql, timeout, **variables)
+
+    def members(self) -> list[Json]:
+        """The rows of replication_status(), if possible from a server that reaches a majority of a cluster."""
+        best: list[Json] = []
+        failures = []
+        for address in self.addresses:
+            try:
+                members = self.query(address, MEMBERS)["members"] or []
+            except Failure as failure:
+                failures.append(failure)
+                continue
+            if len(members) > 1 and has_majority(members):
+                self.answering, self.addresses = address, list(dict.fromkeys([address, *self.addresses, *map(address_of, members)]))
+                return members
+            if len(members) > len(best):
+                self.answering, best = address, members
+        if not best:
+            raise Failure(f"no server of the cluster answers: {failures[0] if failures else 'they are still joining'}")
+        return best
+
+    def on_any(self, sql: str) -> Json:
+        """Prefers a primary."""
+        members = self.members()
+        primaries = [address_of(member) for member in members if member["role"] == "primary" and member["reachable"]]
+        return self.query(primaries[0] if primaries and len(members) > 1 else self.answering, sql)
+
+
+def has_majority(members: list[Json]) -> bool:
+    voters = [member["reachable"] for member in members if member["voter"]]
+    return 2 * sum(voters) > len(voters)

@@ -1,0 +1,49 @@
+"""The decisions of orochi_ctl that need no server."""
+
+import importlib
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.once
+
+
+@pytest.fixture
+def load(monkeypatch):
+    monkeypatch.syspath_prepend(Path(__file__).resolve().parents[2] / "bin")
+    return lambda name: importlib.import_module(f"orochi_ctl.{name}")
+
+
+def test_memory_limit_of_an_ancestor_cgroup(load, tmp_path):
+    files = {"v2": "0::/a/b", "a/memory.max": 300 << 20, "a/b/memory.max": "max", "v1": "4:memory:/a\n1:cpu:/", "memory/memory.limit_in_bytes": 200 << 20}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert [load("resources").memory_limit_mb(tmp_path / version, tmp_path) for version in ("v1", "v2")] == [200, 300]
+
+
+def test_only_wal_of_the_primarys_history_is_archived(load, tmp_path):
+    wal = load("wal")
+    forks = wal.fork_points("1\t0/18\treason\n\n2\t0/30\treason\n")
+    segments = {(timeline, number): tmp_path / f"{timeline:08X}{number:016X}" for timeline, number in [(1, 0), (1, 1), (2, 2), (2, 3), (3, 0)]}
+    for file in segments.values():
+        file.write_bytes(bytes(16))
+    history = tmp_path / "00000002.history"
+    for fork, expected in ("0/18", [(1, 0), (2, 2), "history"]), ("0/19", [(1, 0)]):
+        history.write_text(f"1\t{fork}\treason\n")
+        assert [key for key, file in {**segments, "history": history}.items() if wal.precedes_fork(file, forks)] == expected
+
+
+def test_restart_order_and_outages(load):
+    members = [{"member": number, "node": node, "role": role, "reachable": True, "voter": True, "in_sync": role == "standby", "failover_safe": True}
+               for number, node, role in [(1, 1, "primary"), (2, 1, "standby"), (3, None, "witness")]]
+
+    def plan(pending, only_pending, strict=()):
+        return [(step.member["member"], bool(step.outage)) for step in load("restart").plan(members, pending, only_pending, strict)]
+
+    assert plan([], False) == [(3, False), (2, False), (1, False)]
+    assert plan([2, 1], True) == [(2, False), (1, False)]
+    assert plan([1, 2], False) == [(3, False), (1, True), (2, False)]
+    assert plan([2], True, {1}) == [(2, True)]
+    members[2]["reachable"] = False
+    assert plan([2], True) == [(2, True)]

@@ -1,0 +1,221 @@
+"""The commands of the deployment guide, on three machines with systemd. OROCHI_PACKAGE names a Debian package to install on them."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import sys
+import textwrap
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from harness import namespaces, process, settings
+
+pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.timeout(3 * settings.TIMEOUT),
+              pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
+ROOT = Path(__file__).resolve().parents[2]
+SECRET = "0f3c9a"
+PASSWORD = f"it's: \\ $a {SECRET}"
+#: Small servers, whose roles change only when the test asks for it.
+SMALL = " --memory 256MB --timeout 180 --set fsync=off --set wal_keep_size=64MB --set orochi.failback_delay=-1 --set orochi.mover_naptime_ms=60000"
+#: Inserts batches that span all nodes until its input closes, and prints those that were acknowledged.
+WRITER = """import select, sys, time, psycopg2
+session = None
+while not select.select([sys.stdin], [], [], 0.2)[0]:
+    try:
+        session = session or psycopg2.connect(sys.argv[1], user="postgres", passfile="/etc/orochi/pgpass", sslrootcert="ca.crt",
+                                              tcp_user_timeout=5000, keepalives_idle=2, keepalives_interval=1)
+        batch = time.time_ns()
+        with session:
+            session.cursor().execute("INSERT INTO t SELECT generate_series(1, 20), %s", [batch])
+        print(batch, flush=True)
+    except psycopg2.Error:
+        session = None"""
+#: Runs orochi_ctl, which is killed before the rename that the first argument counts.
+DYING = """import itertools, os, runpy, shutil, sys
+limit, steps = int(sys.argv[1]), itertools.count(1)
+sys.addaudithook(lambda event, _: event == "os.rename" and next(steps) == limit and os.kill(os.getpid(), 9))
+del sys.argv[:2]
+runpy.run_path(shutil.which(sys.argv[0]), run_name="__main__")"""
+
+
+def guide(heading):
+    """The code blocks of a section."""
+    section = (ROOT / "docs/guides/deployment.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return [textwrap.dedent(block).strip() for block in re.findall(r"(?:^    .*\n)+", section, re.M)]
+
+
+@pytest.fixture(scope="module")
+def package(installation):
+    if not namespaces.is_supported():
+        pytest.skip("needs root, namespaces, cgroup2 and systemd")
+    if "OROCHI_PACKAGE" in os.environ or settings.SIZE != "full":
+        return os.environ.get("OROCHI_PACKAGE")
+    subprocess.run([ROOT / "scripts/package"], env={**os.environ, "PG_CONFIG": installation.pg_config}, check=True)
+    return max((ROOT / ".build/package").glob("*.deb"), key=os.path.getmtime)
+
+
+@pytest.fixture
+def machines(installation, package):
+    with namespaces.Network([f"{name}.example.com" for name in "abc"], PASSWORD, installation.bindir, package) as network:
+        for machine in network.machines:
+            machine.install()
+        yield network.machines
+        logs = {f"{machine.host} {name}": text for machine in network.machines for name, text in machine.logs().items()}
+        print(*(f"--- {name}\n{text[-5000:]}" for name, text in logs.items()), sep="\n")
+        assert not re.findall(rf".*(?:{SECRET}|PANIC:|TRAP:|Traceback|terminated by signal (?:6|11)).*", "".join(logs.values()))
+
+
+def sql(machine, server, statements, status=0):
+    return machine.run(f"PGPASSFILE=/etc/orochi/pgpass PGSSLROOTCERT=ca.crt psql -XAtqw -v ON_ERROR_STOP=1 -U postgres {shlex.quote(server)}",
+                       status, statements)
+
+
+def await_health(machine, control="orochi_ctl status"):
+    """Returns the primaries' machines and ports."""
+    def healthy():
+        return machine.run(f'status=$({control} --json 2>&1) && echo "$status"', None)
+
+    members = json.loads(process.wait_until(healthy, 180, "every node can fail over", 2))["members"]
+    return [f"{member['host'][0]}:{member['port']}" for member in members if member["role"] == "primary"]
+
+
+@contextmanager
+def writing(machine, server):
+    """Writes succeed before and after the block, and none that was acknowledged is lost."""
+    def await_writes():
+        count = len(journal.read_text().split())
+        process.wait_until(lambda: len(journal.read_text().split()) >= count + 3, 180, "writes succeed")
+
+    journal = machine.root / "acknowledged"
+    with journal.open("w") as output:
+        writer = machine.spawn(shlex.join([sys.executable, "-c", WRITER, server]), stdout=output, stderr=None)
+    await_writes()
+    yield
+    await_writes()
+    writer.communicate(timeout=120)
+    assert set(journal.read_text().split()) <= set(sql(machine, server, "SELECT batch FROM t GROUP BY batch HAVING count(*) = 20").split())
+
+
+def lose_each(machines, server):
+    for victim, survivor in zip(machines, [*machines[1:], machines[0]], strict=True):
+        with writing(survivor, server):
+            victim.power_off()
+        assert "is unreachable" in survivor.run("orochi_ctl restart", 1)
+        victim.power_on()
+        await_health(survivor)
+
+
+def test_three_nodes_survive_the_loss_of_each_machine(machines):
+    a, b, c = machines
+    init, join = (command + SMALL for command in guide("Three nodes"))
+    a.run("pg_createcluster $(ls /usr/lib/postgresql | tail -n 1) main --start -- --no-sync")
+    assert "uses port 5432" in a.run(init.replace("--disable-debian-cluster", ""), 1)
+    a.run(init)
+    assert a.run("tail -n 1 /etc/postgresql/*/main/start.conf; test -d /var/lib/postgresql/*/main/base") == "manual"
+    assert "uses TLS" in b.run(join.split("--tls")[0], 1)
+    assert "join on c.example.com" in b.run(join)
+    output = c.run(join.replace("256MB", "512MB"))
+    server = output.splitlines()[-1]
+    assert "every node can fail over" in output and "verify-full" in server and SECRET not in output
+    assert await_health(a) == ["a:5432", "b:5432", "c:5432"]
+    assert [sql(a, f"host={machine.host} port=5433", "SHOW shared_buffers") for machine in machines] == ["32MB", "32MB", "64MB"]
+    assert "no encryption" in sql(a, f"host={b.host} sslmode=disable", "", 2)
+    assert "PGSSLMODE=verify-full" in a.run("systemctl show --property=Environment orochi-5432")
+    sql(a, server, "CREATE TABLE t (key int, batch bigint); SELECT orochi.create_distributed_table('t', 'key', 3)")
+    lose_each(machines, server)
+
+    with writing(b, server):
+        a.power_off()
+    a.install()
+    assert "already belongs to a cluster" in a.run(init, 1)
+    assert "every node can fail over" in a.run(join.replace(a.host, b.host))
+
+
+def test_one_node_and_its_operation(machines):
+    a, b, c = machines
+    init, join = (command + SMALL for command in guide("One node"))
+    a.run(init)
+    b.run(join)
+    assert "cannot fail over" in a.run("orochi_ctl restart", 1)
+    server = c.run(join).splitlines()[-1]
+    sql(a, server, "CREATE TABLE t (key int, batch bigint)")
+
+    def on_all(query):
+        return {sql(a, f"host={machine.host}", query) for machine in machines}
+
+    started = on_all("SELECT pg_postmaster_start_time()")
+    with writing(c, server):
+        c.run(*guide("Operating"))
+    assert await_health(b) == ["b:5432"] and not started & on_all("SELECT pg_postmaster_start_time()")
+    assert "no such standby" in c.run(f"orochi_ctl switchover --to {c.host}", 1)
+
+    sql(a, server, "SELECT orochi.set_cluster_setting('max_connections', '150')")
+    assert "lowered setting" in a.run("orochi_ctl restart --pending", 1)
+    a.run("orochi_ctl restart --pending --force")
+    assert on_all("SHOW max_connections") == {"150"} and await_health(b) == ["b:5432"]
+    assert "no server needs" in a.run("orochi_ctl restart --pending")
+
+    assert "failover is paused: run" in b.run("orochi_ctl pause; orochi_ctl status", 3)
+    b.run("orochi_ctl resume")
+    for machine, command in zip(machines, [init, join, join], strict=True):
+        assert not re.search("write|create", machine.run(command))
+    lose_each(machines, server)
+
+
+def test_refusals_and_interruptions(machines):
+    a, b, _ = machines
+    init, join = (command + SMALL for command in guide("Three nodes"))
+    listing = "find /etc/orochi /etc/systemd /var/lib/postgresql -type f"
+    before = a.run(listing)
+    assert "would create /var/lib/postgresql/orochi/5432" in a.run(f"{init} --dry-run")
+    for options, message in {"--set work_mem=much": "invalid value", "--set port=1": "cannot change port", "--allow 'all trust'": "invalid --allow",
+                             "--machines a.example.com": "at least three", "--locale none": "not installed", "--data-root /etc": "another --data-root",
+                             "--data-root '/srv/a b'": "in a systemd unit", "--password-file /dev/null": "one line"}.items():
+        assert message in a.run(f"{init} {options}", 1)
+    assert "run init on a.example.com" in b.run(init, 1) and "mismatch" in b.run(f"{init} --host {a.host}", 1)
+    for path in "/etc/orochi/pg_hba.conf", "/var/lib/postgresql/orochi/5433.incomplete/file":
+        assert "did not create" in a.run(f"install -D ca.crt {path}; {init}", 1)
+        a.run(f"cmp ca.crt {path}; rm -r {path.removesuffix('/file')}")
+    assert a.run(listing) == before
+
+    def kill_when(machine, command, condition):
+        machine.run(f"set -m; {command} & until {condition}; do kill -0 $!; sleep 0.05; done; kill -9 -- -$!; wait")
+
+    # Each run writes one more file.
+    init += """ --database "my 'app'" --nofailover"""
+    while not a.file("/etc/systemd/system/orochi-5432.service").exists():
+        a.run(f"{sys.executable} -c {shlex.quote(DYING)} 2 {init}; true", 137)
+    data = "/var/lib/postgresql/orochi"
+    kill_when(a, init, f"test -e {data}/5432.incomplete/global/pg_control")
+    kill_when(a, init, f"test -e {data}/5432/postmaster.pid")
+    a.run(f"echo 'work_mem = 7MB' >> /etc/orochi/postgresql.conf; {init}")
+    assert sql(a, f"host={a.host}", "SHOW work_mem; SHOW orochi.nofailover").split() == ["7MB", "on"]
+    assert "was set up with port 5432" in a.run(f"{init} --port 6000", 1)
+    assert "password authentication failed" in b.run(f"{join} --password-file <(echo wrong)", 1)
+    kill_when(b, join, f"test -e {data}/5432/orochi_cluster/member.json")
+    kill_when(b, join, f"test -e {data}/5433.incomplete/pgsql_tmp.clone -o -e {data}/5433")
+    b.run(f"systemctl kill --signal=KILL orochi-5433 || true; {join}")
+    members = json.loads(b.run("orochi_ctl status --json", 3))["members"]
+    assert [(member["host"], member["port"], member["reachable"]) for member in members] == [(a.host, 5432, True), (b.host, 5433, True), (b.host, 5432, True)]
+
+
+def test_debian_cluster_rejoins(machines, installation):
+    if not installation.bindir.is_relative_to("/usr/lib/postgresql"):
+        pytest.skip("needs Debian's PostgreSQL")
+    machine, major = machines[0], installation.bindir.parent.name
+    control, server = "runuser -u postgres -- orochi_ctl", "'host=127.0.0.1,127.0.0.1 port=5432,5433 dbname=postgres'"
+    machine.run(f"""install -D -m 644 /dev/stdin /etc/systemd/system/postgresql@{major}-main.service.d/override.conf
+        pg_createcluster {major} main -o shared_preload_libraries=orochi -o fsync=off -o wal_keep_size=64MB --start -- --no-sync -k --auth=trust
+        psql -U postgres -c 'CREATE EXTENSION orochi'
+        {control} create-standby -D ~postgres/standby --primary {server} --host 127.0.0.1 --port 5433
+        runuser -u postgres -- {installation.bindir}/pg_ctl -D ~postgres/standby -l /var/log/postgresql/standby.log start
+        rm ~postgres/{major}/main/postmaster.opts""", stdin=guide("Debian clusters")[0].replace("/15/", f"/{major}/"))
+    in_sync = "SELECT port FROM orochi.replication_status() WHERE in_sync"
+    process.wait_until(lambda: sql(machine, "host=127.0.0.1 port=5433", in_sync, None) == "5433", 120, "the standby is in sync", 1)
+    machine.run(f"{control} switchover -d {server}")
+    process.wait_until(lambda: sql(machine, "host=127.0.0.1 port=5433", in_sync, None) == "5432", 120, "the old primary is in sync", 1)
+    assert "online,recovery" in machine.run("pg_lsclusters") and not machine.file(f"/var/lib/postgresql/{major}/main/postgresql.conf").exists()
