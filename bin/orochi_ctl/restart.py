@@ -134,14 +134,17 @@ class RollingRestart:
 
 
 def restart(options: argparse.Namespace) -> None:
+    def refuse(risks: list[str]) -> None:
+        if risks and not options.force:
+            raise Failure(f"a restart could cause an outage: {'; '.join(dict.fromkeys(risks))}. Pass --force to accept that")
+
     client = Client.of_options(options)
     rolling = RollingRestart(client, options.timeout)
     members = rolling.initial
+    refuse([f"{describe(member)} is unreachable" for member in members if not member["reachable"]])
     strict_nodes = {member["node"] for member in members if member["node"] and rolling.states.get(member["member"], {}).get("strict")}
     steps = list(plan(members, client.on_any(PENDING)["members"], options.pending, strict_nodes))
-    risks = [*(f"{describe(member)} is unreachable" for member in members if not member["reachable"]), *(step.outage for step in steps if step.outage)]
-    if risks and not options.force:
-        raise Failure(f"a restart could cause an outage: {'; '.join(dict.fromkeys(risks))}. Pass --force to accept that")
+    refuse([step.outage for step in steps if step.outage])
     if options.dry_run:
         print("\n".join(f"would {step}" for step in steps))
         return
