@@ -52,8 +52,6 @@ def build(deployment: Deployment, server: Server, instance: Instance, primary: s
                      f"--locale={deployment.topology.locale}", stdin=stored_password() + "\n")
         for name in CONFIGURATION_FILES:
             remove(instance.data / name)
-    # prestart creates its marker here.
-    (instance.data / CLUSTER).mkdir(exist_ok=True)
     instance.data.rename(server.data)
     sync(server.data.parent)
 

@@ -235,7 +235,8 @@ class Rejoin:
             yield "a tablespace location of the primary also has other files"
         yield from (f"{path} is not a WAL file" for path in entries(self.data / "pg_wal") if not WAL_FILES.fullmatch(path.name))
         for path in (path for own in self.own_files() for path in walk(own) if not path.is_symlink()):
-            if SERVER_FILES.fullmatch(path.name) or os.path.ismount(path) or path.is_file() and path.stat().st_nlink > 1:
+            is_foreign = SERVER_FILES.fullmatch(path.name) and path.parent != self.data / CLUSTER / "pgsql_tmp.unarchived"
+            if is_foreign or os.path.ismount(path) or path.is_file() and path.stat().st_nlink > 1:
                 yield f"{path} may belong to another server"
 
     def save_own_files(self, source: Json) -> None:

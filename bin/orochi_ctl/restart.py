@@ -12,6 +12,7 @@ from .operations import TAKEOVER_TIMEOUT, is_paused, switch_over
 
 PENDING = "SELECT json_build_object('members', coalesce(json_agg(member ORDER BY step), '[]')) FROM orochi.pending_restarts()"
 STATE = """SELECT json_build_object('started', extract(epoch FROM pg_postmaster_start_time()), 'strict', current_setting('orochi.require_standby')::boolean,
+    'nofailover', current_setting('orochi.nofailover', true)::boolean,
     'position', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0')"""
 
 
@@ -30,7 +31,7 @@ class Step:
         return f"restart {describe(self.member)}{how}"
 
 
-def plan(members: list[Json], pending: list[int], only_pending: bool, strict_nodes: set[int]) -> Iterator[Step]:
+def plan(members: list[Json], pending: list[int], only_pending: bool, states: dict[int, Json]) -> Iterator[Step]:
     """Witnesses, then node by node. A primary comes last, unless `pending` has it before a standby because a replay limit is being lowered."""
     for node in sorted({member["node"] for member in members}, key=lambda node: node or 0):
         servers = {member["member"]: member for member in members if member["node"] == node and member["reachable"]}
@@ -41,7 +42,9 @@ def plan(members: list[Json], pending: list[int], only_pending: bool, strict_nod
                 outage = "a lowered setting must take effect on the primary first"
             elif member["role"] == "primary" and not member["failover_safe"]:
                 outage = f"node {node} cannot fail over ({member['detail']})"
-            elif node in strict_nodes and len(servers) == 2:
+            elif member["role"] == "primary" and states[member["member"]]["nofailover"]:
+                outage = f"{address_of(member)} has orochi.nofailover, so the node could not switch back"
+            elif node and len(servers) == 2 and any(states[number]["strict"] for number in servers):
                 outage = "orochi.require_standby makes commits wait for the only standby"
             elif member["in_sync"] and not has_majority([other | {"reachable": other["reachable"] and other is not member} for other in members]):
                 outage = "the other voters have no majority"
@@ -142,8 +145,7 @@ def restart(options: argparse.Namespace) -> None:
     rolling = RollingRestart(client, options.timeout)
     members = rolling.initial
     refuse([f"{describe(member)} is unreachable" for member in members if not member["reachable"]])
-    strict_nodes = {member["node"] for member in members if member["node"] and rolling.states.get(member["member"], {}).get("strict")}
-    steps = list(plan(members, client.on_any(PENDING)["members"], options.pending, strict_nodes))
+    steps = list(plan(members, client.on_any(PENDING)["members"], options.pending, rolling.states))
     refuse([step.outage for step in steps if step.outage])
     if options.dry_run:
         print("\n".join(f"would {step}" for step in steps))

@@ -313,7 +313,9 @@ def test_unarchived_wal_survives_a_rewind(pair):
     put(archive / different, "partial")
     command = f"test ! -f {archive}/%f && cp %p {archive}/%f"
     old.configure({"archive_mode": "on", "archive_command": f"test %f != {hanging} || sleep 600; {command}", "restore_command": f"cp {archive}/%f %p"})
-    assert "may lack" in control(old, "prestart", "--archive-timeout", 8).stderr
+    set_aside = put(old.data / "orochi_cluster/pgsql_tmp.unarchived" / plain, "WAL")
+    output = control(old, "prestart", "--archive-timeout", 8).stderr
+    assert "may lack" in output and CLONED not in output and set_aside.exists()
     assert {path.name for path in kept.iterdir()} == {different, hanging}
 
     (archive / different).unlink()
