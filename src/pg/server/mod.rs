@@ -3,6 +3,7 @@
 pub mod authentication;
 pub mod background_task;
 pub mod clients;
+pub mod config_files;
 pub mod database;
 pub mod disk;
 pub mod function_language;
@@ -12,6 +13,7 @@ pub mod locked_settings;
 pub mod lwlock;
 pub mod memory_limit;
 pub mod owner_code;
+pub mod parameter;
 pub mod postmaster;
 pub mod process;
 pub mod random;
