@@ -41,22 +41,16 @@ pub struct RowBuffer {
 impl RowBuffer {
     /// # Safety
     /// The current memory context must be the query's, and `descriptor` that of the scan's rows.
-    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Result<Self, OrochiError> {
+    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Self {
         // SAFETY: the scan slot keeps its descriptor.
         let attributes = unsafe { compat::attributes(descriptor) };
         let columns = query.columns.iter().map(|&(number, format)| {
             let position = number as usize - 1;
             let attribute = &attributes[position];
-            if [pg_sys::MONEYOID, pg_sys::MONEYARRAYOID].contains(&attribute.atttypid) {
-                return Err(OrochiError::Unsupported {
-                    what: "columns of type money cannot be read from other nodes".into(),
-                    hint: Some("The text format of money depends on the session's locale. Use numeric instead."),
-                });
-            }
             let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
-            Ok(Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) })
+            Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) }
         });
-        let columns = columns.collect::<Result<_, _>>()?;
+        let columns = columns.collect();
         let (values, nulls) =
             attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
         let locked_table = query.locking.is_some_and(Locking::is_deferred).then_some((query.table, query.reader));
@@ -67,17 +61,7 @@ impl RowBuffer {
                 new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
             )
         };
-        Ok(Self {
-            store,
-            descriptor,
-            row_memory,
-            columns,
-            values,
-            nulls,
-            locked_table,
-            locations: Vec::new(),
-            returned: 0,
-        })
+        Self { store, descriptor, row_memory, columns, values, nulls, locked_table, locations: Vec::new(), returned: 0 }
     }
 
     /// The types of the columns that nodes send.
