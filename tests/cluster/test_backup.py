@@ -286,7 +286,7 @@ def test_restore_to_a_point_during_a_move(nodes, copies):
     assert_recovered(nodes)
 
     assert first.query("SELECT FROM pg_file_settings WHERE error IS NOT NULL")
-    assert not first.query("SELECT object, detail FROM orochi.health() WHERE \"check\" = 'configuration' AND status <> 'ok'")
+    assert not first.query("SELECT object, detail FROM orochi.health() WHERE \"check\" IN ('configuration', 'cluster setting') AND status <> 'ok'")
     copies.append(standby := Server(first.installation, {"orochi.machine": "other"}, name="standby"))
     machines.create_standby(first, standby).start()
     process.wait_until(lambda: first.query("SELECT FROM pg_stat_replication WHERE sync_state = 'sync'"), TIMEOUT, "the standby streams")

@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 import psycopg2
+from psycopg2.errors import LockNotAvailable
 
 from . import process
 from .machines import Machines
@@ -106,7 +107,7 @@ class _Upgrade:
                 primary.postmaster.wait(TIMEOUT)
         for primary in self.machines.primaries:
             with self.step(f"ALTER EXTENSION on node {primary.node}"):
-                primary.query("ALTER EXTENSION orochi UPDATE")
+                process.wait_until(lambda primary=primary: _update_extension(primary), TIMEOUT, "the extension is updated", 1)
         with self.step("finalize_upgrade()"):
             (before,), = self.machines.query("SELECT orochi.cluster_version()")
             assert int(self.machines.query("SELECT orochi.finalize_upgrade()")[0][0]) > int(before)
@@ -125,15 +126,22 @@ class _Upgrade:
         print(f"{len(acknowledged)} acknowledged writes, none lost; the longest write pause was {max(self.pauses.values()):.2f} s")
 
 
-def _add_standbys(machines):
-    """With the orochi_ctl of the previous release."""
-    for primary, standby in zip(machines.primaries, machines.servers[3:], strict=True):
+class _OldMachines(Machines):
+    def clone(self, primary, standby):
+        """With the orochi_ctl of the previous release."""
         bindir = standby.installation.bindir
         process.run(["env", *standby.variables, sys.executable, bindir / "orochi_ctl", "create-standby", "-D", standby.data, "--bindir", bindir,
                      "--primary", f"host=127.0.0.1 port={primary.port} user=postgres", "--host", "127.0.0.1", "--port", standby.port,
                      "--machine", standby.config["orochi.machine"], "--set", "listen_addresses=127.0.0.1"], standby.root)
-        standby.start()
-    machines.settle()
+        return standby
+
+
+def _update_extension(server):
+    try:
+        server.query("SET lock_timeout = '1s'; ALTER EXTENSION orochi UPDATE")
+    except LockNotAvailable:
+        return False
+    return True
 
 
 def _versions(machines):
@@ -142,9 +150,9 @@ def _versions(machines):
 
 def upgrade_under_load(installation):
     """Upgrades three nodes with standbys, checks their rows, and returns the longest write pause in seconds."""
-    with Machines(previous_release(installation), {"orochi.failback_delay": "-1"}, relayed=False) as machines:
+    with _OldMachines(previous_release(installation), {"orochi.failback_delay": "-1"}, relayed=False) as machines:
         machines.primaries[0].psql(_SCHEMA)
-        _add_standbys(machines)
+        machines.add_standbys()
         (old_library, old_extension), = _versions(machines)
         upgrade = _Upgrade(machines, installation)
         try:
