@@ -21,7 +21,8 @@ ROWS = "SELECT k, " + ", ".join(f"({value})::{kind} AS {kind}, ARRAY[({value})::
 def check_values(cluster, node, table, options=""):
     """Compares a table with a local twin, in a session of one node."""
     server, session = cluster.servers[node - 1], cluster.connect(node)
-    ok(session, f"SET search_path = typed; {options}; CREATE TABLE t AS {ROWS} FROM generate_series(1, 12) k; CREATE TABLE twin AS TABLE t; SELECT orochi.{table}")
+    ok(session, f"SET search_path = typed; {options}; CREATE TABLE t AS {ROWS} FROM generate_series(1, 12) k")
+    ok(session, f"CREATE TABLE twin AS TABLE t; SELECT orochi.{table}")
     session.cursor().copy_expert("COPY twin TO STDOUT", text := io.StringIO())
     for name in ("t", "twin"):
         session.cursor().copy_expert(f"COPY {name} FROM STDIN", io.StringIO(text.getvalue()))

@@ -89,13 +89,15 @@ def test_pipelines_and_jobs(make_cluster):
     first, last = make_cluster(2)
     first.psql("SELECT orochi.create_hypertable('readings', 'at'); SELECT orochi.add_compression_policy('readings', interval '1 day')")
     for table in ("kinds", "notes"):
-        last.query(f"""SELECT orochi.start_pipeline(pipeline_id) FROM orochi.create_pipeline('{table}', 'file', '{table}', 'json', '{{"path": "{last.root}/*.json"}}')""")
+        last.query(f"""SELECT orochi.start_pipeline(pipeline_id)
+            FROM orochi.create_pipeline('{table}', 'file', '{table}', 'json', '{{"path": "{last.root}/*.json"}}')""")
     first.query("SELECT orochi.remove_node(2)")
     last.http.wait_for("/primary", 503, "removed")
     (last.root / "new.json").write_text('{"id": 7}\n')
     last.psql(f"""CREATE PROCEDURE fill(job int, config jsonb) LANGUAGE plpgsql AS 'BEGIN {INSERT}; END';
         SELECT orochi.add_job('fill', '1 day'); SELECT orochi.alter_job(job_id, next_start => now()) FROM orochi.jobs""")
-    process.wait_until(lambda: last.scalar("SELECT count(DISTINCT job_id) FROM orochi.job_runs WHERE message = %s", (MESSAGE,)) == "2", TIMEOUT, "both jobs fail")
+    failed = "SELECT count(DISTINCT job_id) FROM orochi.job_runs WHERE message = %s"
+    process.wait_until(lambda: last.scalar(failed, (MESSAGE,)) == "2", TIMEOUT, "both jobs fail")
     process.wait_until(lambda: MESSAGE in str(last.query("SELECT detail FROM orochi.pipeline_status(1)")), TIMEOUT, "the pipeline stops")
     process.wait_until(lambda: last.query("TABLE notes"), TIMEOUT, "the local pipeline continues")
     assert last.query("TABLE kinds") == [("1",)]
