@@ -12,7 +12,7 @@ from .operations import TAKEOVER_TIMEOUT, is_paused, switch_over
 
 PENDING = "SELECT json_build_object('members', coalesce(json_agg(member ORDER BY step), '[]')) FROM orochi.pending_restarts()"
 STATE = """SELECT json_build_object('started', extract(epoch FROM pg_postmaster_start_time()), 'strict', current_setting('orochi.require_standby')::boolean,
-    'nofailover', current_setting('orochi.nofailover', true)::boolean,
+    'nofailover', current_setting('orochi.nofailover', true)::boolean, 'paused', orochi.failover_paused(),
     'position', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0')"""
 
 
@@ -36,11 +36,13 @@ def plan(members: list[Json], pending: list[int], only_pending: bool, states: di
     for node in sorted({member["node"] for member in members}, key=lambda node: node or 0):
         servers = {member["member"]: member for member in members if member["node"] == node and member["reachable"]}
         is_lowered = any(servers[number]["role"] == "primary" for number in [number for number in pending if number in servers][:-1])
+        # A pending setting can clear failover_safe until the standby has restarted.
+        may_become_safe = any(servers[number]["role"] == "standby" and not states[number]["paused"] for number in pending if number in servers)
         for member in sorted(servers.values(), key=lambda member: (member["role"] == "primary") != is_lowered):
             outage = None
             if member["role"] == "primary" and is_lowered:
                 outage = "a lowered setting must take effect on the primary first"
-            elif member["role"] == "primary" and not member["failover_safe"]:
+            elif member["role"] == "primary" and not (member["failover_safe"] or may_become_safe):
                 outage = f"node {node} cannot fail over ({member['detail']})"
             elif member["role"] == "primary" and states[member["member"]]["nofailover"]:
                 outage = f"{address_of(member)} has orochi.nofailover, so the node could not switch back"
@@ -55,8 +57,15 @@ def plan(members: list[Json], pending: list[int], only_pending: bool, states: di
 class RollingRestart:
     def __init__(self, client: Client, timeout: int) -> None:
         self.client, self.timeout, self.initial = client, timeout, client.members()
-        #: Also proves that every server accepts this connection string.
-        self.states = {member["member"]: self.state(member) for member in self.initial if member["reachable"]}
+        self.states: dict[int, Json] = {}
+        #: The nodes that switch over must be able to fail over from then on, even if they were not at the beginning.
+        self.safe_nodes: set[int] = set()
+        for member in self.initial:
+            try:
+                if member["reachable"]:
+                    self.states[member["member"]] = self.state(member)
+            except Failure as failure:
+                raise Failure(f"{describe(member)} is unreachable from here, or has an older extension: {failure}") from None
 
     def state(self, member: Json) -> Json:
         return self.client.query(address_of(member), STATE)
@@ -66,7 +75,8 @@ class RollingRestart:
         members, initial = self.client.members(), {member["member"]: member for member in self.initial}
         for member in members:
             before = initial.get(member["member"], member)
-            if before["reachable"] and not member["reachable"] or needs_failover and not before["detail"] and member["detail"]:
+            is_degraded = member["detail"] and not before["detail"] or member["node"] in self.safe_nodes and not member["failover_safe"]
+            if before["reachable"] and not member["reachable"] or needs_failover and is_degraded:
                 raise Failure(f"{describe(member)}: {member['detail']}")
         return members
 
@@ -127,6 +137,7 @@ class RollingRestart:
         if not any((now["member"], now["role"]) == (member["member"], member["role"]) for now in self.client.members()):
             raise Failure(f"{address_of(member)} is no longer a {member['role']}: repeat this command")
         if step.switches_over:
+            self.safe_nodes.add(member["node"])
             self.hand_over(member, back=False)
             self.hand_over(member, back=True)
         elif member["role"] == "primary":

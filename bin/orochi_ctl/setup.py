@@ -123,7 +123,9 @@ class Setup:
         os.chown(root, self.account["user"], self.account["group"], follow_symlinks=False)
 
     def provision(self, server: Server) -> None:
-        command = [self.options.program, "provision", "-D", server.data, "--bindir", self.options.bindir, *["--first"] * (self.options.command == "init")]
+        # If the unit is enabled, the server has lost its data, and must not found a second cluster.
+        is_first = self.options.command == "init" and not (server.unit.parent / "multi-user.target.wants" / server.unit.name).is_symlink()
+        command = [self.options.program, "provision", "-D", server.data, "--bindir", self.options.bindir, *["--first"] * is_first]
         if subprocess.run(command, cwd="/", env=environment_with({"HOME": pwd.getpwnam(USER).pw_dir}), **self.account).returncode != 0:
             raise Failure(f"could not create {server.data}")
 

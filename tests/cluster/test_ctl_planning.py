@@ -39,7 +39,7 @@ def test_restart_order_and_outages(load):
                for number, node, role in [(1, 1, "primary"), (2, 1, "standby"), (3, None, "witness")]]
 
     def plan(pending, only_pending, strict=False, nofailover=False):
-        states = dict.fromkeys((1, 2, 3), {"strict": strict, "nofailover": nofailover})
+        states = dict.fromkeys((1, 2, 3), {"strict": strict, "nofailover": nofailover, "paused": False})
         return [(step.member["member"], bool(step.outage)) for step in load("restart").plan(members, pending, only_pending, states)]
 
     assert plan([], False) == [(3, False), (2, False), (1, False)]
@@ -47,5 +47,7 @@ def test_restart_order_and_outages(load):
     assert plan([1, 2], False) == [(3, False), (1, True), (2, False)]
     assert plan([2], True, strict=True) == [(2, True)]
     assert plan([1], True, nofailover=True) == [(1, True)]
+    members[0].update(failover_safe=False, detail="The standby's limits are lower.")
+    assert plan([2, 1], True) == [(2, False), (1, False)] and plan([1], True) == [(1, True)]
     members[2]["reachable"] = False
     assert plan([2], True) == [(2, True)]

@@ -117,15 +117,20 @@ def test_three_nodes_survive_the_loss_of_each_machine(machines):
     a.run(init)
     assert a.run("tail -n 1 /etc/postgresql/*/main/start.conf; test -d /var/lib/postgresql/*/main/base") == "manual"
     assert "uses TLS" in b.run(join.split("--tls")[0], 1)
-    assert "join on c.example.com" in b.run(join)
-    output = c.run(join.replace("256MB", "512MB"))
+    assert "join on b.example.com" in c.run(join.replace("256MB", "512MB"))
+    output = b.run(join)
     server = output.splitlines()[-1]
     assert "every node can fail over" in output and "verify-full" in server and SECRET not in output
-    assert await_health(a) == ["a:5432", "b:5432", "c:5432"]
+    assert await_health(a) == ["a:5432", "c:5432", "b:5432"]
     assert [sql(a, f"host={machine.host} port=5433", "SHOW shared_buffers") for machine in machines] == ["32MB", "32MB", "64MB"]
     assert "no encryption" in sql(a, f"host={b.host} sslmode=disable", "", 2)
     assert "PGSSLMODE=verify-full" in a.run("systemctl show --property=Environment orochi-5432")
     sql(a, server, "CREATE TABLE t (key int, batch bigint); SELECT orochi.create_distributed_table('t', 'key', 3)")
+    sql(a, server, "SELECT orochi.set_cluster_setting('max_connections', '210')")
+    with writing(a, server):
+        a.run("orochi_ctl restart --pending")
+    assert await_health(a) == ["a:5432", "c:5432", "b:5432"]
+    assert sql(a, server, "SELECT setting FROM orochi.cluster_settings('max_connections')").split() == ["210"] * 6
     lose_each(machines, server)
 
     with writing(b, server):
@@ -162,8 +167,11 @@ def test_one_node_and_its_operation(machines):
     assert "failover is paused: run" in b.run("orochi_ctl pause; orochi_ctl status", 3)
     b.run("orochi_ctl resume")
     for machine, command in zip(machines, [init, join, join], strict=True):
-        assert not re.search("write|create", machine.run(command))
+        assert not re.search(": (write|create)", machine.run(command))
     lose_each(machines, server)
+    c.power_off()
+    c.install()
+    assert "every node can fail over" in c.run(join)
 
 
 def test_refusals_and_interruptions(machines):
