@@ -211,5 +211,5 @@ pub fn misconfigurations() -> impl Iterator<Item = Finding> {
         ),
     ]
     .into_iter()
-    .filter_map(|(applies, texts)| applies.then(|| finding(texts)))
+    .filter_map(|(applies, texts)| applies.then_some(finding(texts)))
 }
