@@ -35,7 +35,8 @@ def test_only_wal_of_the_primarys_history_is_archived(load, tmp_path):
 
 
 def test_restart_order_and_outages(load):
-    members = [{"member": number, "node": node, "role": role, "reachable": True, "voter": True, "in_sync": role == "standby", "failover_safe": True}
+    members = [{"member": number, "node": node, "role": role, "reachable": True, "voter": True, "in_sync": role == "standby", "failover_safe": True,
+                "host": "a", "port": 5430 + number}
                for number, node, role in [(1, 1, "primary"), (2, 1, "standby"), (3, None, "witness")]]
 
     def plan(pending, only_pending, strict=False, nofailover=False):
