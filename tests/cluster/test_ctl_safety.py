@@ -321,6 +321,7 @@ def test_unarchived_wal_survives_a_rewind(pair):
     (archive / different).unlink()
     old.configure({"archive_command": command})
     start_following(new, old)
+    assert different in old.scalar("SELECT detail FROM orochi.health() WHERE hint LIKE '%archive-wal%'")
     control(old, "archive-wal")
     assert not kept.exists() and sorted(path.name for path in archive.iterdir()) == sorted(expected)
     assert all((archive / name).read_bytes() == content for name, content in expected.items())

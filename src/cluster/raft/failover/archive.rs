@@ -2,6 +2,7 @@
 
 use super::Instructions;
 use super::controller::Orders;
+use super::findings::Finding;
 use super::replay::{position, wal};
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 const SLOT: &str = "orochi_archive";
 /// The primary's last [`Backlog`]. Backups skip both names.
 const FILE: &str = "pgsql_tmp.backlog";
-pub const UNARCHIVED: &str = "orochi_cluster/pgsql_tmp.unarchived";
+const UNARCHIVED: &str = "orochi_cluster/pgsql_tmp.unarchived";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For files that were set aside, while the archiver has no success.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -26,8 +27,28 @@ fn is_enabled() -> bool {
     replication::setting(c"archive_mode") == "on"
 }
 
-pub fn queue() -> Queue {
-    Queue::new(wal(), UNARCHIVED.into())
+/// Reports the files that this worker or `orochi_ctl prestart` has set aside.
+pub fn unarchived() -> impl Iterator<Item = Finding> {
+    let data = std::env::current_dir().unwrap_or_default();
+    let of_prestart = format!("../{}.unarchived", data.file_name().unwrap_or_default().display());
+    let places = [
+        (
+            UNARCHIVED.to_owned(),
+            "The previous primary may have archived them. Delete those of which the archive has identical copies.",
+        ),
+        (
+            of_prestart,
+            "Repair the archive and run orochi_ctl archive-wal. Delete the files of which the archive has identical copies.",
+        ),
+    ];
+    places.into_iter().filter_map(|(path, hint)| {
+        let names = Queue::new(wal(), path.as_str().into()).unarchived().ok()?;
+        let (count, first) = (names.len(), names.first()?);
+        Some((
+            format!("The archive has not accepted the WAL in {path}. Files: {count}, beginning with {first}.").into(),
+            hint,
+        ))
+    })
 }
 
 pub struct ArchiveMonitor {
@@ -41,7 +62,8 @@ pub struct ArchiveMonitor {
 
 impl ArchiveMonitor {
     pub fn load() -> Self {
-        let (now, inherited, queue) = (Instant::now(), Directory::default().read(FILE).ok(), queue());
+        let (now, inherited) = (Instant::now(), Directory::default().read(FILE).ok());
+        let queue = Queue::new(wal(), UNARCHIVED.into());
         let own = recovery::flushed().and_then(|end| queue.backlog(position(end)).ok());
         Self { queue, inherited, own, archiver: Archiver::default(), next_poll: now, next_retry: now }
     }

@@ -1,6 +1,6 @@
 //! `replication_status()`, and the health check of standbys.
 
-use super::archive::{self, UNARCHIVED};
+use super::archive;
 use super::findings::{Finding, NO_STANDBY, archive_gap, finding, lag, lost_slots, misconfigurations, risk, trouble};
 use crate::cluster::fence::peers::Role;
 use crate::cluster::fence::{self, settings};
@@ -27,15 +27,7 @@ pub fn check(status: &Status, rows: &mut Vec<HealthRow>) {
         let detail = "This node was restored, and its reference tables and sequences have not caught up.";
         rows.push(row(Health::Fail, (detail.into(), "Call orochi.resume_node() again when all nodes are reachable.")));
     }
-    if let Some(names) = archive::queue().unarchived().ok().filter(|names| !names.is_empty()) {
-        let detail = format!(
-            "{UNARCHIVED} holds WAL that the archive has not accepted: {} files, from {}.",
-            names.len(),
-            names[0]
-        );
-        let hint = "Another server of the node may have archived them. Make sure that the archive has identical files, then delete these.";
-        rows.push(row(Health::Warn, (detail.into(), hint)));
-    }
+    rows.extend(archive::unarchived().map(|finding| row(Health::Warn, finding)));
     if !status.peers.has_replicas() {
         // A cluster need not be highly available, so this raises no alert.
         let detail = "The cluster has no standby, so no node can fail over.";
