@@ -95,6 +95,12 @@ class FragileMachines(Machines):
             yield
 
     @contextlib.contextmanager
+    def outbound_partition(self, machine):
+        with super().outbound_partition(machine):
+            self._await_takeover(machine)
+            yield
+
+    @contextlib.contextmanager
     def smart_shutdown(self, machine):
         for server in self._primaries_on(machine):
             process.send(server.postmaster.pid, signal.SIGTERM)
