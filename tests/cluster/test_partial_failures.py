@@ -49,6 +49,14 @@ def supervised_start(server):
     return messages
 
 
+def count_restored_rows(archive, primary, witness):
+    primary.crash()
+    witness.crash()
+    archive.restore(primary)
+    primary.query("SELECT orochi.resume_node()")
+    return primary.scalar("SELECT count(*) FROM t")
+
+
 def reject_logins(server):
     (server.data / "pg_hba.conf").write_text("host replication all all trust\n")
     server.reload()
@@ -160,11 +168,22 @@ def test_archive_has_no_gap(archive, start, has_duplicate):
     if has_duplicate:
         await_warning(standby, names[0])
     assert not standby.query("SELECT FROM pg_replication_slots WHERE slot_name = 'orochi_archive'")
-    standby.crash()
-    witness.crash()
-    archive.restore(standby)
-    standby.query("SELECT orochi.resume_node()")
-    assert standby.scalar("SELECT count(*) FROM t") == "4"
+    assert count_restored_rows(archive, standby, witness) == "4"
+
+
+@pytest.mark.slow
+def test_restore_across_a_crash_with_a_prepared_transaction(archive, start):
+    primary, standby, witness = start(**archive.config, **{"orochi.failover_timeout": "60s"})
+    archive.back_up(primary)
+    primary.query("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'pending'")
+    primary.crash()
+    await_primary(primary.start())
+    primary.query("COMMIT PREPARED 'pending'")
+    await_status(witness, "failover_safe AND reachable")
+    witness.query("SELECT orochi.switchover(1)")
+    await_exit(primary)
+    archive.catch_up(standby)
+    assert count_restored_rows(archive, standby, witness) == "1"
 
 
 @pytest.mark.slow

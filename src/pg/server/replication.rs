@@ -83,6 +83,12 @@ pub fn flush_wal() {
     }
 }
 
+/// As `pg_switch_wal()`. Only on a primary.
+pub fn switch_wal() {
+    // SAFETY: inserts and flushes one record, which needs no transaction.
+    unsafe { pg_sys::RequestXLogSwitch(false) };
+}
+
 pub struct WalSender {
     pub pid: i32,
     pub is_streaming: bool,

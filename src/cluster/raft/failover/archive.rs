@@ -4,11 +4,12 @@ use super::Instructions;
 use super::controller::Orders;
 use super::findings::Finding;
 use super::replay::{position, wal};
+use crate::cluster::fence::peers::Peers;
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
 use crate::pg::error::OrRaise;
 use crate::pg::server::replication::{self, Archiver};
-use crate::pg::server::{recovery, slots};
+use crate::pg::server::{self, recovery, slots};
 use orochi_raft::failover::archive::{Backlog, Queue};
 use orochi_raft::failover::wal::Position;
 use std::io;
@@ -49,6 +50,19 @@ pub fn unarchived() -> impl Iterator<Item = Finding> {
             hint,
         ))
     })
+}
+
+/// Keeps the checkpoint that ends crash recovery out of the segment in which a standby may begin a new timeline.
+///
+/// A restore fetches that segment only under the new timeline's name. At such a checkpoint, PostgreSQL reads prepared
+/// transactions from it under the old name, and fails. A clean shutdown switches segments by itself.
+pub fn close_startup_segment() {
+    if replication::setting(c"archive_mode") != "off"
+        && !server::in_recovery()
+        && Peers::read().is_some_and(|peers| peers.is_replicated())
+    {
+        replication::switch_wal();
+    }
 }
 
 pub struct ArchiveMonitor {

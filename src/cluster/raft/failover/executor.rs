@@ -1,6 +1,6 @@
 //! Carries out the controller's orders on this server, and observes the result.
 
-use super::archive::ArchiveMonitor;
+use super::archive::{self, ArchiveMonitor};
 use super::controller::{Access, Observation, Orders, Progress, Replay, Settings};
 use super::managed_settings::ManagedSettings;
 use super::probe::Probe;
@@ -59,6 +59,7 @@ struct WalCheck {
 
 impl Executor {
     pub fn new(identity: Identity) -> std::io::Result<Self> {
+        archive::close_startup_segment();
         let mut settings = ManagedSettings::default();
         // The previous worker may have released the commits without changing the running value.
         if named_standby().is_some() {
