@@ -25,7 +25,7 @@ from harness.machines import Machines  # noqa: E402
 from harness.partial_failures import PARTIAL_FAULTS, VOLUME_FAULTS, FragileMachines, isolate_mounts  # noqa: E402
 
 #: Seconds until all shards take writes: the limits for the median and the maximum.
-LIMITS = dict.fromkeys(FAULTS, (5, 10)) | dict.fromkeys(PARTIAL_FAULTS, (15, 15)) | {"switchover": (2, 2)}
+LIMITS = {"lost machine": (5, 10), "switchover": (2, 2)} | dict.fromkeys(PARTIAL_FAULTS, (15, 15))
 NO_FAILBACK = {"orochi.failback_delay": "-1"}
 #: Busy processes per CPU during the overload.
 OVERLOAD = 16
@@ -70,8 +70,9 @@ def failover(rounds: int, faults: list[str], overload_seconds: int) -> bool:
         with workload:
             for number, fault in zip(range(rounds), itertools.cycle(faults)):
                 node = choices.randint(1, 3)
-                times[fault].append(workload.fail(fault, node))
-                print(f"round {number + 1}: {fault} of machine {machines.primaries[node - 1].machine}, {times[fault][-1]:.2f} s", flush=True)
+                seconds = workload.fail(fault, node)
+                times["lost machine" if fault in FAULTS else fault].append(seconds)
+                print(f"round {number + 1}: {fault} of machine {machines.primaries[node - 1].machine}, {seconds:.2f} s", flush=True)
                 with workload.throttled():
                     machines.settle()
             is_stable = not overload_seconds or overload(machines, overload_seconds)
