@@ -76,9 +76,10 @@ def test_obstacles_are_reported_and_prevent_promotion(trio):
 def test_failover_finishes_paused_and_delayed_replay(trio):
     configure(trio[0], {TIMEOUT: "6s"})
     primary, standby, witness = start_standby(trio)
-    configure(standby, {"recovery_min_apply_delay": "1h"})
+    # In this order, because replay does not act on a pause request while it delays a commit.
     standby.query("SELECT pg_wal_replay_pause()")
     await_status(witness, "detail LIKE '%paused%'")
+    configure(standby, {"recovery_min_apply_delay": "1h"})
     commit_rows(primary)
     # The WAL writer flushes only full pages of this record, so the standby probably gets a part of it.
     with closing(primary.connect()) as session:
