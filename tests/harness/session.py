@@ -69,6 +69,8 @@ def perform_within(connection, milliseconds, sql):
         # This statement has no more time than the one before, which may be too little where others are busy.
         while perform(connection, "RESET statement_timeout").error:
             pass
+        # If the timeout expired after RESET's last check for interrupts, PostgreSQL cancels the next statement instead.
+        perform(connection, "SELECT")
 
 
 def vacuum(connection, table):

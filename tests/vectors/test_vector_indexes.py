@@ -8,7 +8,7 @@ import psycopg2
 import pytest
 
 from harness import settings
-from harness.session import ok, perform, vacuum
+from harness.session import ok, perform, perform_within, vacuum
 from harness.vector_search import FORCE_INDEX, GRAPH_ONLY
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.once]
@@ -243,10 +243,9 @@ def test_vacuum_that_was_cancelled(db):
     ok(db, BY_INDEX)
     for turn, milliseconds in enumerate((2, 4, 8, 16, 32, 64, 128)):
         ok(db, f"DELETE FROM items WHERE id % 500 = {turn * 50} OR id % 100 = {turn + 1}")
-        ok(db, f"SET vacuum_cost_delay = 0.01; SET vacuum_cost_limit = 1; SET statement_timeout = {milliseconds}")
-        perform(db, "VACUUM (INDEX_CLEANUP on) items")
-        while perform(db, "RESET statement_timeout; RESET vacuum_cost_delay").error:
-            pass
+        ok(db, "SET vacuum_cost_delay = 0.01; SET vacuum_cost_limit = 1")
+        perform_within(db, milliseconds, "VACUUM (INDEX_CLEANUP on) items")
+        ok(db, "RESET vacuum_cost_delay")
         ok(db, "VACUUM (INDEX_CLEANUP on) items")
         assert ok(db, query) == ok(db, "SELECT count(v), count(v) FROM items"), milliseconds
 
