@@ -142,9 +142,9 @@ def test_configuration_error_blocks_no_commit(start):
     assert primary.scalar("SELECT sync_state FROM pg_stat_replication") == "sync"
 
 
-@pytest.mark.slow(unless="False")
-@pytest.mark.parametrize("has_duplicate", [False, True])
-def test_archive_has_no_gap(archive, start, has_duplicate):
+@pytest.mark.slow(unless="^0$")
+@pytest.mark.parametrize("duplicates", [0, 18])
+def test_archive_has_no_gap(archive, start, duplicates):
     """The old primary never returns, and the standby has had reason to recycle the WAL."""
     primary, standby, witness = start(**archive.config, wal_keep_size=0)
     archive.back_up(primary)
@@ -152,7 +152,7 @@ def test_archive_has_no_gap(archive, start, has_duplicate):
     await_true(standby, "SELECT count(*) = 1 FROM pg_replication_slots")
     with archive.outage():
         names = []
-        for number in range(3):
+        for number in range(duplicates + 2):
             primary.query("INSERT INTO t VALUES (%s)", (number,))
             names.append(switch_wal(primary))
         primary.query("CHECKPOINT")
@@ -160,15 +160,15 @@ def test_archive_has_no_gap(archive, start, has_duplicate):
         standby.query("CHECKPOINT")
         await_status(witness, "failover_safe")
         primary.crash()
-    if has_duplicate:
-        shutil.copyfile(primary.data / "pg_wal" / names[0], archive.root / names[0])
+    for name in names[:duplicates]:
+        shutil.copyfile(primary.data / "pg_wal" / name, archive.root / name)
     await_primary(standby)
-    standby.query("INSERT INTO t VALUES (3)")
+    standby.query("INSERT INTO t VALUES (-1)")
     archive.catch_up(standby)
-    if has_duplicate:
+    if duplicates:
         await_warning(standby, names[0])
     assert not standby.query("SELECT FROM pg_replication_slots WHERE slot_name = 'orochi_archive'")
-    assert count_restored_rows(archive, standby, witness) == "4"
+    assert count_restored_rows(archive, standby, witness) == str(duplicates + 3)
 
 
 @pytest.mark.slow

@@ -13,9 +13,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// A file is given up when it has failed this often directly after the archive accepted another.
+/// A file is given up when it has failed this often after the archive accepted another.
 const MAX_REJECTIONS: u8 = 3;
-/// Bounds the disk space of the copies during an outage of the archive.
+/// Bounds the copies on a volume that is short of space, because every file fails during an outage of the archive.
 const MAX_SET_ASIDE: usize = 16;
 
 /// The files that may be missing from the archive.
@@ -44,7 +44,15 @@ fn copy_durably(name: &str, from: &Path, to: &Path) -> io::Result<()> {
 #[derive(Default)]
 struct Retry {
     is_queued: bool,
+    due: Option<Due>,
+    attempts: u64,
     rejections: u8,
+}
+
+#[derive(Clone, Copy)]
+struct Due {
+    /// The archive has accepted another file since the last attempt, so a failure is a rejection.
+    counts: bool,
 }
 
 pub struct Queue {
@@ -96,8 +104,15 @@ impl Queue {
     /// After a promotion: of the earlier timelines that lead to `end`, queues exactly the files of the backlog.
     pub fn inherit(&self, backlog: Backlog, end: Position) -> io::Result<()> {
         let names = file_names(&self.wal.directory)?;
+        let is_partial = |name: &&String| name.ends_with(".partial");
+        let newest_partial = names.iter().filter(is_partial).max();
         for name in names.iter().filter(|name| timeline_of(name) < Some(end.timeline)) {
-            if let Some(timeline) = history_of(name) {
+            // A rewind copies those of earlier promotions with their status. No restore reads them.
+            if is_partial(&name) {
+                if Some(name) != newest_partial {
+                    self.mark(name, false)?;
+                }
+            } else if let Some(timeline) = history_of(name) {
                 self.mark(name, timeline >= backlog.history)?;
             } else if let Some(start) = self.wal.segment_start(name) {
                 let is_complete =
@@ -109,12 +124,12 @@ impl Queue {
     }
 
     /// Takes a file that has failed out of the queue, if it is older than `timeline`. Returns whether it did.
-    pub fn set_aside(&mut self, name: &str, timeline: u32) -> io::Result<bool> {
+    pub fn set_aside(&mut self, name: &str, timeline: u32, has_space: bool) -> io::Result<bool> {
         if timeline_of(name).is_none_or(|it| it >= timeline) || !self.is_ready(name) {
             return Ok(false);
         }
         if !self.unarchived.join(name).exists() {
-            if self.awaiting_retry().count() >= MAX_SET_ASIDE {
+            if !has_space && self.awaiting_retry().count() >= MAX_SET_ASIDE {
                 return Ok(false);
             }
             copy_durably(name, &self.wal.directory, &self.unarchived)?;
@@ -123,9 +138,9 @@ impl Queue {
         self.mark(name, false).map(|()| true)
     }
 
-    /// Deletes the copies whose retry has succeeded, and queues the others again. Returns whether it queued any.
-    pub fn retry(&mut self, is_archive_working: bool) -> io::Result<bool> {
-        let (names, mut has_queued) = (self.unarchived()?, false);
+    /// Deletes the copies whose retry has succeeded, and makes the others due for another one.
+    pub fn begin_retries(&mut self, is_archive_working: bool) -> io::Result<()> {
+        let names = self.unarchived()?;
         self.retries.retain(|name, _| names.contains(name));
         for name in names {
             let (is_ready, mut retry) = (self.is_ready(&name), self.retries.remove(&name).unwrap_or_default());
@@ -134,18 +149,39 @@ impl Queue {
                 continue;
             }
             if !retry.is_queued && retry.rejections < MAX_REJECTIONS {
-                // The status keeps a checkpoint from removing the file, but the archiver removes a status without a file.
-                self.mark(&name, true)?;
-                if !self.wal.directory.join(&name).exists() {
-                    copy_durably(&name, &self.unarchived, &self.wal.directory)?;
-                    self.mark(&name, true)?;
-                }
-                retry = Retry { is_queued: true, rejections: retry.rejections + u8::from(is_archive_working) };
-                has_queued = true;
+                retry.due = Some(Due { counts: is_archive_working || retry.due.is_some_and(|due| due.counts) });
             }
             self.retries.insert(name, retry);
         }
-        Ok(has_queued)
+        Ok(())
+    }
+
+    /// Queues one due file, unless others are waiting and the archiver makes no progress with them. Returns whether it did.
+    ///
+    /// The archiver takes older files first and spends seconds on each failure, so more retries at once would starve new WAL.
+    pub fn retry_next(&mut self, has_progress: bool) -> io::Result<bool> {
+        let due = self.retries.iter().filter_map(|(name, retry)| Some((retry.attempts, name, retry.due?)));
+        let Some((_, name, due)) = due.min_by_key(|(attempts, ..)| *attempts) else { return Ok(false) };
+        let is_retrying = self.retries.iter().any(|(name, retry)| retry.is_queued && self.is_ready(name));
+        if is_retrying || !has_progress && file_names(&self.status)?.iter().any(|name| name.ends_with(".ready")) {
+            return Ok(false);
+        }
+        let name = name.clone();
+        // The administrator may have deleted the copy.
+        if !self.unarchived.join(&name).exists() {
+            self.retries.remove(&name);
+            return Ok(false);
+        }
+        // The status keeps a checkpoint from removing the file, but the archiver removes a status without a file.
+        self.mark(&name, true)?;
+        if !self.wal.directory.join(&name).exists() {
+            copy_durably(&name, &self.unarchived, &self.wal.directory)?;
+            self.mark(&name, true)?;
+        }
+        let retry = self.retries.entry(name).or_default();
+        let rejections = retry.rejections + u8::from(due.counts);
+        *retry = Retry { is_queued: true, due: None, attempts: retry.attempts + 1, rejections };
+        Ok(true)
     }
 }
 
@@ -184,22 +220,61 @@ mod unit {
     }
 
     #[test]
+    fn only_the_newest_partial_segment_stays_queued() {
+        let scratch = Scratch::new("partial");
+        let (queue, names) = (promoted(&scratch), [segment(1, 3), segment(2, 5)].map(|name| name + ".partial"));
+        for name in &names {
+            fs::write(scratch.0.join(name), "").unwrap();
+            queue.mark(name, true).unwrap();
+        }
+        queue.inherit(Backlog { lsn: 5 * SEGMENT, history: 3 }, END).unwrap();
+        assert_eq!(names.map(|name| queue.is_ready(&name)), [false, true]);
+    }
+
+    fn retry(queue: &mut Queue, is_archive_working: bool) -> bool {
+        queue.begin_retries(is_archive_working).unwrap();
+        queue.retry_next(is_archive_working).unwrap()
+    }
+
+    #[test]
     fn a_failed_file_is_kept_until_it_is_archived() {
         let scratch = Scratch::new("retry");
         let (mut queue, duplicate, missing) = (promoted(&scratch), segment(2, 3), segment(2, 4));
-        queue.inherit(Backlog { lsn: 3 * SEGMENT, history: 3 }, END).unwrap();
-        assert!(!queue.set_aside(&missing, 2).unwrap(), "a server's own files stay in the queue");
+        queue.inherit(Backlog { lsn: 4 * SEGMENT, history: 3 }, END).unwrap();
+        assert!(!queue.set_aside(&missing, 2, false).unwrap(), "a server's own files stay in the queue");
         for _ in 0..2 * MAX_REJECTIONS {
-            assert!(queue.set_aside(&missing, 3).unwrap());
+            assert!(queue.set_aside(&missing, 3, false).unwrap());
             fs::remove_file(scratch.0.join(&missing)).unwrap();
-            assert!(queue.retry(false).unwrap());
+            assert!(retry(&mut queue, false));
         }
         queue.mark(&missing, false).unwrap();
+        queue.mark(&duplicate, true).unwrap();
         for attempt in 0..=MAX_REJECTIONS {
-            assert!(queue.set_aside(&duplicate, 3).unwrap());
-            assert_eq!(queue.retry(true).unwrap(), attempt < MAX_REJECTIONS);
+            assert!(queue.set_aside(&duplicate, 3, false).unwrap());
+            assert_eq!(retry(&mut queue, true), attempt < MAX_REJECTIONS);
         }
         assert_eq!(queue.unarchived().unwrap(), [duplicate]);
         assert_eq!(queue.backlog(END).unwrap().lsn, 5 * SEGMENT);
+    }
+
+    #[test]
+    fn many_duplicates_do_not_starve_new_wal() {
+        let scratch = Scratch::new("starve");
+        let (mut queue, new) = (promoted(&scratch), segment(3, 99));
+        let duplicates: Vec<_> = (10..10 + 2 * MAX_SET_ASIDE as u64).map(|number| segment(2, number)).collect();
+        for (index, name) in duplicates.iter().enumerate() {
+            fs::write(scratch.0.join(name), "").unwrap();
+            queue.mark(name, true).unwrap();
+            assert_eq!(queue.set_aside(name, 3, false).unwrap(), index < MAX_SET_ASIDE);
+            assert!(index < MAX_SET_ASIDE || queue.set_aside(name, 3, true).unwrap());
+        }
+        for name in &duplicates {
+            assert!(retry(&mut queue, false) && queue.is_ready(name), "each file gets its turn");
+            queue.mark(&new, true).unwrap();
+            assert!(!queue.retry_next(true).unwrap(), "one retry at a time");
+            assert!(queue.set_aside(name, 3, false).unwrap());
+            assert!(!retry(&mut queue, false), "new WAL comes first");
+            queue.mark(&new, false).unwrap();
+        }
     }
 }

@@ -9,7 +9,7 @@ use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
 use crate::pg::error::OrRaise;
 use crate::pg::server::replication::{self, Archiver};
-use crate::pg::server::{self, recovery, slots};
+use crate::pg::server::{self, disk, recovery, slots};
 use orochi_raft::failover::archive::{Backlog, Queue};
 use orochi_raft::failover::wal::Position;
 use std::io;
@@ -22,6 +22,8 @@ const UNARCHIVED: &str = "orochi_cluster/pgsql_tmp.unarchived";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For files that were set aside, while the archiver has no success.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// With less free space, only a few files are set aside.
+const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// With `always`, each server archives everything.
 fn is_enabled() -> bool {
@@ -133,14 +135,16 @@ impl ArchiveMonitor {
         let (has_archived, name) = (self.archiver.archived > previous.archived, &self.archiver.last_failed);
         if has_archived || now >= self.next_retry {
             self.next_retry = now + RETRY_INTERVAL;
-            if self.queue.retry(has_archived)? {
-                replication::wake_archiver();
-            }
+            self.queue.begin_retries(has_archived)?;
         }
-        if self.archiver.failed > previous.failed && self.queue.set_aside(name, end.timeline)? {
+        let has_space = || disk::free_bytes(".").is_some_and(|free| free > MIN_FREE_BYTES);
+        if self.archiver.failed > previous.failed && self.queue.set_aside(name, end.timeline, has_space())? {
             pgrx::log!(
                 "orochi: could not archive {name}, which the previous primary may have archived; keeping it in {UNARCHIVED}"
             );
+            replication::wake_archiver();
+        }
+        if self.queue.retry_next(has_archived)? {
             replication::wake_archiver();
         }
         Ok(())
