@@ -1,8 +1,10 @@
 //! The hook around statements that are not planned.
 
 use super::PREVIOUS;
+use crate::cluster::connection::participant;
 use crate::cluster::tables::{
-    alter_table, drop_index, dump, indexes, only, partitions, single_shard, statements, write_pause,
+    adapt, alter_table, classification, drop_index, dump, indexes, is_here, only, partitions, repeated, single_shard,
+    statements, write_pause,
 };
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
@@ -17,6 +19,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::pg::server::owner_code;
 use crate::{ann, timescale, workers};
@@ -49,6 +52,22 @@ fn wrap_if(is_needed: bool, wrapper: &dyn Fn(&dyn Fn()), body: &dyn Fn()) {
     call_wrapped(&Wrapped { wrapper, body });
 }
 
+/// The hook's arguments besides the statement. Invariant: they are those of a call that has not returned.
+///
+/// The methods take the hook's statement or a copy of it. Their frames own nothing, so an ERROR may skip them.
+#[derive(Clone, Copy)]
+struct Call {
+    text: *const std::ffi::c_char,
+    read_only: bool,
+    context: ProcessUtilityContext::Type,
+    params: ParamListInfo,
+    environment: *mut QueryEnvironment,
+    destination: *mut DestReceiver,
+    completion: *mut QueryCompletion,
+}
+
+type Planned = Ref<PlannedStmt>;
+
 pub unsafe extern "C-unwind" fn process_utility(
     statement: *mut PlannedStmt,
     text: *const std::ffi::c_char,
@@ -60,184 +79,301 @@ pub unsafe extern "C-unwind" fn process_utility(
     completion: *mut QueryCompletion,
 ) {
     reserve::hold();
-    // SAFETY: the arguments are passed on unchanged.
-    let body =
-        || unsafe { dispatch(statement, text, read_only, context, params, environment, destination, completion) };
-    let is_nested = context != ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
-    wrap_if(is_nested && owner_code::is_confined(), &|body| owner_code::outside_statement(body), &body);
+    let call = Call { text, read_only, context, params, environment, destination, completion };
+    // SAFETY: core passes a well-formed utility statement.
+    let statement = unsafe { Ref::of(statement) };
+    let is_confined = !call.is_top_level() && owner_code::is_confined();
+    wrap_if(is_confined, &|body| owner_code::outside_statement(body), &|| call.dispatch(statement));
 }
 
-unsafe extern "C-unwind" fn dispatch(
-    statement: *mut PlannedStmt,
-    text: *const std::ffi::c_char,
-    read_only: bool,
-    context: ProcessUtilityContext::Type,
-    params: ParamListInfo,
-    environment: *mut QueryEnvironment,
-    destination: *mut DestReceiver,
-    completion: *mut QueryCompletion,
-) {
-    // SAFETY: core's arguments.
-    unsafe {
-        let original = (*statement).utilityStmt;
-        if write_pause::may_delay(original) {
-            reserve::require();
-            write_pause::wait((*original).type_);
-        }
-        let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
-        let pass_on =
-            |statement| next(statement, text, read_only, context, params, environment, destination, completion);
-        // The most frequent utility statements skip the checks for DDL.
-        if (*original).type_ == NodeTag::T_TransactionStmt {
-            use TransactionStmtKind::{TRANS_STMT_COMMIT_PREPARED, TRANS_STMT_PREPARE, TRANS_STMT_ROLLBACK_PREPARED};
-            let kind = (*original.cast::<TransactionStmt>()).kind;
-            if matches!(kind, TRANS_STMT_PREPARE | TRANS_STMT_COMMIT_PREPARED | TRANS_STMT_ROLLBACK_PREPARED) {
+fn tag_of(statement: Planned) -> NodeTag {
+    // SAFETY: the hook only gets utility statements.
+    unsafe { (*statement.utilityStmt).type_ }
+}
+
+/// Adapts a step to the subsystems, which pass it the statement that they were given, or a changed copy.
+fn on_pointer(step: impl Fn(Planned)) -> impl Fn(*mut PlannedStmt) {
+    // SAFETY: such a statement is well-formed.
+    move |statement| step(unsafe { Ref::of(statement) })
+}
+
+impl Call {
+    fn is_top_level(self) -> bool {
+        self.context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL
+    }
+
+    fn is_subcommand(self) -> bool {
+        self.context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
+    }
+
+    /// The stages of a statement. `cluster::tables::classification` decides what other nodes have to do with it.
+    fn dispatch(self, statement: Planned) {
+        // SAFETY: the statement is well-formed, and the tag proves the cast.
+        unsafe {
+            if write_pause::may_delay(statement.utilityStmt) {
                 reserve::require();
-                cluster::transaction::before_prepare(original.cast());
+                write_pause::wait(tag_of(statement));
             }
-            return pass_on(statement);
+            // The most frequent utility statements skip the checks for DDL.
+            if tag_of(statement) == NodeTag::T_TransactionStmt {
+                before_transaction_statement(statement.utilityStmt.cast());
+                return self.pass_on(statement);
+            }
         }
-        let run = |statement: *mut PlannedStmt| {
-            let tag = (*(*statement).utilityStmt).type_;
-            wrap_if(owner_code::is_confined(), &|body| owner_code::utility_statement(tag, body), &|| {
-                pass_on(statement)
-            });
-        };
-        if ann::alias::may_concern(original) {
-            reserve::require();
-            if ann::alias::intercept(original) {
+        if self.intercept(statement) {
+            return;
+        }
+        let Some(statement) = self.rewrite(statement) else { return };
+        self.check(statement);
+        if !self.execute_concurrently(statement) {
+            self.execute_everywhere(statement);
+        }
+    }
+
+    /// Returns true if an alias extension or a dump has dealt with the statement, or it was propagated and is not for this node.
+    fn intercept(self, statement: Planned) -> bool {
+        let node = statement.utilityStmt;
+        // SAFETY: each subsystem gets a statement that its `may_concern` has accepted.
+        unsafe {
+            if is_here() {
+                reserve::require();
+                if !adapt::omit_missing(node) {
+                    return true;
+                }
+            }
+            if ann::alias::may_concern(node) {
+                reserve::require();
+                if ann::alias::intercept(node) {
+                    return true;
+                }
+            }
+            if timescale::statements::may_concern(tag_of(statement)) {
+                reserve::require();
+                if timescale::statements::intercept(statement.raw(), &Next(&on_pointer(|plain| self.dispatch(plain)))) {
+                    return true;
+                }
+            }
+            dump::may_concern(node) && {
+                reserve::require();
+                dump::intercept(node, self.text)
+            }
+        }
+    }
+
+    /// The statement that covers a table's chunks and shards; `None` if it has been executed.
+    fn rewrite(self, statement: Planned) -> Option<Planned> {
+        // SAFETY: each function returns its argument or a well-formed copy, and `intercept` may return null.
+        unsafe {
+            let mut statement = Ref::of(read_whole(statement.raw()));
+            if parts::may_concern(tag_of(statement)) && !self.is_subcommand() {
+                reserve::require();
+                statement = Ref::new(parts::intercept(statement.raw(), self.is_top_level()))?;
+            }
+            if only::may_concern(tag_of(statement)) && !self.is_subcommand() {
+                reserve::require();
+                statement = Ref::of(only::include_shards(statement.raw()));
+            }
+            Some(statement)
+        }
+    }
+
+    /// Refuses a statement, or prepares this server for it.
+    fn check(self, statement: Planned) {
+        let (node, tag) = (statement.utilityStmt, tag_of(statement));
+        // SAFETY: the tag proves each cast.
+        unsafe {
+            if concerns_us(tag) {
+                reserve::require();
+                before_utility(node);
+            }
+            if tag == NodeTag::T_CopyStmt && crate::pg::server::restored::has_dump_settings() {
+                reserve::require();
+                hypertable::continuous::restore::before_copy(node.cast());
+            }
+            if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
+                reserve::require();
+                columnar::rewrites::check_copy(node.cast());
+            }
+        }
+    }
+
+    /// Returns true if it has executed a statement that takes several transactions.
+    fn execute_concurrently(self, statement: Planned) -> bool {
+        let node = statement.utilityStmt;
+        // SAFETY: the tag proves each cast.
+        unsafe {
+            match tag_of(statement) {
+                NodeTag::T_IndexStmt if (*node.cast::<IndexStmt>()).concurrent => {
+                    reserve::require();
+                    indexes::create(statement.raw(), self.text, self.context)
+                }
+                NodeTag::T_DropStmt if (*node.cast::<DropStmt>()).concurrent => {
+                    reserve::require();
+                    drop_index::concurrently(node.cast(), self.context)
+                }
+                _ => false,
+            }
+        }
+    }
+
+    /// Executes a statement here, then on the table's parts and on other nodes.
+    fn execute_everywhere(self, statement: Planned) {
+        // Read first, because some statements free their own parse tree.
+        let (node, tag) = (statement.utilityStmt, tag_of(statement));
+        // SAFETY: each `after` gets the result of its `before` for this statement.
+        unsafe {
+            let (mut pending, mut follow_up, mut may_be_done) = (std::ptr::null_mut(), std::ptr::null_mut(), false);
+            if classification::may_concern(tag) {
+                if participant::is_active() || is_here() {
+                    reserve::require();
+                    if !adapt::omit_local(node) {
+                        return;
+                    }
+                    may_be_done = repeated::may_be_done(node);
+                }
+                pending = statements::before(statement.raw(), self.text, self.context);
+            }
+            if parts::may_concern(tag) {
+                reserve::require();
+                follow_up = parts::before(node, self.is_subcommand());
+            }
+            wrap_if(may_be_done, &|body| repeated::execute(tag, body), &|| self.execute(statement));
+            if !follow_up.is_null() {
+                parts::after(follow_up, Stage::ThisNode);
+            }
+            if !pending.is_null() {
+                statements::after(pending);
+            }
+            if !follow_up.is_null() {
+                parts::after(follow_up, Stage::AllNodes);
+            }
+        }
+    }
+
+    /// Executes a statement on this node.
+    fn execute(self, statement: Planned) {
+        let (node, run) = (statement.utilityStmt, || self.run(statement));
+        // SAFETY: the tag proves each cast, and these statements keep their parse trees.
+        unsafe {
+            match tag_of(statement) {
+                NodeTag::T_CopyStmt => self.copy(statement),
+                NodeTag::T_ConstraintsSetStmt => {
+                    guard::names::translated(run);
+                    if !write::is_alone() {
+                        reserve::require();
+                        cluster::connection::constraints::after(node.cast());
+                    }
+                }
+                NodeTag::T_AlterTableStmt => {
+                    self.alter_table(statement);
+                    after_alter_table(node.cast());
+                }
+                // Only such a one can be concurrent, and an error in it is one of the whole transaction.
+                NodeTag::T_ReindexStmt if self.is_top_level() && !IsTransactionBlock() => {
+                    columnar::reindex::begin();
+                    run();
+                    columnar::reindex::end();
+                }
+                NodeTag::T_IndexStmt if self.is_subcommand() => guard::names::translated(run),
+                NodeTag::T_IndexStmt => guard::names::translated(|| self.run_with_any_keys(statement)),
+                NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
+                NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
+                NodeTag::T_VacuumStmt => {
+                    self.run_keeping_parts(statement);
+                    compat::restore_prefetch();
+                }
+                NodeTag::T_CreateSeqStmt if self.is_subcommand() && !write::is_alone() => {
+                    self.run_keeping_parts(statement);
+                    alter_table::after_create_sequence(node.cast());
+                }
+                _ => self.run_keeping_parts(statement),
+            }
+        }
+    }
+
+    /// # Safety
+    /// The statement must be a COPY.
+    unsafe fn copy(self, statement: Planned) {
+        let node = statement.utilityStmt.cast();
+        // SAFETY: the node is a COPY, and the other arguments are the hook's.
+        unsafe {
+            if self.is_top_level()
+                && cluster::tables::relocation::receive(Statement::new(node, self.text, self.environment))
+            {
                 return;
             }
-        }
-        if timescale::statements::may_concern((*original).type_) {
-            reserve::require();
-            let execute =
-                |plain| dispatch(plain, text, read_only, context, params, environment, destination, completion);
-            if timescale::statements::intercept(statement, &Next(&execute)) {
-                return;
-            }
-        }
-        if dump::may_concern(original) {
-            reserve::require();
-            if dump::intercept(original, text) {
-                return;
-            }
-        }
-        let mut statement = read_whole(statement);
-        let is_subcommand = context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
-        if parts::may_concern((*original).type_) && !is_subcommand {
-            reserve::require();
-            statement = parts::intercept(statement, context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
-            if statement.is_null() {
-                return;
-            }
-        }
-        if only::may_concern((*(*statement).utilityStmt).type_) && !is_subcommand {
-            reserve::require();
-            statement = only::include_shards(statement);
-        }
-        let node = (*statement).utilityStmt;
-        // Asked before: some statements free their own parse tree.
-        let tag = (*node).type_;
-        if concerns_us(tag) {
-            reserve::require();
-            before_utility(node);
-        }
-        if tag == NodeTag::T_CopyStmt && crate::pg::server::restored::has_dump_settings() {
-            reserve::require();
-            hypertable::continuous::restore::before_copy(node.cast());
-        }
-        if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
-            reserve::require();
-            columnar::rewrites::check_copy(node.cast());
-        }
-        if tag == NodeTag::T_IndexStmt && (*node.cast::<IndexStmt>()).concurrent {
-            reserve::require();
-            if indexes::create(statement, text, context) {
-                return;
-            }
-        }
-        if tag == NodeTag::T_DropStmt && (*node.cast::<DropStmt>()).concurrent {
-            reserve::require();
-            if drop_index::concurrently(node.cast(), context) {
-                return;
-            }
-        }
-        let pending = match statements::may_concern(tag) {
-            true => statements::before(statement, text, context),
-            false => std::ptr::null_mut(),
-        };
-        let mut follow_up = std::ptr::null_mut();
-        if parts::may_concern(tag) {
-            reserve::require();
-            follow_up = parts::before(node, is_subcommand);
-        }
-        let execute = || run(statement);
-        let run_with_any_keys = |statement| {
-            if !single_shard::execute_with_any_keys(statement, &Next(&run)) {
-                run(statement);
-            }
-        };
-        match tag {
-            NodeTag::T_CopyStmt
-                if context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL
-                    && cluster::tables::relocation::receive(Statement::new(node.cast(), text, environment)) => {}
-            NodeTag::T_CopyStmt => guard::names::translated(|| {
+            guard::names::translated(|| {
                 // A confined operation loads plain tables, and parallel workers would not be confined.
-                if owner_code::is_confined() || !copies(node.cast(), text, environment, completion) {
-                    execute();
+                if owner_code::is_confined() || !copies(node, self.text, self.environment, self.completion) {
+                    self.run(statement);
                     if !write_buffer::is_empty() {
                         flush_current();
                     }
                 }
-            }),
-            NodeTag::T_ConstraintsSetStmt => {
-                guard::names::translated(execute);
-                if !write::is_alone() {
-                    reserve::require();
-                    cluster::connection::constraints::after(node.cast());
+            });
+        }
+    }
+
+    /// # Safety
+    /// The statement must be an ALTER TABLE.
+    unsafe fn alter_table(self, statement: Planned) {
+        if self.is_subcommand() {
+            return self.run_keeping_parts(statement);
+        }
+        let with_any_keys = on_pointer(|statement| self.run_with_any_keys(statement));
+        // SAFETY: both functions get an ALTER TABLE with its text, and pass on that or a copy.
+        unsafe {
+            let alter = |statement| {
+                if !alter_table::execute(statement, self.text, &Next(&with_any_keys)) {
+                    with_any_keys(statement);
                 }
-            }
-            NodeTag::T_AlterTableStmt if !is_subcommand => guard::names::translated(|| {
-                let alter = |statement| {
-                    if !alter_table::execute(statement, text, &Next(&run_with_any_keys)) {
-                        run_with_any_keys(statement);
-                    }
-                };
-                if !parts::alter_table(statement, text, &Next(&alter)) {
-                    alter(statement);
+            };
+            guard::names::translated(|| {
+                if !parts::alter_table(statement.raw(), self.text, &Next(&alter)) {
+                    alter(statement.raw());
                 }
-            }),
-            // Only such a one can be concurrent, and an error in it is one of the whole transaction.
-            NodeTag::T_ReindexStmt
-                if context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() =>
-            {
-                columnar::reindex::begin();
-                execute();
-                columnar::reindex::end();
-            }
-            NodeTag::T_IndexStmt if !is_subcommand => guard::names::translated(|| run_with_any_keys(statement)),
-            NodeTag::T_IndexStmt => guard::names::translated(execute),
-            NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
-            NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
-            _ => wrap_if(parts::may_separate(node), &|body| parts::around(node, body), &execute),
+            });
         }
-        match tag {
-            NodeTag::T_VacuumStmt => compat::restore_prefetch(),
-            NodeTag::T_AlterTableStmt => after_alter_table(node.cast()),
-            NodeTag::T_CreateSeqStmt if is_subcommand && !write::is_alone() => {
-                alter_table::after_create_sequence(node.cast())
-            }
-            _ => {}
+    }
+
+    fn run_with_any_keys(self, statement: Planned) {
+        // SAFETY: the function checks the statement's tag itself.
+        if !unsafe { single_shard::execute_with_any_keys(statement.raw(), &Next(&on_pointer(|plain| self.run(plain)))) }
+        {
+            self.run(statement);
         }
-        if !follow_up.is_null() {
-            parts::after(follow_up, Stage::ThisNode);
-        }
-        if !pending.is_null() {
-            statements::after(pending);
-        }
-        if !follow_up.is_null() {
-            parts::after(follow_up, Stage::AllNodes);
+    }
+
+    fn run_keeping_parts(self, statement: Planned) {
+        let node = statement.utilityStmt;
+        // SAFETY: `around` gets a statement that `may_separate` has accepted.
+        unsafe { wrap_if(parts::may_separate(node), &|body| parts::around(node, body), &|| self.run(statement)) }
+    }
+
+    fn run(self, statement: Planned) {
+        let tag = tag_of(statement);
+        wrap_if(owner_code::is_confined(), &|body| owner_code::utility_statement(tag, body), &|| {
+            self.pass_on(statement)
+        });
+    }
+
+    fn pass_on(self, statement: Planned) {
+        let Self { text, read_only, context, params, environment, destination, completion } = self;
+        let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
+        // SAFETY: the arguments are the hook's own.
+        unsafe { next(statement.raw(), text, read_only, context, params, environment, destination, completion) }
+    }
+}
+
+/// # Safety
+/// `statement` must be the utility hook's.
+unsafe fn before_transaction_statement(statement: *mut TransactionStmt) {
+    use TransactionStmtKind::{TRANS_STMT_COMMIT_PREPARED, TRANS_STMT_PREPARE, TRANS_STMT_ROLLBACK_PREPARED};
+    // SAFETY: `before_prepare` gets only its three kinds, and the utility hook's frames own nothing.
+    unsafe {
+        if matches!((*statement).kind, TRANS_STMT_PREPARE | TRANS_STMT_COMMIT_PREPARED | TRANS_STMT_ROLLBACK_PREPARED) {
+            reserve::require();
+            cluster::transaction::before_prepare(statement);
         }
     }
 }

@@ -34,6 +34,30 @@ DEFINITIONS = [
      "SELECT 1 OPERATOR(app.~~~) 3, oprcom = oid FROM pg_operator WHERE oprname = '~~~'"),
     ("COMMENT ON TYPE app.mood IS 'how it is'; ALTER FUNCTION app.double(int) OWNER TO \"app writer\"",
      "SELECT proowner::regrole::text FROM pg_proc WHERE proname = 'double'"),
+    ("""CREATE FUNCTION app.rank(app.mood) RETURNS int LANGUAGE sql IMMUTABLE RETURN 7; CREATE CAST (app.mood AS int) WITH FUNCTION app.rank AS ASSIGNMENT;
+        CREATE CAST (app.mood AS bool) WITH INOUT; COMMENT ON CAST (app.mood AS int) IS 'rank'""",
+     "SELECT 'sad'::app.mood::int, castcontext, castmethod, obj_description(oid, 'pg_cast') FROM pg_cast WHERE castsource = 'app.mood'::regtype ORDER BY 2"),
+    ("""CREATE TEXT SEARCH PARSER app.plain (START = prsd_start, GETTOKEN = prsd_nexttoken, END = prsd_end, LEXTYPES = prsd_lextype);
+        CREATE TEXT SEARCH TEMPLATE app.lower (INIT = dsimple_init, LEXIZE = dsimple_lexize);
+        CREATE TEXT SEARCH DICTIONARY app."it's" (TEMPLATE = app.lower); ALTER TEXT SEARCH DICTIONARY app."it's" (STOPWORDS = english, ACCEPT = false);
+        CREATE TEXT SEARCH CONFIGURATION app.words (PARSER = app.plain); ALTER TEXT SEARCH CONFIGURATION app.words OWNER TO "app writer";
+        ALTER TEXT SEARCH CONFIGURATION app.words ADD MAPPING FOR asciiword WITH app."it's", german_stem""",
+     "SELECT to_tsvector('app.words', 'the Katzen 12'), cfgowner::regrole FROM pg_ts_config WHERE cfgname = 'words'"),
+    ("""CREATE OPERATOR CLASS app.backward FOR TYPE int USING btree AS OPERATOR 1 >, OPERATOR 3 =, OPERATOR 5 <, FUNCTION 1 btint4cmp;
+        ALTER OPERATOR FAMILY app.backward USING btree ADD OPERATOR 3 = (int, bigint), FUNCTION 1 btint48cmp;
+        CREATE ACCESS METHOD other_gist TYPE INDEX HANDLER gisthandler;
+        CREATE OPERATOR CLASS app.nearest FOR TYPE point USING other_gist AS OPERATOR 15 <-> (point, point) FOR ORDER BY float_ops, STORAGE box""",
+     """SELECT opcname, opckeytype, amopstrategy, amopopr::regoperator, amopsortfamily, (SELECT count(*) FROM pg_amproc WHERE amprocfamily = opcfamily)
+        FROM pg_opclass JOIN pg_amop ON amopfamily = opcfamily WHERE opcnamespace = 'app'::regnamespace ORDER BY 1, 3, 4"""),
+    ("""CREATE DEFAULT CONVERSION app.latin FOR 'LATIN1' TO 'UTF8' FROM iso8859_1_to_utf8;
+        CREATE FOREIGN DATA WRAPPER files OPTIONS (a 'it''s'); GRANT USAGE ON FOREIGN DATA WRAPPER files TO PUBLIC;
+        CREATE TRUSTED LANGUAGE other_plpgsql HANDLER plpgsql_call_handler; REVOKE USAGE ON LANGUAGE other_plpgsql FROM PUBLIC;
+        CREATE TRANSFORM FOR int LANGUAGE other_plpgsql (TO SQL WITH FUNCTION int4recv(internal))""",
+     """SELECT condefault, fdwoptions, fdwacl, lanacl, trftosql
+        FROM pg_conversion, pg_foreign_data_wrapper, pg_language JOIN pg_transform ON trflang = pg_language.oid
+        WHERE conname = 'latin'"""),
+    ("SET work_mem = '5MB'; ALTER DATABASE postgres SET work_mem FROM CURRENT; ALTER DATABASE postgres CONNECTION LIMIT 90",
+     "SELECT setconfig, datconnlimit FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase WHERE setrole = 0"),
 ]
 
 

@@ -44,6 +44,7 @@ class Installation:
         self.bindir = Path(self._ask("--bindir"))
         self.sharedir = Path(self._ask("--sharedir"))
         self.libdir = Path(self._ask("--pkglibdir"))
+        self.includedir = Path(self._ask("--includedir-server"))
         self.major = int(re.search(r"\d+", self._ask("--version")).group())
 
     def _ask(self, option):

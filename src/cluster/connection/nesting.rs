@@ -53,7 +53,18 @@ fn begin() -> String {
         _ => "READ COMMITTED",
     };
     let deferrable = if deferrable { " DEFERRABLE" } else { "" };
-    format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}")
+    let access = if overrides_read_only_default() { " READ WRITE" } else { "" };
+    format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}{access}")
+}
+
+/// After `ALTER DATABASE ... SET default_transaction_read_only`, other nodes have that default too.
+fn overrides_read_only_default() -> bool {
+    // SAFETY: the setting is built in, so its value is a terminated string.
+    unsafe {
+        !pg_sys::XactReadOnly
+            && std::ffi::CStr::from_ptr(pg_sys::GetConfigOptionResetString(c"default_transaction_read_only".as_ptr()))
+                == c"on"
+    }
 }
 
 /// The name of the savepoint that begins a level.

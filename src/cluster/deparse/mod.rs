@@ -50,7 +50,7 @@ pub unsafe fn statement(query: *mut Query) -> String {
 /// A copy of a tree whose text resolves to the same operators and functions on every node.
 fn normalize(tree: NodeRef) -> NodeRef {
     let tree = operators::qualify(tree);
-    // CREATE CAST is not propagated, but its function is.
+    // A cast that was created without DDL propagation exists on one node only, unlike its function.
     tree.walk(|node| {
         if let Some(call) = node.cast::<pg_sys::FuncExpr>().filter(|call| !catalog::is_builtin(call.funcid))
             && call.funcformat != pg_sys::CoercionForm::COERCE_EXPLICIT_CALL

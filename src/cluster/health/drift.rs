@@ -20,7 +20,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_OBJECTS: usize = 200_000;
 const MAX_FINDINGS: usize = 100;
 /// Separate queries, because an exclusive lock on a table makes the second one fail.
-const INVENTORIES: [&str; 2] = [include_str!("objects.sql"), include_str!("tables.sql")];
+const INVENTORIES: [&str; 2] = [
+    concat!(
+        "WITH extensible AS (",
+        include_str!("../tables/extensible_objects.sql"),
+        "),",
+        include_str!("objects.sql")
+    ),
+    include_str!("tables.sql"),
+];
 /// The columns of an inventory; see [`Object`].
 const COLUMNS: &str = "name, parent, definition, is_required, create_sql, alter_sql, drop_sql";
 /// Settings that affect deparsing.

@@ -1,5 +1,6 @@
 -- The inventory of roles, schemas, extensions, types and functions; drift.rs names the columns. Every user sees the result, so it has no password and no function body.
-WITH schemas AS (SELECT *, 'schema ' || quote_ident(nspname) AS name FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')),
+-- It continues a WITH list that has extensible_objects.sql.
+schemas AS (SELECT *, 'schema ' || quote_ident(nspname) AS name FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')),
 members AS (SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND classid IN ('pg_proc'::regclass, 'pg_type'::regclass))
 -- The bootstrap superuser may have another name on each node.
 SELECT 'role ' || quote_ident(rolname), NULL::text, attributes, oid >= 16384,
@@ -21,6 +22,8 @@ UNION ALL SELECT 'type ' || t.oid::regtype, s.name, e.definition, true, format('
     FROM pg_type t JOIN schemas s ON s.oid = t.typnamespace,
         LATERAL (SELECT format('ENUM (%s)', string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder)) FROM pg_enum WHERE enumtypid = t.oid) e (definition)
     WHERE t.typtype = 'e' AND (t.tableoid, t.oid) NOT IN (TABLE members)
+-- These may depend on local objects, and version 0.3.0 did not propagate them.
+UNION ALL SELECT name, NULL, 'checksum ' || to_hex(hashtext(definition)), false, NULL, NULL, NULL FROM extensible
 -- A function that needs a local table is not propagated, so one that mentions any user object may be missing.
 UNION ALL SELECT 'function ' || p.oid::regprocedure, s.name, 'checksum ' || to_hex(hashtext(concat(p.prosrc, p.prorettype::regtype, p.provolatile, p.prosecdef, p.proisstrict))),
         NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = p.tableoid AND d.objid = p.oid AND d.refclassid NOT IN ('pg_namespace'::regclass, 'pg_language'::regclass))

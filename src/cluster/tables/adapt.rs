@@ -1,23 +1,30 @@
 //! Adapts propagated DDL on the receiving node, leaving out objects that are local to the coordinator.
 
-use super::added;
 use super::named::{self, Kind};
+use super::{added, cascade, ddl_propagation};
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::node::{NodeRef, Ref, items, list_of, object_names, parse_tree};
 use crate::pg::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
 use crate::pg::server;
-use pgrx::{PgSqlErrorCode, Spi};
+use pgrx::{PgSqlErrorCode, Spi, pg_guard};
 
 /// Tables that this node has for itself, with their columns.
 const OWN_TABLES: &str = include_str!("own_tables.sql");
 
 /// Executes a statement, which must not take anything away that only this node has: its user may not know of it.
 pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
-    let own = || done(server::with_system_names(|| Spi::get_one::<Vec<String>>(OWN_TABLES))).unwrap_or_default();
     let text = statement.to_ascii_lowercase();
-    let takes_more = ["cascade", "owned"].iter().any(|word| text.contains(word));
-    let before = if takes_more { own() } else { Vec::new() };
+    if !["cascade", "owned"].iter().any(|word| text.contains(word)) {
+        return body();
+    }
+    let reached = parse_tree::single_statement(statement).and_then(cascade::reached);
+    let own = || {
+        let query = || Spi::get_one_with_args::<Vec<String>>(OWN_TABLES, &[reached.clone().into()]);
+        done(server::with_system_names(query)).unwrap_or_default()
+    };
+    let before = own();
     body();
     if before.is_empty() {
         return;
@@ -44,12 +51,98 @@ pub unsafe fn has_list(node: *mut Node) -> bool {
     matches!(tag, NodeTag::T_DropStmt | NodeTag::T_TruncateStmt | NodeTag::T_LockStmt | NodeTag::T_GrantStmt)
 }
 
-/// Leaves out of a statement what is not about objects that all nodes have, and has it accept what is done already.
+/// Whether the current statement is one that a coordinator has propagated, and not part of an extension's script, which means this node's objects.
+fn is_received() -> bool {
+    // SAFETY: a variable of this process.
+    ddl_propagation::is_for_user() && !unsafe { pg_sys::creating_extension }
+}
+
+/// The first step, before anything looks up the statement's roles. Returns false if nothing of it is left for this node.
+///
+/// # Safety
+/// `node` must be a valid utility statement. A propagated one is executed once, from a tree of its own.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn omit_missing(node: *mut Node) -> bool {
+    // SAFETY: only this frame uses the statement meanwhile.
+    !is_received() || unsafe { keep_existing(Ref::of(node).node()) }
+}
+
+/// The last step before execution, with the same result.
+///
+/// # Safety
+/// As for [`omit_missing`].
+#[pg_guard]
+pub unsafe extern "C-unwind" fn omit_local(node: *mut Node) -> bool {
+    // SAFETY: only this frame uses the statement meanwhile.
+    !is_received()
+        || unsafe {
+            adapt(node);
+            Ref::of(node).node().cast::<pg_sys::GrantStmt>().is_none_or(|grant| !grant.objects.is_null())
+        }
+}
+
+/// Leaves out the roles and objects that this node lacks, which have no privileges here. Returns false if a list becomes empty.
+///
+/// # Safety
+/// Nobody else may read the statement.
+unsafe fn keep_existing(statement: NodeRef) -> bool {
+    let is_role = |name: NodeRef| {
+        name.cast::<pg_sys::RoleSpec>().is_none_or(|role| {
+            role.roletype == pg_sys::RoleSpecType::ROLESPEC_PUBLIC || object_names::role(role).is_some()
+        })
+    };
+    let keep = |names: *mut *mut List, exists: &dyn Fn(NodeRef) -> bool| {
+        // SAFETY: every caller passes a list field of the statement.
+        unsafe {
+            let was_empty = (*names).is_null();
+            *names = list_of(NodeRef::members(*names).into_iter().filter(|name| exists(*name)));
+            was_empty || !(*names).is_null()
+        }
+    };
+    // SAFETY: the tag proves each cast. The options of ALTER DEFAULT PRIVILEGES are lists of schemas or of roles.
+    unsafe {
+        if let Some(grant) = statement.cast::<pg_sys::GrantStmt>() {
+            let is_shared = |name| match object_names::granted_on(grant, name) {
+                Some((pg_sys::DatabaseRelationId, database)) => database == server::database::current(),
+                found => found.is_some(),
+            };
+            keep(&raw mut (*grant.raw()).grantees, &is_role)
+                && (is_on_relations(&grant) || keep(&raw mut (*grant.raw()).objects, &is_shared))
+        } else if let Some(grant) = statement.cast::<pg_sys::GrantRoleStmt>() {
+            let exists = |name: NodeRef| {
+                let name = name.cast::<pg_sys::AccessPriv>().filter(|name| !name.priv_name.is_null());
+                name.is_none_or(|name| pg_sys::get_role_oid(name.priv_name, true) != pg_sys::InvalidOid)
+            };
+            keep(&raw mut (*grant.raw()).grantee_roles, &is_role)
+                && keep(&raw mut (*grant.raw()).granted_roles, &exists)
+        } else if let Some(alter) = statement.cast::<pg_sys::AlterDefaultPrivilegesStmt>() {
+            let exists = |name: NodeRef| match name.tag() {
+                NodeTag::T_String => object_names::find(OBJECT_SCHEMA, name).is_some(),
+                _ => is_role(name),
+            };
+            keep(&raw mut (*alter.action).grantees, &is_role)
+                && items!(alter.options, DefElem).all(|option| keep((&raw mut (*option.raw()).arg).cast(), &exists))
+        } else if let Some(drop) = statement.cast::<pg_sys::DropOwnedStmt>() {
+            keep(&raw mut (*drop.raw()).roles, &is_role)
+        } else if let Some(reassign) = statement.cast::<pg_sys::ReassignOwnedStmt>() {
+            keep(&raw mut (*reassign.raw()).roles, &is_role)
+        } else {
+            true
+        }
+    }
+}
+
+fn is_on_relations(grant: &pg_sys::GrantStmt) -> bool {
+    [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
+        && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
+}
+
+/// Leaves out the relations that only one node has, and has the statement accept what is done already.
 ///
 /// # Safety
 /// `node` must be a valid utility statement, which nobody else reads.
-pub unsafe fn adapt(node: *mut Node) {
-    // SAFETY: the caller's promise; the tag says which type the node has.
+unsafe fn adapt(node: *mut Node) {
+    // SAFETY: the tag proves each cast, and the grammar gives each list the type that is read.
     unsafe {
         match (*node).type_ {
             NodeTag::T_DropStmt => {
@@ -79,10 +172,14 @@ pub unsafe fn adapt(node: *mut Node) {
             }
             NodeTag::T_GrantStmt => {
                 let grant = &mut *node.cast::<pg_sys::GrantStmt>();
-                if [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
-                    && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
-                {
-                    grant.objects = shared(grant.objects, |name| name);
+                if is_on_relations(grant) {
+                    let names = pointers::<RangeVar>(grant.objects).into_iter();
+                    let (installed, others): (Vec<_>, Vec<_>) = names.partition(|name| {
+                        Kind::named(*name) == Some(Kind::Other) && named::is_installed(named::relation(*name))
+                    });
+                    let mut others = pointers(shared(list(others), |name| name));
+                    others.retain(|name| installed.is_empty() || Kind::named(*name).is_some());
+                    grant.objects = list(installed.into_iter().chain(others));
                 }
             }
             // What the statement makes inside of the schema is the other node's.

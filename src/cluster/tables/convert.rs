@@ -3,7 +3,10 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::group::GroupRequest;
-use super::{AIM, SYSTEM, attachments, dependents, here, hypertable, key, pending_keys, shard, storage, waiting};
+use super::{
+    AIM, SYSTEM, attachments, dependents, grantors, here, hypertable, key, pending_keys, sequences, shard, storage,
+    waiting,
+};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
@@ -135,6 +138,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     }
     if let Some(nodes) = layout.nodes {
         nodes.run(&attachments::statements(&members)?, SYSTEM).or_raise();
+        grantors::restore_on_others(members.iter().copied().flat_map(sequences::used_by).collect());
     }
     waiting::guard()?;
     dependents::share(&members)

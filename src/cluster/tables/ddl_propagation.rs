@@ -86,17 +86,29 @@ impl AllNodes {
 
     /// Has all other nodes execute a statement of a user, as far as it is about what they have, too.
     pub fn execute(&self, statement: &str, search_path: &str) -> Result<(), OrochiError> {
-        self.execute_with(statement, search_path, &added::Values::new())
+        self.execute_with(statement, search_path, &added::Values::new(), None)
     }
 
-    /// The same for one that adds columns with these values.
-    pub fn execute_with(&self, statement: &str, search_path: &str, added: &added::Values) -> Result<(), OrochiError> {
+    /// The same for one that adds columns with these values, or that reads the current value of a setting.
+    pub fn execute_with(
+        &self,
+        statement: &str,
+        search_path: &str,
+        added: &added::Values,
+        setting: Option<&CStr>,
+    ) -> Result<(), OrochiError> {
         let [statement, search_path] = texts(statement, search_path);
         let parameters = [statement, search_path, CString::new(serde_json::json!(added).to_string()).ok()];
-        let set =
-            |name: &CStr, value: &str| format!("pg_catalog.set_config('{}', {value}, true)", name.to_string_lossy());
-        let as_here = LITERALS.map(|name| set(name, &quote_literal(session_settings::get(name)))).join(", ");
-        let as_before = LITERALS.map(|name| set(name, "NULL")).join(", ");
+        let set_all = |value: &dyn Fn(&CStr) -> String| {
+            let set = |name: &CStr| {
+                format!("pg_catalog.set_config({}, {}, true)", quote_literal(name.to_string_lossy()), value(name))
+            };
+            // `run_statement` sets the search path itself.
+            Vec::from_iter(LITERALS.into_iter().chain(setting.filter(|name| *name != c"search_path")).map(set))
+                .join(", ")
+        };
+        let (as_here, as_before) =
+            (set_all(&|name| quote_literal(session_settings::get(name))), set_all(&|_| "NULL".into()));
         let run = format!("SELECT {as_here}, orochi_internal.run_statement($1, $2, $3), {as_before}");
         self.others().try_for_each(|link| link.execute(&run, &parameters).map(drop))
     }
@@ -137,13 +149,12 @@ CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETU
 fn run_here(statements: &str, search_path: &str) {
     server::forbid_in_recovery(c"orochi_internal.run_here()");
     participant::require_coordinator("function run_here").or_raise();
-    error_fields::keep(|| run_locally(statements, search_path));
+    error_fields::keep(|| locally(search_path, || done(Spi::run(statements))));
 }
 
-fn run_locally(statements: &str, search_path: &str) {
+fn locally(search_path: &str, body: impl FnOnce()) {
     let path = CString::new(search_path).unwrap_or_default();
-    let result = server::with_setting(c"search_path", Some(&path), || here(|| Spi::run(statements)));
-    done(result);
+    server::with_setting(c"search_path", Some(&path), || here(body));
 }
 
 /// Executes a statement that a user has given to another node, with his rights. What functions name may not be here.
@@ -161,7 +172,8 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
     added::give(serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise());
     error_fields::keep(|| {
         server::with_setting(c"check_function_bodies", Some(c"off"), || {
-            while_set(&FOR_USER, || adapt::sparing_own_tables(statement, || run_locally(statement, search_path)));
+            let run = || adapt::sparing_own_tables(statement, || done(Spi::run(statement)));
+            while_set(&FOR_USER, || locally(search_path, run));
         })
     });
 }

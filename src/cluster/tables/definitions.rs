@@ -14,7 +14,8 @@ use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
-pub const DEFINITIONS: &str = include_str!("definitions.sql");
+pub const DEFINITIONS: &str =
+    concat!("WITH extensible AS (", include_str!("extensible_objects.sql"), "),", include_str!("definitions.sql"));
 
 /// The step of views, which need tables.
 const VIEWS: i32 = 4;
@@ -95,8 +96,13 @@ impl Definition {
         let text = format!("SET LOCAL check_function_bodies = off; {text}");
         let run = || connection::to(node).and_then(|link| run_on(&link, &text, SYSTEM)).or_raise();
         let tried = subtransaction::attempt(|| self.owner.map_or_else(run, |owner| owner_code::confine(owner, run)));
-        let known =
-            [ERRCODE_DUPLICATE_OBJECT, ERRCODE_DUPLICATE_SCHEMA, ERRCODE_DUPLICATE_FUNCTION, ERRCODE_DUPLICATE_TABLE];
+        let known = [
+            ERRCODE_UNIQUE_VIOLATION,
+            ERRCODE_DUPLICATE_OBJECT,
+            ERRCODE_DUPLICATE_SCHEMA,
+            ERRCODE_DUPLICATE_FUNCTION,
+            ERRCODE_DUPLICATE_TABLE,
+        ];
         tried.map_or_else(|failure| known.contains(&failure.sqlstate), |()| true)
     }
 }

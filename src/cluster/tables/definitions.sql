@@ -1,6 +1,7 @@
 -- What tables use and who may use it, as statements that make it on another node: a step, the object's number, its name, what makes it, and its owner if it may have code.
 -- Some columns are not there on every major, so they are read as fields of the row.
-WITH schemas AS (
+-- It continues a WITH list that has extensible_objects.sql.
+schemas AS (
     SELECT n.* FROM pg_namespace n WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')
         AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_namespace'::regclass AND e.objid = n.oid AND e.deptype = 'e')
 ),
@@ -47,6 +48,7 @@ objects (step, number, name, class, target, definition, owner) AS (
             'RESTRICT = ' || nullif(o.oprrest::oid, 0)::regproc, 'JOIN = ' || nullif(o.oprjoin::oid, 0)::regproc, CASE WHEN o.oprcanhash THEN 'HASHES' END, CASE WHEN o.oprcanmerge THEN 'MERGES' END)),
         o.oprowner
         FROM pg_operator o JOIN schemas n ON n.oid = o.oprnamespace WHERE o.oprcode <> 0
+    UNION ALL SELECT 3, oid::bigint, name, class, target, definition, owner FROM extensible
     UNION ALL SELECT 4, c.oid::bigint, 'view ' || c.oid::regclass, 'pg_class'::regclass, 'VIEW ' || c.oid::regclass,
         concat('CREATE OR REPLACE VIEW ', c.oid::regclass, ' WITH (' || array_to_string(c.reloptions, ', ') || ')', ' AS ', rtrim(pg_get_viewdef(c.oid), ';'),
             (SELECT string_agg(format('; ALTER VIEW %s ALTER %I SET DEFAULT %s', c.oid::regclass, a.attname, pg_get_expr(d.adbin, c.oid)), '' ORDER BY a.attnum)
@@ -66,7 +68,7 @@ UNION ALL SELECT 0, 5000000000 + m.member::bigint, format('membership of %s in %
         concat(format('GRANT %s TO %s', m.roleid::regrole, m.member::regrole), ' WITH ' || nullif(concat_ws(', ', CASE WHEN bool_or(m.admin_option) THEN 'ADMIN OPTION' END,
             'INHERIT ' || bool_or((to_jsonb(m) -> 'inherit_option')::bool), 'SET ' || bool_or((to_jsonb(m) -> 'set_option')::bool)), '')), NULL
     FROM pg_auth_members m WHERE m.member >= 16384 GROUP BY m.member, m.roleid
-UNION ALL SELECT 0, 10000000000 + s.setrole::bigint, format('setting %s of %s', v.name, t.target), format('ALTER %s SET %I TO %s', t.target, v.name,
+UNION ALL SELECT 0, 10000000000 + v.position, format('setting %s of %s', v.name, t.target), format('ALTER %s SET %I TO %s', t.target, v.name,
         -- These lists are stored as identifiers, of which an empty one cannot be written in SQL.
         CASE WHEN v.name IN ('search_path', 'temp_tablespaces', 'session_preload_libraries', 'local_preload_libraries')
             THEN coalesce((SELECT string_agg(quote_literal(coalesce(replace(item[1], '""', '"'), item[2])), ', ')
@@ -74,14 +76,14 @@ UNION ALL SELECT 0, 10000000000 + s.setrole::bigint, format('setting %s of %s', 
             ELSE quote_literal(v.value) END), NULL
     FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase,
         concat('ROLE ', coalesce(nullif(s.setrole, 0)::regrole::text, 'ALL'), ' IN DATABASE ' || quote_ident(d.datname)) t (target),
-        LATERAL (SELECT split_part(o, '=', 1), substr(o, strpos(o, '=') + 1) FROM unnest(s.setconfig) o) v (name, value)
+        LATERAL (SELECT split_part(o, '=', 1), substr(o, strpos(o, '=') + 1), n FROM unnest(s.setconfig) WITH ORDINALITY u (o, n)) v (name, value, position)
     WHERE s.setdatabase = 0 OR d.datname = current_database()
 UNION ALL SELECT 1, 15000000000, 'database ' || quote_ident(d.datname),
         format('ALTER DATABASE %1$I OWNER TO %2$s; ALTER DATABASE %1$I CONNECTION LIMIT %3$s', d.datname, d.datdba::regrole, d.datconnlimit), NULL
     FROM pg_database d WHERE d.datname = current_database()
 UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname), NULL
     FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname NOT IN ('plpgsql', 'orochi')
-UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, format('; ALTER %s OWNER TO %I', o.target, pg_get_userbyid(o.owner)),
+UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, '; ALTER ' || o.target || ' OWNER TO ' || o.owner::regrole,
         -- Other roles' code may run before the privileges are copied.
         CASE WHEN o.class = 'pg_proc'::regclass AND NOT has_function_privilege('public', o.number::oid, 'EXECUTE') THEN format('; REVOKE ALL ON %s FROM PUBLIC', o.target) END,
         (SELECT format('; COMMENT ON %s IS %L', o.target, d.description) FROM pg_description d WHERE d.classoid = o.class AND d.objoid = o.number::oid AND d.objsubid = 0)), o.owner

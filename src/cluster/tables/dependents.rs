@@ -1,7 +1,7 @@
 //! Views and functions that depend on a table. They are on all nodes exactly while all their tables are.
 
 use super::ddl_propagation::AllNodes;
-use super::{SYSTEM, views};
+use super::{SYSTEM, grantors, views};
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::pg::catalog::operator_schemas;
@@ -13,6 +13,9 @@ use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
 use pgrx::{Spi, spi};
 
+/// The shared views and functions that depend on some relations. A shared view among those relations is included.
+pub struct Dependents(Vec<Dependent>);
+
 struct Dependent {
     oid: Oid,
     owner: Oid,
@@ -21,27 +24,49 @@ struct Dependent {
     definition: String,
 }
 
-impl Dependent {
+impl Dependents {
     /// Oldest first, without views that also read local tables.
-    fn of(tables: &[Oid]) -> Result<Vec<Self>, spi::Error> {
+    pub fn of(tables: &[Oid]) -> Result<Self, spi::Error> {
         if !settings::ddl_propagation() || map::current().or_raise().is_none() {
-            return Ok(Vec::new());
+            return Ok(Self(Vec::new()));
         }
         let read = |row: spi::SpiHeapTupleData| {
             let (oid, owner) = (row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default());
-            Ok(Self { oid, owner, name: row.get(3)?.unwrap_or_default(), definition: row.get(4)?.unwrap_or_default() })
+            Ok(Dependent {
+                oid,
+                owner,
+                name: row.get(3)?.unwrap_or_default(),
+                definition: row.get(4)?.unwrap_or_default(),
+            })
         };
         let query = include_str!("dependents.sql");
         let all = || Spi::connect(|client| client.select(query, None, &[tables.to_vec().into()])?.map(read).collect());
         // The recursion is estimated at far more rows than it has.
         let found: Result<Vec<_>, spi::Error> =
             server::with_setting(c"jit", Some(c"off"), || server::with_portable_settings(all));
-        Ok(found?
-            .into_iter()
-            .filter(|object| !object.name.starts_with("VIEW") || views::is_shared(object.oid))
-            .collect())
+        let is_shared = |object: &Dependent| !object.name.starts_with("VIEW") || views::is_shared(object.oid);
+        Ok(Self(found?.into_iter().filter(is_shared).collect()))
     }
 
+    /// Drops them on the other nodes, and returns why one remains.
+    pub fn withdraw(&self) -> Option<Failure> {
+        self.in_any_order(|object| object.attempt(&format!("DROP {}", object.name))).pop().map(|(_, failure)| failure)
+    }
+
+    /// Retries `action` while it succeeds for some object, since they may depend on each other in any order. Returns the last failures.
+    fn in_any_order(&self, action: impl Fn(&Dependent) -> Result<(), Failure>) -> Vec<(&Dependent, Failure)> {
+        let mut objects = Vec::from_iter(&self.0);
+        loop {
+            let (count, mut failures) = (objects.len(), Vec::new());
+            objects.retain(|object| action(object).map_err(|failure| failures.push((*object, failure))).is_err());
+            if objects.len() == count {
+                return failures;
+            }
+        }
+    }
+}
+
+impl Dependent {
     /// Runs statements on all other nodes or none, as the object's owner unless the current user has that role's privileges.
     fn attempt(&self, statements: &str) -> Result<(), Failure> {
         let run = || {
@@ -59,32 +84,21 @@ impl Dependent {
     }
 }
 
-/// Retries `action` while it succeeds for some object, since they may depend on each other in any order. Returns the last failures.
-fn in_any_order(
-    mut objects: Vec<Dependent>,
-    action: impl Fn(&Dependent) -> Result<(), Failure>,
-) -> Vec<(String, Failure)> {
-    loop {
-        let (count, mut failures) = (objects.len(), Vec::new());
-        objects
-            .retain(|object| action(object).map_err(|failure| failures.push((object.name.clone(), failure))).is_err());
-        if objects.len() == count {
-            return failures;
-        }
-    }
-}
-
 /// Creates those of tables that have just been converted on the other nodes.
 pub fn share(tables: &[Oid]) -> Result<(), spi::Error> {
+    let objects = Dependents::of(tables)?;
+    let mut shared = Vec::from_iter(objects.0.iter().map(|object| object.oid));
     let create = |object: &Dependent| object.attempt(&operator_schemas::wrap(object.oid, object.definition.clone()));
-    for (name, failure) in in_any_order(Dependent::of(tables)?, create) {
-        pgrx::notice!("{name} stays local, because another node could not create it: {}", failure.message);
+    for (object, failure) in objects.in_any_order(create) {
+        pgrx::notice!("{} stays local, because another node could not create it: {}", object.name, failure.message);
+        shared.retain(|oid| *oid != object.oid);
     }
+    grantors::restore_on_others(shared);
     Ok(())
 }
 
 /// Drops those of a table that is about to become local on the other nodes. Dropping the table there reports any that remain.
 pub fn withdraw(table: Oid) -> Result<(), spi::Error> {
-    in_any_order(Dependent::of(&[table])?, |object| object.attempt(&format!("DROP {}", object.name)));
+    Dependents::of(&[table])?.withdraw();
     Ok(())
 }

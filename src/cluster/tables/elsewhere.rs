@@ -3,7 +3,7 @@
 use super::convert::Layout;
 use super::ddl_propagation::{AllNodes, ask};
 use super::table_ddl::{self, TableDdl};
-use super::{AIM, SYSTEM, obstacles, relocation, sequences};
+use super::{AIM, SYSTEM, grantors, obstacles, relocation, sequences};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
@@ -83,6 +83,7 @@ impl<'a> Elsewhere<'a> {
         let Some(nodes) = self.nodes else { return };
         nodes.run(&self.restrictions, SYSTEM).or_raise();
         self.sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+        grantors::restore_on_others(vec![self.table]);
         table_ddl::compare(nodes, self.table).or_raise();
     }
 }

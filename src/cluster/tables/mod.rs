@@ -10,7 +10,9 @@
 //! - [`elsewhere`], [`relocation`]: create and load a table on other nodes, with DDL from [`table_ddl`] and [`attachments`].
 //! - [`sequences`]: interleaved sequences. [`sequence_statements`], [`setval`]: changes to them.
 //! - [`ddl_propagation`]: transactional DDL on all nodes, for tables ([`statements`], [`named`]), [`views`] and other
-//!   [`objects`].
+//!   [`objects`]. [`classification`] says which statements are propagated, and [`shared_object`] which objects others have.
+//!   [`repeated`]: statements that come through `run_on_nodes` too. [`grantors`]: chained privileges on a copy.
+//!   [`cascade`]: the tables that a drop can reach.
 //! - [`adapt`]: propagated DDL on the receiving node. [`added`]: defaults of new columns. [`generated_names`]: implicit
 //!   names.
 //! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned
@@ -23,11 +25,13 @@
 //! - [`schema_sync`], [`definitions`]: the schema copy to a joining node. [`sql`], [`status`]: SQL functions.
 //!   [`health`]: the health check.
 
-mod adapt;
+pub mod adapt;
 mod added;
 mod alter_index;
 pub mod alter_table;
 mod attachments;
+mod cascade;
+pub mod classification;
 mod column_types;
 mod convert;
 mod database;
@@ -40,6 +44,7 @@ mod elsewhere;
 pub mod error_names;
 mod foreign_keys;
 mod generated_names;
+mod grantors;
 mod group;
 mod health;
 mod hypertable;
@@ -58,12 +63,14 @@ pub mod partitions;
 mod pending_keys;
 mod reference;
 pub mod relocation;
+pub mod repeated;
 mod retyped;
 mod schema_sync;
 mod sequence_statements;
 mod sequences;
 pub mod setval;
 mod shard;
+mod shared_object;
 pub mod single_shard;
 mod sql;
 pub mod statements;

@@ -4,8 +4,8 @@ use super::{sequences, views};
 use crate::cluster::definition::Distribution;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::partition;
 use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
+use crate::pg::{catalog, partition};
 use std::ffi::CStr;
 
 /// The relations that a statement names.
@@ -69,6 +69,7 @@ impl Named {
                     let alter = &*node.cast::<pg_sys::AlterOwnerStmt>();
                     one(of_statistics(alter.objectType, alter.object));
                 }
+                NodeTag::T_AlterObjectDependsStmt => one((*node.cast::<pg_sys::AlterObjectDependsStmt>()).relation),
                 NodeTag::T_AlterStatsStmt => {
                     one(table_of_statistics((*node.cast::<pg_sys::AlterStatsStmt>()).defnames.cast()))
                 }
@@ -202,6 +203,12 @@ impl Kind {
         // SAFETY: the caller's promise.
         unsafe { find(name) }.map(|(relation, _)| Self::of(relation))
     }
+}
+
+/// Whether a relation comes with PostgreSQL or an extension. Each node has its own rows, but the privileges are the cluster's.
+pub fn is_installed(relation: Oid) -> bool {
+    relation.to_u32() < pg_sys::FirstNormalObjectId
+        || catalog::is_extension_member((pg_sys::RelationRelationId, relation))
 }
 
 /// The relation of a name, or the table if that is of an index; and the name.

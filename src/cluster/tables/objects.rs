@@ -1,80 +1,61 @@
-//! DDL propagation for schemas, types, functions, views, roles and privileges.
+//! DDL propagation for objects without rows: schemas, types, functions, views, roles, privileges and so on.
+//!
+//! A new object stays local if it depends on something that other nodes lack. A change to an object that they have reaches them all, or fails.
 
+use super::classification::{self, Scope};
 use super::ddl_propagation::{AllNodes, ask};
+use super::dependents::{self, Dependents};
 use super::named::{self, Named};
-use super::views::Reads;
-use super::{column_types, schema_sync, table_ddl};
+use super::shared_object::SharedObject;
+use super::views::{self, Reads};
+use super::{cascade, column_types, repeated, table_ddl};
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::cluster::transaction::ddl_lock;
-use crate::pg::catalog::label;
+use crate::pg::catalog::{label, relations};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType, Oid, RangeVar};
+use crate::pg::executor::select;
+use crate::pg::node::parse_tree::{self, string};
+use crate::pg::node::{NodeRef, Ref, field, object_names};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use std::ffi::CString;
 
+/// A distributed or reference table that belongs to the extension `$1`.
+const DISTRIBUTED_MEMBER: &str = "SELECT d.objid::regclass::text FROM pg_extension e
+    JOIN pg_depend d ON d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e'
+    JOIN pg_seclabel l ON l.classoid = d.classid AND l.objoid = d.objid AND l.provider = 'orochi_cluster' WHERE e.extname = $1";
+
 /// A statement that the other nodes have yet to execute.
 pub struct Definition {
     text: String,
     search_path: String,
+    /// The setting in its `SET ... FROM CURRENT`.
+    copied_setting: Option<CString>,
+    /// The existing objects that it changes.
+    changed: Vec<SharedObject>,
     /// Tables of the cluster that may be gone or changed afterwards, with their names.
     tables: Vec<(Oid, String)>,
     /// Tables whose column types are supported, and may change with a composite type.
     retyped: Vec<Oid>,
-    /// The view that it makes: who needs it depends on what it reads.
-    view: Option<*mut RangeVar>,
+    view: Option<View>,
 }
 
-/// What all nodes have, of the kinds of objects that have no rows.
-const KINDS: [ObjectType::Type; 13] = {
-    use ObjectType::*;
-    [
-        OBJECT_SCHEMA,
-        OBJECT_TYPE,
-        OBJECT_ATTRIBUTE,
-        OBJECT_DOMAIN,
-        OBJECT_DOMCONSTRAINT,
-        OBJECT_FUNCTION,
-        OBJECT_PROCEDURE,
-        OBJECT_ROUTINE,
-        OBJECT_AGGREGATE,
-        OBJECT_OPERATOR,
-        OBJECT_COLLATION,
-        OBJECT_EXTENSION,
-        OBJECT_ROLE,
-    ]
-};
+/// The view that a statement creates. It is on all nodes unless it reads a local relation.
+struct View {
+    name: Ref<RangeVar>,
+    replaces: Replaced,
+}
 
-/// Whether a statement may be for all nodes though it names no table of theirs. Raises nothing.
-pub fn may_concern(tag: NodeTag) -> bool {
-    use NodeTag::*;
-    matches!(
-        tag,
-        T_CreateSchemaStmt
-            | T_CreateEnumStmt
-            | T_CompositeTypeStmt
-            | T_CreateRangeStmt
-            | T_CreateDomainStmt
-            | T_AlterEnumStmt
-            | T_AlterDomainStmt
-            | T_AlterTypeStmt
-            | T_CreateFunctionStmt
-            | T_AlterFunctionStmt
-            | T_DefineStmt
-            | T_CreateExtensionStmt
-            | T_ViewStmt
-            | T_AlterOwnerStmt
-            | T_AlterDefaultPrivilegesStmt
-            | T_CreateRoleStmt
-            | T_AlterRoleStmt
-            | T_AlterRoleSetStmt
-            | T_DropRoleStmt
-            | T_GrantRoleStmt
-            | T_ReassignOwnedStmt
-    )
+enum Replaced {
+    Nothing,
+    Local,
+    /// A view on all nodes that reads no table, such as the placeholder in a dump. The objects are it and its dependents.
+    Placeholder(Dependents),
+    Shared,
 }
 
 /// Such a statement can run during a shard move. Renaming a role cannot, because nodes exchange roles by name.
@@ -83,31 +64,22 @@ fn changes_only_roles(tag: NodeTag) -> bool {
     matches!(tag, T_CreateRoleStmt | T_AlterRoleStmt | T_AlterRoleSetStmt | T_DropRoleStmt | T_GrantRoleStmt)
 }
 
-/// Whether a statement is for all nodes though it names no table of theirs.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-unsafe fn is_for_all(node: *mut Node) -> bool {
-    use pg_sys::{GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA, ObjectType::*};
-    let is_known = |kind| KINDS.contains(&kind);
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_DropStmt => is_known((*node.cast::<pg_sys::DropStmt>()).removeType),
-            NodeTag::T_RenameStmt => is_known((*node.cast::<pg_sys::RenameStmt>()).renameType),
-            NodeTag::T_CommentStmt => is_known((*node.cast::<pg_sys::CommentStmt>()).objtype),
-            NodeTag::T_AlterOwnerStmt => is_known((*node.cast::<pg_sys::AlterOwnerStmt>()).objectType),
-            NodeTag::T_AlterObjectSchemaStmt => is_known((*node.cast::<pg_sys::AlterObjectSchemaStmt>()).objectType),
-            NodeTag::T_DefineStmt => is_known((*node.cast::<pg_sys::DefineStmt>()).kind),
-            // ALTER TYPE ... ADD ATTRIBUTE.
-            NodeTag::T_AlterTableStmt => (*node.cast::<pg_sys::AlterTableStmt>()).objtype == OBJECT_TYPE,
-            NodeTag::T_GrantStmt => {
-                let grant = &*node.cast::<pg_sys::GrantStmt>();
-                is_known(grant.objtype) || grant.targtype == ACL_TARGET_ALL_IN_SCHEMA
-            }
-            NodeTag::T_DropOwnedStmt => true,
-            tag => may_concern(tag),
+/// Whether a statement that names no relation of the cluster is for all nodes.
+fn is_propagated(statement: NodeRef, named: &Named) -> bool {
+    match classification::of(statement) {
+        Scope::Cluster => true,
+        Scope::Repeatable => !repeated::is_addressed_to_node(),
+        Scope::Relation => {
+            statement.tag() == NodeTag::T_GrantStmt
+                && named.local.iter().copied().any(named::is_installed)
+                && !repeated::is_addressed_to_node()
         }
+        Scope::Session | Scope::Node => false,
+        Scope::Refused => OrochiError::Unsupported {
+            what: "this statement is not supported on a cluster".into(),
+            hint: Some("To run it on this node only, set orochi.enable_ddl_propagation to off."),
+        }
+        .raise(),
     }
 }
 
@@ -124,6 +96,11 @@ unsafe fn creates_temporary_object(node: *mut Node) -> bool {
             NodeTag::T_CreateEnumStmt => schema_of((*node.cast::<pg_sys::CreateEnumStmt>()).typeName),
             NodeTag::T_CreateRangeStmt => schema_of((*node.cast::<pg_sys::CreateRangeStmt>()).typeName),
             NodeTag::T_CreateDomainStmt => schema_of((*node.cast::<pg_sys::CreateDomainStmt>()).domainname),
+            NodeTag::T_CreateConversionStmt => {
+                schema_of((*node.cast::<pg_sys::CreateConversionStmt>()).conversion_name)
+            }
+            NodeTag::T_CreateOpClassStmt => schema_of((*node.cast::<pg_sys::CreateOpClassStmt>()).opclassname),
+            NodeTag::T_CreateOpFamilyStmt => schema_of((*node.cast::<pg_sys::CreateOpFamilyStmt>()).opfamilyname),
             NodeTag::T_DefineStmt => schema_of((*node.cast::<pg_sys::DefineStmt>()).defnames),
             NodeTag::T_CompositeTypeStmt => {
                 pg_sys::RangeVarGetCreationNamespace((*node.cast::<pg_sys::CompositeTypeStmt>()).typevar)
@@ -134,63 +111,139 @@ unsafe fn creates_temporary_object(node: *mut Node) -> bool {
 }
 
 /// The statement, if the other nodes are to execute it: one that names no table of theirs.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn before(node: *mut Node, named: &Named, text: impl FnOnce() -> String) -> Option<Definition> {
-    // SAFETY: the caller's promise; the variable is one of this process.
-    unsafe {
-        let is_wanted =
-            named.is_local() && is_for_all(node) && settings::ddl_propagation() && !pg_sys::creating_extension;
-        // A copy of a node has no map, and takes such statements for itself.
-        if !is_wanted || !matches!(map::current(), Ok(Some(_))) || creates_temporary_object(node) {
-            return None;
-        }
-        let view = ((*node).type_ == NodeTag::T_ViewStmt).then(|| (*node.cast::<pg_sys::ViewStmt>()).view);
-        if changes_only_roles((*node).type_) {
-            ddl_lock::acquire_allowing_moves().or_raise();
-        } else if view.is_none() {
-            // Whoever waits for the turn must not hold what another one needs for his.
-            drop(AllNodes::begin().or_raise());
-        }
-        let tables = match super::statements::drops_more(node) {
-            true => done(server::with_system_names(schema_sync::named_tables)),
-            false => Vec::new(),
+pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) -> Option<Definition> {
+    // SAFETY: a variable of this process. Each node runs the script of an extension itself.
+    let is_in_script = unsafe { pg_sys::creating_extension };
+    // A copy of a node has no map, and takes such statements for itself.
+    let is_wanted = named.is_local()
+        && settings::ddl_propagation()
+        && !is_in_script
+        && matches!(map::current(), Ok(Some(_)))
+        && is_propagated(statement, named);
+    // SAFETY: the handle is the utility hook's statement.
+    if !is_wanted || unsafe { creates_temporary_object(statement.raw()) } {
+        return None;
+    }
+    check_extension_update(statement).or_raise();
+    let view = statement.cast::<pg_sys::ViewStmt>().and_then(View::before);
+    if changes_only_roles(statement.tag()) {
+        ddl_lock::acquire_allowing_moves().or_raise();
+    } else if view.is_none() {
+        // The DDL lock precedes all other locks.
+        drop(AllNodes::begin().or_raise());
+    }
+    // SAFETY: as above.
+    let tables = match unsafe { super::statements::drops_more(statement.raw()) } {
+        true => cascade::reached_tables(statement),
+        false => Vec::new(),
+    };
+    let alters_type = statement.tag() == NodeTag::T_AlterTableStmt;
+    let mut retyped = if alters_type { label::relations(label::DISTRIBUTED) } else { Vec::new() };
+    retyped.retain(|table| column_types::check(*table).is_ok());
+    Some(Definition {
+        text: text(),
+        search_path: server::search_path(),
+        copied_setting: copied_setting(statement),
+        changed: object_names::changed(statement).into_iter().filter_map(SharedObject::of).collect(),
+        tables,
+        retyped,
+        view,
+    })
+}
+
+fn copied_setting(statement: NodeRef) -> Option<CString> {
+    let of_database = statement.cast::<pg_sys::AlterDatabaseSetStmt>().and_then(|alter| field!(alter.setstmt));
+    let set =
+        of_database.or_else(|| statement.cast::<pg_sys::AlterRoleSetStmt>().and_then(|alter| field!(alter.setstmt)));
+    let set = set.filter(|set| set.kind == pg_sys::VariableSetKind::VAR_SET_CURRENT)?;
+    CString::new(string!(set.name)?).ok()
+}
+
+/// Every node runs the update script, so each would write the rows of all.
+fn check_extension_update(statement: NodeRef) -> Result<(), OrochiError> {
+    let Some(name) = statement.cast::<pg_sys::AlterExtensionStmt>().and_then(|alter| string!(alter.extname)) else {
+        return Ok(());
+    };
+    let member = server::with_system_names(|| select::one::<String>(DISTRIBUTED_MEMBER, &[name.as_str().into()]));
+    done(member).map_or(Ok(()), |table| {
+        Err(OrochiError::NotDone {
+            what: format!("cannot update extension \"{name}\" on all nodes"),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail: format!("Its table {table} is a distributed or reference table."),
+            hint: Some("Update it on each node with orochi.enable_ddl_propagation off."),
+        })
+    })
+}
+
+impl View {
+    fn before(create: Ref<pg_sys::ViewStmt>) -> Option<Self> {
+        let name = field!(create.view)?;
+        let replaces = match parse_tree::relation_to_create(name).filter(|_| create.replace) {
+            None => Replaced::Nothing,
+            Some(old) if !views::is_shared(old) => Replaced::Local,
+            Some(old) => {
+                drop(AllNodes::begin().or_raise());
+                match Reads::of(old).shared {
+                    true => Replaced::Shared,
+                    false => Replaced::Placeholder(done(Dependents::of(&[old]))),
+                }
+            }
         };
-        let alters_type = (*node).type_ == NodeTag::T_AlterTableStmt;
-        let mut retyped = if alters_type { label::relations(label::DISTRIBUTED) } else { Vec::new() };
-        retyped.retain(|table| column_types::check(*table).is_ok());
-        Some(Definition { text: text(), search_path: server::search_path(), tables, retyped, view })
+        Some(Self { name, replaces })
+    }
+
+    /// Returns whether the other nodes have to execute the statement.
+    fn after(&self) -> bool {
+        let Some(view) = parse_tree::relation_to_create(self.name) else { return false };
+        if relations::class(view).is_none_or(|view| view.relpersistence as u8 != pg_sys::RELPERSISTENCE_PERMANENT) {
+            return false;
+        }
+        let (reads, name) = (Reads::of(view), self.name);
+        let name = string!(name.relname).unwrap_or_default();
+        let Some(own) = reads.own else {
+            drop(AllNodes::begin().or_raise());
+            if matches!(self.replaces, Replaced::Local) {
+                // The statement's text lacks the view's owner, privileges and dependents.
+                done(dependents::withdraw(view).and_then(|()| dependents::share(&[view])));
+                return false;
+            }
+            return true;
+        };
+        let refuse = |detail| OrochiError::NotDone {
+            what: format!("cannot replace view \"{name}\" on this node only"),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail,
+            hint: Some("Distribute that relation first, or drop the view and create it again as a local view."),
+        };
+        let conflict = format!("The view exists on all nodes, and its new definition reads local relation {own}.");
+        match &self.replaces {
+            Replaced::Shared => refuse(conflict).raise(),
+            Replaced::Placeholder(objects) => {
+                if let Some(failure) = objects.withdraw() {
+                    refuse(format!("{conflict} Another node could not drop it: {}", failure.message)).raise();
+                }
+            }
+            Replaced::Nothing | Replaced::Local => {}
+        }
+        if reads.shared {
+            pgrx::notice!(
+                "view \"{name}\" is not propagated to other nodes, because it depends on local relation {own}"
+            );
+        }
+        false
     }
 }
 
 /// Has the other nodes execute a statement that this one has executed.
-///
-/// # Safety
-/// The statement must still be there.
-pub unsafe fn after(definition: &Definition) {
-    if let Some(view) = definition.view {
-        // SAFETY: the caller's promise.
-        let Some((view, name)) = (unsafe { named::find(view) }) else { return };
-        // SAFETY: a look into the catalog.
-        if unsafe { pg_sys::get_rel_persistence(view) } as u8 != pg_sys::RELPERSISTENCE_PERMANENT {
-            return;
-        }
-        let reads = Reads::of(view);
-        if let Some(own) = reads.own {
-            if reads.shared {
-                pgrx::notice!(
-                    "view \"{name}\" is not propagated to other nodes, because it depends on local relation {own}"
-                );
-            }
-            return;
-        }
-        drop(AllNodes::begin().or_raise());
+pub fn after(definition: &Definition) {
+    if definition.view.as_ref().is_some_and(|view| !view.after()) {
+        return;
     }
     definition.retyped.iter().try_for_each(|table| column_types::check(*table)).or_raise();
     match run(definition) {
         Ok(()) => {}
         Err(error) if is_missing(&error) => {
+            definition.changed.iter().try_for_each(|object| object.require_local(&error)).or_raise();
             pgrx::notice!("statement is not propagated to other nodes, because a dependency is missing there: {error}")
         }
         Err(error) => error.raise(),
@@ -202,9 +255,11 @@ pub unsafe fn after(definition: &Definition) {
 
 /// Has all other nodes execute a statement, or none.
 fn run(definition: &Definition) -> Result<(), OrochiError> {
+    let Definition { text, search_path, copied_setting, .. } = definition;
     let mut trouble = None;
     let tried = subtransaction::attempt(|| {
-        let run = |nodes: AllNodes| nodes.execute(&definition.text, &definition.search_path);
+        let run =
+            |nodes: AllNodes| nodes.execute_with(text, search_path, &Default::default(), copied_setting.as_deref());
         if let Err(error) = AllNodes::connect().and_then(|nodes| nodes.map_or(Ok(()), run)) {
             trouble = Some(error);
             OrochiError::Internal("another node rejected a propagated statement".into()).raise();
@@ -217,18 +272,8 @@ fn run(definition: &Definition) -> Result<(), OrochiError> {
     }
 }
 
-/// Whether a node lacks what a statement names.
 fn is_missing(error: &OrochiError) -> bool {
-    use PgSqlErrorCode::*;
-    let known = [
-        ERRCODE_UNDEFINED_OBJECT,
-        ERRCODE_UNDEFINED_TABLE,
-        ERRCODE_UNDEFINED_FUNCTION,
-        ERRCODE_UNDEFINED_COLUMN,
-        ERRCODE_UNDEFINED_FILE,
-        ERRCODE_INVALID_SCHEMA_NAME,
-    ];
-    known.contains(&error.sqlstate())
+    super::shared_object::MISSING.contains(&error.sqlstate())
 }
 
 /// Raises an error unless all nodes have the same of a table, which may be gone.

@@ -6,7 +6,7 @@ use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
-const OBSTACLES: [Obstacle; 4] = [
+const OBSTACLES: [Obstacle; 3] = [
     Obstacle {
         query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 ORDER BY 1",
         problem: "is a rule, which distributed and reference tables do not support",
@@ -23,17 +23,7 @@ const OBSTACLES: [Obstacle; 4] = [
         problem: "is a publication of the table, which would publish only one node's rows",
         hint: "Remove the table from the publication.",
     },
-    OTHER_GRANTOR,
 ];
-
-/// Recreated privileges would have the owner as their grantor.
-pub const OTHER_GRANTOR: Obstacle = Obstacle {
-    query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
-            SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
-        WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
-    problem: "has granted privileges on the table without owning it",
-    hint: "Grant the privileges as the table owner instead.",
-};
 
 /// Finds an index, constraint, trigger or trigger state that a partition does not inherit from its table.
 pub const OBJECT_OF_PARTITION: &str = "SELECT name::text FROM pg_inherits i, LATERAL (

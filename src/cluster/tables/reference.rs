@@ -3,7 +3,9 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
 use super::table_ddl::{self, TableDdl};
-use super::{SYSTEM, attachments, convert, dependents, obstacles, pending_keys, relocation, sequences, waiting};
+use super::{
+    SYSTEM, attachments, convert, dependents, grantors, obstacles, pending_keys, relocation, sequences, waiting,
+};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::columnar::am;
@@ -45,6 +47,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
         .or_raise();
     Distribution::Reference.set(table);
     sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+    grantors::restore_on_others([sequences::used_by(table), vec![table]].concat());
     table_ddl::compare(nodes, table).or_raise();
     Ok(())
 }

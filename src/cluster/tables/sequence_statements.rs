@@ -10,6 +10,8 @@ use crate::partitioning::convert::one;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
+use crate::pg::node::Ref;
+use crate::pg::node::parse_tree::relation_to_create;
 use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use crate::pg::server;
 use std::ffi::CStr;
@@ -17,7 +19,7 @@ use std::ffi::CStr;
 /// An effect that is propagated after the coordinator has executed the statement.
 pub enum Effect {
     /// CREATE SEQUENCE ... OWNED BY a distributed or reference table.
-    Created(*mut RangeVar, Change),
+    Created(Ref<RangeVar>, Change),
     /// ALTER SEQUENCE, or its equivalent for an identity column.
     Altered { before: Sequence, change: Change, was_shared: bool },
     /// A shared sequence is dropped, moved or given away with the local table that owns it.
@@ -44,12 +46,12 @@ pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
             NodeTag::T_CreateSeqStmt => {
                 let create = &*node.cast::<pg_sys::CreateSeqStmt>();
                 if !gets_shared_owner(create.options)
-                    || create.if_not_exists && created(create.sequence) != pg_sys::InvalidOid
+                    || create.if_not_exists && relation_to_create(Ref::of(create.sequence)).is_some()
                 {
                     return Vec::new();
                 }
                 drop(AllNodes::begin().or_raise());
-                vec![Effect::Created(create.sequence, Change::parse(create.options))]
+                vec![Effect::Created(Ref::of(create.sequence), Change::parse(create.options))]
             }
             NodeTag::T_AlterSeqStmt => {
                 let alter = &*node.cast::<pg_sys::AlterSeqStmt>();
@@ -76,15 +78,6 @@ pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
     }
 }
 
-/// The relation with this name in the schema where CREATE would put it.
-///
-/// # Safety
-/// `name` must be valid.
-unsafe fn created(name: *mut RangeVar) -> Oid {
-    // SAFETY: catalog lookups with the terminated names of a `RangeVar`.
-    unsafe { pg_sys::get_relname_relid((*name).relname, pg_sys::RangeVarGetCreationNamespace(name)) }
-}
-
 fn following(local_tables: &[Oid]) -> impl Iterator<Item = Effect> {
     let owned = local_tables.iter().flat_map(|table| sequences::owned_by(*table));
     owned.filter(|sequence| sequences::is_shared(*sequence)).filter_map(|sequence| {
@@ -105,8 +98,9 @@ impl Effect {
     pub fn propagate(&self) {
         let Some(nodes) = AllNodes::connect().or_raise() else { return };
         match self {
-            // SAFETY: `effects` requires that the statement with this name is still valid.
-            Self::Created(name, change) => Sequence::read(unsafe { created(*name) }).propagate(&nodes, change, false),
+            Self::Created(name, change) => {
+                Sequence::read(relation_to_create(*name).unwrap_or_default()).propagate(&nodes, change, false)
+            }
             Self::Altered { before, change, was_shared } => before.propagate(&nodes, change, *was_shared),
             Self::FollowsLocalTable { sequence, name, placement: before } => {
                 let after = placement(*sequence, name);

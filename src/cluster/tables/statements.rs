@@ -10,7 +10,7 @@ use super::new_tables::NewTable;
 use super::objects::{self, Definition};
 use super::sequence_statements::{self, Effect};
 use super::{
-    adapt, added, database, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped, schema_sync,
+    adapt, added, cascade, database, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped,
     sequences, table_ddl, waiting,
 };
 use crate::cluster::definition::Distribution;
@@ -22,8 +22,9 @@ use crate::pg::compat::pointers;
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, NodeTag, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::server;
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
 
@@ -60,43 +61,6 @@ struct Shared {
     compares: bool,
 }
 
-/// Whether a statement may be about tables of a cluster. Raises nothing.
-pub fn may_concern(tag: NodeTag) -> bool {
-    use NodeTag::*;
-    matches!(
-        tag,
-        T_DropStmt
-            | T_TruncateStmt
-            | T_AlterTableStmt
-            | T_RenameStmt
-            | T_IndexStmt
-            | T_GrantStmt
-            | T_AlterObjectSchemaStmt
-            | T_CommentStmt
-            | T_CreatePolicyStmt
-            | T_AlterPolicyStmt
-            | T_CreateTrigStmt
-            | T_RuleStmt
-            | T_CreateStatsStmt
-            | T_LockStmt
-            | T_SecLabelStmt
-            | T_CreateStmt
-            | T_CreateTableAsStmt
-            | T_CreatedbStmt
-            | T_CreateSeqStmt
-            | T_AlterSeqStmt
-            | T_AlterStatsStmt
-            | T_CreateForeignTableStmt
-            | T_CreatePublicationStmt
-            | T_AlterPublicationStmt
-            | T_DropOwnedStmt
-            | T_VacuumStmt
-            | T_ReindexStmt
-            | T_CopyStmt
-            | T_DeclareCursorStmt
-    ) || objects::may_concern(tag)
-}
-
 /// Looks at a statement before this node executes it. The result is null if the other nodes have nothing to do with it; else they have the statement to execute, by [`after`].
 ///
 /// # Safety
@@ -107,10 +71,6 @@ pub unsafe extern "C-unwind" fn before(
     text: *const c_char,
     context: pg_sys::ProcessUtilityContext::Type,
 ) -> *mut Pending {
-    if ddl_propagation::is_for_user() {
-        // SAFETY: the caller's promise; the statement is executed once, from a tree of its own.
-        unsafe { adapt::adapt((*statement).utilityStmt) };
-    }
     if ddl_propagation::is_here() && !ddl_propagation::is_for_user() || server::in_recovery() {
         return std::ptr::null_mut();
     }
@@ -206,17 +166,18 @@ unsafe fn task(
         }
         // pg_dump locks each partition.
         let named = if (*node).type_ == NodeTag::T_LockStmt { named.without_shards() } else { named };
-        if let Some(definition) = objects::before(node, &named, || own_text(&*statement, text)) {
+        if let Some(definition) = objects::before(Ref::of(node).node(), &named, || own_text(&*statement, text)) {
             return Some(Task::Define(definition));
         }
         if named.is_local() && drops_more(node) {
-            let tables = done(server::with_system_names(schema_sync::tables));
+            if matches!(map::current(), Ok(None)) {
+                return None;
+            }
+            let tables = cascade::reached_tables(Ref::of(node).node());
             if tables.is_empty() || map::current().or_raise().is_none() {
                 return None;
             }
-            let described = tables.into_iter().map(|(table, _)| {
-                (table, OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name(), table_ddl::description(table))
-            });
+            let described = tables.into_iter().map(|(table, name)| (table, name, table_ddl::description(table)));
             return Some(Task::Compare(described.collect()));
         }
         if named.is_local() && waiting::may_refer(node) {
@@ -283,8 +244,7 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
 fn finish(task: &Task) {
     let pending = match task {
         Task::Run(pending) => pending,
-        // SAFETY: a task does not outlive its statement.
-        Task::Define(definition) => return unsafe { objects::after(definition) },
+        Task::Define(definition) => return objects::after(definition),
         Task::Compare(tables) => return tables.iter().for_each(check_unchanged),
         Task::Maintain(others) => return others.execute().or_raise(),
         Task::Distribute(table) => return done(table.distribute()),
@@ -303,7 +263,7 @@ fn finish(task: &Task) {
     for (table, _) in pending.tables.iter().filter(|_| pending.compares) {
         sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.interleave(&nodes, |_| false));
     }
-    nodes.execute_with(&pending.text, &pending.search_path, &values).or_raise();
+    nodes.execute_with(&pending.text, &pending.search_path, &values, None).or_raise();
     if pending.compares {
         for (table, _) in &pending.tables {
             generated_names::align_and_compare(&nodes, *table).or_raise();

@@ -54,9 +54,18 @@ const OBSTACLES: [Obstacle; 6] = [
     },
 ];
 
+/// Recreated privileges would have the owner as their grantor.
+const OTHER_GRANTOR: Obstacle = Obstacle {
+    query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
+            SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
+        WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
+    problem: "has granted privileges on the table without owning it",
+    hint: "Grant the privileges as the table owner instead.",
+};
+
 /// What would be lost when the table and its shards are dropped.
 const NOT_RECREATED: [Obstacle; 3] = [
-    obstacles::OTHER_GRANTOR,
+    OTHER_GRANTOR,
     Obstacle {
         query: obstacles::OBJECT_OF_PARTITION,
         problem: "is an index, constraint, trigger or trigger state of a single shard",

@@ -3,6 +3,7 @@
 pub mod build;
 mod expression;
 pub mod named_columns;
+pub mod object_names;
 pub mod parse_tree;
 pub mod plan_tree;
 mod planner;

@@ -15,19 +15,44 @@ macro_rules! tagged {
 
 tagged! {
     AccessPriv: T_AccessPriv,
+    AlterDatabaseSetStmt: T_AlterDatabaseSetStmt,
+    AlterDatabaseStmt: T_AlterDatabaseStmt,
+    AlterDefaultPrivilegesStmt: T_AlterDefaultPrivilegesStmt,
+    AlterDomainStmt: T_AlterDomainStmt,
+    AlterEnumStmt: T_AlterEnumStmt,
+    AlterExtensionContentsStmt: T_AlterExtensionContentsStmt,
+    AlterExtensionStmt: T_AlterExtensionStmt,
+    AlterFdwStmt: T_AlterFdwStmt,
+    AlterFunctionStmt: T_AlterFunctionStmt,
+    AlterObjectDependsStmt: T_AlterObjectDependsStmt,
     AlterObjectSchemaStmt: T_AlterObjectSchemaStmt,
+    AlterOpFamilyStmt: T_AlterOpFamilyStmt,
+    AlterOperatorStmt: T_AlterOperatorStmt,
+    AlterOwnerStmt: T_AlterOwnerStmt,
+    AlterRoleSetStmt: T_AlterRoleSetStmt,
+    AlterRoleStmt: T_AlterRoleStmt,
+    AlterTSConfigurationStmt: T_AlterTSConfigurationStmt,
+    AlterTSDictionaryStmt: T_AlterTSDictionaryStmt,
     AlterTableCmd: T_AlterTableCmd,
     AlterTableStmt: T_AlterTableStmt,
+    AlterTypeStmt: T_AlterTypeStmt,
     CommentStmt: T_CommentStmt,
     CreateExtensionStmt: T_CreateExtensionStmt,
+    CreateFunctionStmt: T_CreateFunctionStmt,
+    CreatePLangStmt: T_CreatePLangStmt,
     CreateStmt: T_CreateStmt,
     CreateTableAsStmt: T_CreateTableAsStmt,
+    CreateTransformStmt: T_CreateTransformStmt,
     DefElem: T_DefElem,
+    DefineStmt: T_DefineStmt,
     DropOwnedStmt: T_DropOwnedStmt,
     DropRoleStmt: T_DropRoleStmt,
     DropStmt: T_DropStmt,
+    FunctionParameter: T_FunctionParameter,
+    GrantRoleStmt: T_GrantRoleStmt,
     GrantStmt: T_GrantStmt,
     IndexStmt: T_IndexStmt,
+    ObjectWithArgs: T_ObjectWithArgs,
     PartitionCmd: T_PartitionCmd,
     RangeVar: T_RangeVar,
     ReassignOwnedStmt: T_ReassignOwnedStmt,
@@ -37,7 +62,20 @@ tagged! {
     String: T_String,
     SupportRequestSimplify: T_SupportRequestSimplify,
     TruncateStmt: T_TruncateStmt,
+    TypeName: T_TypeName,
     ViewStmt: T_ViewStmt,
+}
+
+/// The raw parse tree of a text that is exactly one statement.
+pub fn single_statement(text: &str) -> Option<NodeRef> {
+    let text = std::ffi::CString::new(text).ok()?;
+    // SAFETY: the parser returns a list of RawStmt nodes in the current memory context, which do not point into the text.
+    unsafe {
+        match crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()))[..] {
+            [statement] => NodeRef::new((*statement).stmt),
+            _ => None,
+        }
+    }
 }
 
 /// `None` if there is no such relation.
@@ -55,7 +93,14 @@ pub fn relation(name: Option<Ref<RangeVar>>) -> Option<Oid> {
     (found != pg_sys::InvalidOid).then_some(found)
 }
 
-/// The same for the strings of a qualified name.
+/// The relation with this name in the schema where CREATE would put it.
+pub fn relation_to_create(name: Ref<RangeVar>) -> Option<Oid> {
+    // SAFETY: catalog lookups by a well-formed name.
+    let found = unsafe { pg_sys::get_relname_relid(name.relname, pg_sys::RangeVarGetCreationNamespace(name.raw())) };
+    (found != pg_sys::InvalidOid).then_some(found)
+}
+
+/// The relation that the strings of a qualified name refer to.
 pub fn qualified_relation(names: Vec<NodeRef>) -> Option<Oid> {
     let is_name = (1..=3).contains(&names.len()) && names.iter().all(|name| name.tag() == NodeTag::T_String);
     // SAFETY: the list has one to three strings.

@@ -18,6 +18,11 @@ pub fn catch<R>(sqlstate: PgSqlErrorCode, body: impl FnOnce() -> R) -> Option<R>
     run(body, true, |found| found == sqlstate).ok()
 }
 
+/// The same for several SQLSTATEs.
+pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> Result<R, Failure> {
+    run(body, true, |found| sqlstates.contains(&found))
+}
+
 /// How long somebody who only looks waits for a lock.
 const LOOK_TIMEOUT_MS: c_int = 20;
 

@@ -11,11 +11,11 @@ use super::definitions::Definitions;
 use super::elsewhere::label;
 use super::sequences::Sequence;
 use super::table_ddl::TableDdl;
-use super::{SYSTEM, attachments, obstacles, reference, relocation, sequences, waiting};
+use super::{SYSTEM, attachments, grantors, obstacles, reference, relocation, sequences, waiting};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
-use crate::cluster::{connection, raft};
+use crate::cluster::{connection, raft, settings};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::error::done;
@@ -140,6 +140,9 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     // Views may depend on constraints, and on sequences that are shared only now.
     definitions.create_on(node, false);
     privileges::copy_to(&link)?;
+    if settings::ddl_propagation() {
+        grantors::restore_all(node);
+    }
     if let Some(policies) = done(server::with_portable_settings(|| one(POLICIES, &[]))) {
         run_on(&link, &policies, SYSTEM)?;
     }
