@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Self
 
@@ -45,6 +46,16 @@ WORKLOADS = {"select": (("-S",), 0.28), "simple": (("-N",), 0.35), "full": ((), 
 TABLES = (("pgbench_accounts", "aid"), ("pgbench_branches", "bid"), ("pgbench_tellers", "tid"), ("pgbench_history", "aid"))
 MOST_COPY = 1.7
 MOST_COUNT_MS = 1.0
+MOST_DDL = 2.0
+#: Each ends in the state in which it began.
+DDL = {
+    "ADD and DROP COLUMN": "ALTER TABLE many_0 ADD extra int; ALTER TABLE many_0 DROP extra",
+    "CREATE and DROP INDEX": "CREATE INDEX extra ON many_0 (v); DROP INDEX extra",
+    "GRANT and REVOKE": "GRANT SELECT ON many_0 TO PUBLIC; REVOKE SELECT ON many_0 FROM PUBLIC CASCADE",
+    "distributing and dropping a table": "CREATE TABLE extra (k int); SELECT orochi.create_distributed_table('extra', 'k', 6); DROP TABLE extra CASCADE",
+    "an empty DROP CASCADE": "CREATE SCHEMA extra; DROP SCHEMA extra CASCADE",
+    "DROP CASCADE of a local table": "CREATE TABLE extra (k int); DROP TABLE extra CASCADE",
+}
 
 
 def pgbench(servers: list[Server], options: tuple[str, ...], seconds: int) -> float:
@@ -143,6 +154,24 @@ def counts(sides: Sides, rounds: int) -> Iterator[Figure]:
     yield "count(*) over 32 empty shards, median in ms", statistics.median(times), None, MOST_COUNT_MS
 
 
+def ddl(sides: Sides, tables: int, rounds: int) -> Iterator[Figure]:
+    """The time of DDL on one table among many, relative to that among ten."""
+    medians = []
+    with closing(sides.cluster.connect(1)) as connection, connection.cursor() as cursor:
+        def milliseconds(statements: str) -> float:
+            start = time.perf_counter()
+            cursor.execute(statements)
+            return (time.perf_counter() - start) * 1000
+
+        for numbers in range(10), range(10, tables):
+            for number in numbers:
+                cursor.execute(f"CREATE TABLE many_{number} (k int PRIMARY KEY, v text); SELECT orochi.create_distributed_table('many_{number}', 'k', 6)")
+            sides.settle()
+            medians.append([statistics.median(milliseconds(statements) for _ in range(rounds)) for statements in DDL.values()])
+    for name, few, many in zip(DDL, *medians, strict=True):
+        yield f"{name}: time with {tables} tables relative to 10 ({many:.1f} and {few:.1f} ms)", many / few, None, MOST_DDL
+
+
 def main() -> None:
     """Entry point."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -150,7 +179,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=settings.size(2, 120), help="per workload and side")
     parser.add_argument("--turn", type=int, default=settings.size(2, 20), help="seconds at a stretch")
     parser.add_argument("--rows", type=int, default=settings.size(20_000, 1_000_000), help="for COPY")
-    parser.add_argument("--only", help="comma-separated: select, simple, full, copy, count")
+    parser.add_argument("--only", help="comma-separated: select, simple, full, copy, count, ddl")
     arguments = parser.parse_args()
     only = set(arguments.only.split(",")) if arguments.only else None
     missed = False
@@ -161,6 +190,8 @@ def main() -> None:
             found.append(copies(sides, arguments.rows, settings.size(1, 5)))
         if not only or "count" in only:
             found.append(counts(sides, settings.size(20, 500)))
+        if not only or "ddl" in only:
+            found.append(ddl(sides, settings.size(20, 500), settings.size(3, 15)))
         for name, value, least, most in (result for results in found for result in results):
             good = value >= least if least else value <= most
             missed |= not good
