@@ -416,3 +416,10 @@ COMMENT ON FUNCTION @extschema@.pending_restarts() IS 'the servers whose setting
 CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
     LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);
 COMMENT ON FUNCTION orochi.num_vals(text) IS 'number of values in a digest that is given as text';
+
+CREATE FUNCTION orochi.move_job(job_id int, node int) RETURNS int
+    LANGUAGE c AS 'MODULE_PATHNAME', 'move_job_wrapper';
+COMMENT ON FUNCTION orochi.move_job(int, int) IS 'moves a job to another node, and returns its ID there';
+CREATE FUNCTION orochi.move_pipeline(pipeline_id bigint, node int) RETURNS bigint
+    LANGUAGE c AS 'MODULE_PATHNAME', 'move_pipeline_wrapper';
+COMMENT ON FUNCTION orochi.move_pipeline(bigint, int) IS 'moves a pipeline with its checkpoints and dead letters to another node, and returns its ID there';

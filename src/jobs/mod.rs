@@ -6,7 +6,9 @@
 //! - [`process`]: the job worker.
 //! - `policies.sql`, [`refresh_policy`]: built-in policies. [`present`]: the current time for integer time columns.
 //! - [`dump`]: dump and restore. [`owners`]: role DDL. [`renames`]: function renames.
+//! - [`copies`]: the policies of distributed hypertables. [`transfer`]: moving a job to another node.
 
+mod copies;
 mod dump;
 mod health;
 mod need;
@@ -18,6 +20,7 @@ mod renames;
 mod scheduler;
 pub mod settings;
 mod sql;
+mod transfer;
 
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::{pg_sys, server};

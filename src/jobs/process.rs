@@ -1,6 +1,6 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
-use super::as_keeper;
+use super::{as_keeper, copies};
 use crate::cluster::removal;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::select;
@@ -57,6 +57,9 @@ fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
         && let Some(table) = select::one(policy_table, &[run.into()])?
     {
         removal::check_table(table).or_raise();
+    }
+    if let Some(job) = select::one("SELECT job_id FROM orochi_internal.job_run WHERE run_id = $1", &[run.into()])? {
+        copies::require_agreement(job).or_raise();
     }
     Spi::get_one_with_args("SELECT orochi_internal.begin_run($1)", &[run.into()])
 }

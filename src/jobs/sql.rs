@@ -1,6 +1,7 @@
 //! Functions that add, change and remove jobs.
 
 use super::as_keeper;
+use super::copies::Copies;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
@@ -35,7 +36,7 @@ fn function(name: &str) -> String {
 }
 
 /// Makes sure that a job is there, and that the current user has the rights of its owner, who is returned.
-fn require_owner(job: i32) -> pg_sys::Oid {
+pub fn require_owner(job: i32) -> pg_sys::Oid {
     let query = "SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 UNION ALL SELECT NULL LIMIT 1";
     let owner = done(as_keeper(|| Spi::get_one_with_args::<pg_sys::Oid>(query, &[job.into()])));
     let Some(owner) = owner else {
@@ -126,6 +127,7 @@ fn alter_job(
     server::forbid_if_read_only(c"orochi.alter_job()");
     let NotNull(job_id) = job_id;
     require_owner(job_id);
+    let copies = Copies::to_change(job_id);
     let statement = "UPDATE orochi_internal.job SET schedule_interval = COALESCE($2, schedule_interval), max_runtime = COALESCE($3, max_runtime),
         max_retries = COALESCE($4, max_retries), retry_period = COALESCE($5, retry_period), scheduled = COALESCE($6, scheduled), config = COALESCE($7, config),
         next_start = COALESCE($8, next_start), timezone = COALESCE($9, timezone), fixed_schedule = COALESCE($10, fixed_schedule) WHERE job_id = $1";
@@ -143,6 +145,7 @@ fn alter_job(
     ];
     done(as_keeper(|| Spi::run_with_args(statement, &arguments)));
     check(job_id);
+    copies.inspect(|copies| copies.alter(&arguments));
     workers::ask_at_commit();
 }
 
@@ -151,6 +154,7 @@ fn alter_job(
 fn delete_job(job_id: i32) {
     server::forbid_if_read_only(c"orochi.delete_job()");
     require_owner(job_id);
+    Copies::to_change(job_id).inspect(Copies::delete);
     done(as_keeper(|| Spi::run_with_args("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()])));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].
-//! - [`owners`] and [`target_ddl`] follow changes of roles and tables.
+//! - [`owners`] and [`target_ddl`] follow changes of roles and tables. [`transfer`] moves a pipeline to another node.
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 
@@ -24,6 +24,7 @@ mod sql;
 mod stream;
 mod supervisor;
 mod target_ddl;
+mod transfer;
 mod transform;
 mod write;
 

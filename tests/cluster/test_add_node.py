@@ -70,7 +70,7 @@ def test_new_nodes_equal_the_first(servers):
         CREATE PROCEDURE tidy(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('tidy', '1 day', scheduled => false);
         INSERT INTO orders SELECT generate_series(1, 50)""")
     refused = perform(session, "SELECT orochi.drain_node(3)")
-    assert refused.error[0] == "55006" and all(name in refused.detail for name in ("table public.notes", "pipeline feed", "tidy"))
+    assert refused.error[0] == "55006" and all(name in refused.detail for name in ("table public.notes", "pipeline feed")) and "tidy" not in refused.detail
     removed = perform(session, "SELECT orochi.remove_node(3)")
     assert removed.error is None and "table public.notes" in str(removed.notices)
     assert ok(session, "SELECT nextval('orders_id_seq') > max(id) FROM orders") == [("t",)]

@@ -169,8 +169,9 @@ def test_scheduled_points(cluster):
     process.wait_until(lambda: cluster.query(scheduled, node=3) != first, TIMEOUT, "the new job runs", 0.1)
     assert len(cluster.query(scheduled, node=3)) == 1
     assert "COPY public.purse" in cluster.servers[1].run("pg_dump", cluster.servers[1].dsn()).stdout
-    assert "restore_point_job" in perform(cluster.connect(), "SELECT orochi.drain_node(1)").detail
-    cluster.query(f"SELECT orochi.delete_job({job})")
+    moved = cluster.scalar(f"SELECT orochi.move_job({job}, 2)")
+    assert not cluster.query("TABLE orochi.jobs")
+    cluster.query(f"SELECT orochi.delete_job({moved})", node=2)
 
 
 @contextlib.contextmanager

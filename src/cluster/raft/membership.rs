@@ -4,7 +4,7 @@ mod admission;
 pub mod local_objects;
 pub mod own_address;
 
-pub use local_objects::require_no_local_objects;
+pub use local_objects::move_local_objects;
 
 use super::client;
 use super::directory::{Directory, Identity};

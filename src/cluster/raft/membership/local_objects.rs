@@ -1,15 +1,24 @@
 //! Local objects: the tables, pipelines and jobs that exist on one node only, and that the cluster loses with it.
 
 use super::{RPC_TIMEOUT, connect_to_node, refuse};
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::map::{self, ClusterMap, NodeId, Version};
+use crate::pg::client::remote::Failure;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::select;
 use crate::pg::server;
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode};
-use std::ffi::CString;
-use std::time::Instant;
+use std::ffi::{CStr, CString};
+use std::time::{Duration, Instant};
 
 pub const QUERY: &str = include_str!("local_objects.sql");
+
+/// The calls that move a node's jobs and pipelines to node `$1`. Files may exist on one machine only, so their pipelines are not among them.
+const MOVES: &CStr = c"SELECT pg_catalog.format('pipeline %I', name), pg_catalog.format('SELECT orochi.move_pipeline(%s, %s)', pipeline_id, $1::int)
+        FROM orochi.pipelines WHERE source_type <> 'file'
+    UNION ALL SELECT pg_catalog.format('job %s (%s)', job_id, proc), pg_catalog.format('SELECT orochi.move_job(%s, %s)', job_id, $1::int)
+        FROM orochi_internal.job WHERE hypertable IS NULL";
+/// Each waits up to a minute for its worker.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 static IGNORE: GucSetting<bool> = GucSetting::<bool>::new(false);
 
@@ -30,14 +39,16 @@ pub fn are_ignored() -> bool {
 }
 
 /// The names of a node's local objects. `None` also if it does not answer.
-fn list(node: NodeId) -> Result<Option<String>, OrochiError> {
+fn list(node: NodeId, omits_movable: bool) -> Result<Option<String>, OrochiError> {
     let Some(map) = map::current()?.filter(|_| !are_ignored()) else { return Ok(None) };
+    let arguments = ["", if omits_movable { "true" } else { "false" }];
     let ask = |node| {
-        let rows = connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &[""], Instant::now() + RPC_TIMEOUT);
+        let rows =
+            connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &arguments, Instant::now() + RPC_TIMEOUT);
         rows.ok()?.concat().pop()?
     };
     Ok(match node == map.me {
-        true => server::with_system_names(|| select::one(QUERY, &["".into()]))
+        true => server::with_system_names(|| select::one(QUERY, &arguments.map(Into::into)))
             .map_err(|error| OrochiError::Internal(error.to_string()))?,
         false => map.node(node).and_then(ask),
     })
@@ -45,19 +56,45 @@ fn list(node: NodeId) -> Result<Option<String>, OrochiError> {
 
 /// A removed server keeps them, so nothing is lost.
 pub(super) fn warn(node: NodeId) -> Result<(), OrochiError> {
-    if let Some(names) = list(node)? {
+    if let Some(names) = list(node, false)? {
         pgrx::warning!("local objects stay on the server of node {node}: {names}");
     }
     Ok(())
 }
 
-/// For `drain_node`, after which a server is expected to be empty.
-pub fn require_no_local_objects(node: NodeId) -> Result<(), OrochiError> {
-    let Some(names) = list(node)? else { return Ok(()) };
-    Err(refuse(
-        format!("cannot drain node {node} because it has local objects"),
-        PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
-        format!("Only that node has {names}."),
-        Some("Distribute the tables and recreate the rest on another node, or SET orochi.ignore_local_objects = on."),
-    ))
+/// For `drain_node`, after which a server is expected to be empty. Moves its jobs and pipelines, each in a transaction of its own.
+pub fn move_local_objects(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
+    let heir =
+        map.nodes.iter().map(|other| other.id).find(|other| *other != node && !map.moves.drained.contains(other));
+    let heir = heir.filter(|_| map.cluster_version >= Version::V2);
+    let failure = |detail, hint| {
+        refuse(
+            format!("cannot drain node {node} because it has local objects"),
+            PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
+            detail,
+            Some(hint),
+        )
+    };
+    if let Some(names) = list(node, heir.is_some())? {
+        return Err(failure(
+            format!("Only that node has {names}."),
+            "Distribute the tables, and use orochi.move_pipeline() and orochi.move_job(), or SET orochi.ignore_local_objects = on. A pipeline that is created again would load its source again.",
+        ));
+    }
+    let session = map.node(node).filter(|_| !are_ignored()).and_then(|node| connect_to_node(node).ok());
+    let Some((heir, session)) = heir.zip(session) else { return Ok(()) };
+    let not_moved = |name: &str, cause: Failure| {
+        failure(
+            format!("Could not move {name} to node {heir}: {}", cause.message),
+            "Repair the cause and repeat the call, or SET orochi.ignore_local_objects = on.",
+        )
+    };
+    let moves = session.query(MOVES, &[&heir.to_string()], Instant::now() + RPC_TIMEOUT);
+    for row in moves.map_err(|cause| not_moved("its jobs and pipelines", cause))? {
+        let [Some(name), Some(call)] = &row[..] else { continue };
+        let moved = session.query(&CString::new(call.as_str()).unwrap_or_default(), &[], Instant::now() + MOVE_TIMEOUT);
+        let id = moved.map_err(|cause| not_moved(name, cause))?.concat().pop().flatten().unwrap_or_default();
+        pgrx::notice!("moved {name} to node {heir}, where its ID is {id}");
+    }
+    Ok(())
 }

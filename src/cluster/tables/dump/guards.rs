@@ -124,7 +124,7 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
 fn check_other_nodes() -> Result<(), OrochiError> {
     let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
     nodes.others().try_for_each(|link| {
-        match ask(link, local_objects::QUERY, &[Some(RESTORE_POINT_JOB.into())])?.pop() {
+        match ask(link, local_objects::QUERY, &[Some(RESTORE_POINT_JOB.into()), Some(c"false".into())])?.pop() {
             None => Ok(()),
             Some(names) => Err(unsupported(
                 format!("the dump would lack the local objects of node {}", link.node().id),
