@@ -83,6 +83,28 @@ pub struct BulkFetch {
     pub after_lookups: u64,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+pub struct MergeKey {
+    /// Its position in the select list, counted from 0. Keys that are not scan columns follow those.
+    pub output: usize,
+    pub kind: Oid,
+    pub operator: Oid,
+    pub collation: Oid,
+    pub nulls_first: bool,
+}
+
+/// The ORDER BY of a query whose rows are fetched in batches and merged.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct MergeOrder {
+    pub keys: Vec<MergeKey>,
+    /// In rows per node.
+    pub first_batch: u64,
+    /// Nodes may answer from a vector index, whose rows can be slightly out of order.
+    pub is_approximate: bool,
+    /// Every execution under one snapshot finds the same rows, so OFFSET can skip those of earlier batches.
+    pub is_repeatable: bool,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct RemoteQuery {
     /// The SELECT, as a [`template`].
@@ -104,6 +126,7 @@ pub struct RemoteQuery {
     pub may_write: bool,
     pub locking: Option<Locking>,
     pub bulk: Option<BulkFetch>,
+    pub order: Option<MergeOrder>,
     /// The values of `$1` and the following.
     #[serde(skip)]
     pub parameters: Vec<NodeRef>,

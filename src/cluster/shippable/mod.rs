@@ -11,6 +11,7 @@ mod types;
 
 pub use catalog::contains_oid_alias;
 pub use functions::of_function;
+pub use objects::is_on_all_nodes;
 pub use types::is_transferable;
 
 use crate::pg::catalog;

@@ -10,6 +10,7 @@ mod dead_rows;
 pub mod executor_run;
 pub mod locks;
 mod nodes;
+mod pathkeys;
 mod queries;
 pub mod range;
 pub mod table_am;
@@ -17,6 +18,7 @@ pub mod workers;
 
 pub use dead_rows::dead_rows;
 pub use nodes::*;
+pub use pathkeys::is_descending;
 pub use queries::*;
 
 use super::access::relation::FileId;

@@ -73,6 +73,7 @@ tagged! {
     OnConflictExpr: T_OnConflictExpr,
     OpExpr: T_OpExpr | T_DistinctExpr | T_NullIfExpr,
     Param: T_Param,
+    PathKey: T_PathKey,
     PlanInvalItem: T_PlanInvalItem,
     PlanRowMark: T_PlanRowMark,
     ProjectionPath: T_ProjectionPath,

@@ -1,5 +1,6 @@
 //! Sorts rows with PostgreSQL's tuplesort, carrying a number with each row.
 
+pub mod comparator;
 pub mod datum_sort;
 pub mod memory_sort;
 pub mod ranks;

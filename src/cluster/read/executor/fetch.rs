@@ -27,8 +27,12 @@ pub struct Fetcher {
     row_limit: Option<*mut ExprState>,
     /// The snapshots that nodes hold for the query; none if each takes its own.
     point: Option<Rc<Point>>,
-    /// Of the last execution under EXPLAIN ANALYZE.
+    /// The current user when the query started.
+    pub user: pg_sys::Oid,
+    /// Of each node's last execution under EXPLAIN ANALYZE.
     pub plans: Vec<(NodeId, String)>,
+    /// The batches of a sorted scan so far, from all nodes, and the rows in them.
+    pub batches: (usize, usize),
 }
 
 impl Fetcher {
@@ -47,7 +51,9 @@ impl Fetcher {
                 point: snapshot::point(executor.es_snapshot),
                 is_table_scan: plan.scan.scanrelid > 0,
                 node: Ref::of(node),
+                user: crate::pg::server::current_user(),
                 plans: Vec::new(),
+                batches: (0, 0),
                 executor,
                 query,
             }
@@ -64,6 +70,16 @@ impl Fetcher {
         self.key.map_or(Shards::All, |key| unsafe { self.query.shards(self.evaluate(key), map) })
     }
 
+    /// The nodes that are left after shard pruning, including the coordinator.
+    pub fn nodes(&self, map: &ClusterMap) -> BTreeSet<NodeId> {
+        self.shards(map).nodes(map, &self.query.group)
+    }
+
+    /// Whether all statements of the scan see the same rows.
+    pub fn holds_snapshot(&self) -> bool {
+        self.point.is_some()
+    }
+
     /// For EXPLAIN, which has no values of outer rows, and with GENERIC_PLAN no parameters.
     pub fn expected_nodes(&self, map: &ClusterMap) -> BTreeSet<NodeId> {
         let is_known = self.query.key_filter.is_some_and(|filter| match self.executor.es_param_list_info.is_null() {
@@ -73,14 +89,9 @@ impl Fetcher {
         if is_known { self.shards(map) } else { Shards::All }.nodes(map, &self.query.group)
     }
 
-    pub fn local_query(&self, map: &ClusterMap) -> LocalQuery {
-        let types = self.query.parameters.iter().map(|value| value.result_type()).collect();
-        LocalQuery {
-            text: self.query.text(map.version, false),
-            reader: self.query.reader,
-            types,
-            executor: self.executor,
-        }
+    pub fn local_query(&self, query: &RemoteQuery, map: &ClusterMap) -> LocalQuery {
+        let types = query.parameters.iter().map(|value| value.result_type()).collect();
+        LocalQuery { text: query.text(map.version, false), reader: query.reader, types, executor: self.executor }
     }
 
     /// `rows` must have been created for the same query.
@@ -97,12 +108,12 @@ impl Fetcher {
             return Ok(());
         }
         let values: Vec<_> = self.parameters.iter().map(|value| self.evaluate(*value)).collect();
-        let replies = self.send(&self.query, map, &shards, &values, rows)?;
+        let replies = self.send(&self.query, map, &shards, nodes, &values, rows)?;
         self.plans.clear();
         if runs_here {
             // SAFETY: the values are those of the parameters, and the rows those of the remote query.
             let plan = unsafe {
-                self.local_query(map)
+                self.local_query(&self.query, map)
                     .execute(&values, self.query.is_cached, &mut |row| rows.add_local(row).or_raise())?
             };
             self.plans.extend(plan.map(|plan| (map.me, plan)));
@@ -124,6 +135,42 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Runs one batch of a sorted scan on these nodes at once, each with its own buffer.
+    ///
+    /// # Safety
+    /// `values` must be those of the query's parameters, and the buffers must have been created for it.
+    pub unsafe fn fetch_batch(
+        &mut self,
+        query: &RemoteQuery,
+        map: &ClusterMap,
+        values: &[Option<Datum>],
+        buffers: &mut [(NodeId, &mut RowBuffer)],
+    ) -> Result<(), OrochiError> {
+        let Some((_, first)) = buffers.first() else { return Ok(()) };
+        let nodes: BTreeSet<_> = buffers.iter().map(|(node, _)| *node).collect();
+        self.plans.retain(|(node, _)| !nodes.contains(node));
+        let replies = self.send(query, map, &Shards::All, nodes, values, first)?;
+        if let Some((_, rows)) = buffers.iter_mut().find(|(node, _)| *node == map.me) {
+            // SAFETY: the coordinator runs the same query as the nodes, with the same values.
+            let plan = unsafe {
+                self.local_query(query, map).execute(values, false, &mut |row| rows.add_local(row).or_raise())?
+            };
+            self.plans.extend(plan.map(|plan| (map.me, plan)));
+        }
+        for (link, reply) in replies {
+            let Some((node, rows)) = buffers.iter_mut().find(|(node, _)| *node == link.node().id) else { continue };
+            while let Some(answer) = reply.next()? {
+                rows.add_remote(&answer, *node)?;
+            }
+            if self.executor.es_instrument != 0 {
+                self.plans.push(remote_explain::fetch(&link)?);
+            }
+        }
+        self.batches.0 += buffers.len();
+        self.batches.1 += buffers.iter().map(|(_, rows)| rows.len()).sum::<usize>();
+        Ok(())
+    }
+
     /// Runs the query's bulk fetch on the other nodes. Returns whether `rows` are complete.
     pub fn fetch_bulk(&self, map: &ClusterMap, rows: &mut RowBuffer) -> Result<bool, OrochiError> {
         let Some(bulk) = &self.query.bulk else { return Ok(false) };
@@ -132,7 +179,7 @@ impl Fetcher {
         let shards = if has_fixed_key { self.shards(map) } else { Shards::All };
         let values: Vec<_> = (0..bulk.parameters).map(|index| self.parameter(index)).collect();
         let mut count = 0;
-        for (link, reply) in self.send(&query, map, &shards, &values, rows)? {
+        for (link, reply) in self.send(&query, map, &shards, shards.nodes(map, &query.group), &values, rows)? {
             while let Some(answer) = reply.next()? {
                 count += answer.rows();
                 rows.add_remote(&answer, link.node().id)?;
@@ -145,16 +192,16 @@ impl Fetcher {
         self.evaluate(self.parameters[index])
     }
 
-    /// Starts a query on the other nodes that hold these shards.
+    /// Starts a query for these shards on `nodes`, except the coordinator.
     fn send(
         &self,
         query: &RemoteQuery,
         map: &ClusterMap,
         shards: &Shards,
+        mut nodes: BTreeSet<NodeId>,
         values: &[Option<Datum>],
         rows: &RowBuffer,
     ) -> Result<Vec<(Rc<connection::Link>, connection::Reply)>, OrochiError> {
-        let mut nodes = shards.nodes(map, &query.group);
         nodes.remove(&map.me);
         if nodes.is_empty() {
             return Ok(Vec::new());

@@ -35,6 +35,8 @@ pub struct RowBuffer {
     locked_table: Option<(Oid, Oid)>,
     /// Then the shard number and the ctid of each row.
     locations: Vec<(u32, ItemPointerData)>,
+    stored: usize,
+    /// The number of the current row, counted from 1.
     returned: usize,
 }
 
@@ -42,6 +44,13 @@ impl RowBuffer {
     /// # Safety
     /// The current memory context must be the query's, and `descriptor` that of the scan's rows.
     pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Self {
+        // SAFETY: reads a setting, and the other constructor has the same requirements.
+        unsafe { Self::with_memory(descriptor, query, pg_sys::work_mem) }
+    }
+
+    /// # Safety
+    /// As for [`Self::new`].
+    pub unsafe fn with_memory(descriptor: TupleDesc, query: &RemoteQuery, kilobytes: i32) -> Self {
         // SAFETY: the scan slot keeps its descriptor.
         let attributes = unsafe { compat::attributes(descriptor) };
         let columns = query.columns.iter().map(|&(number, format)| {
@@ -57,11 +66,31 @@ impl RowBuffer {
         // SAFETY: both are allocated in the query's memory context.
         let (store, row_memory) = unsafe {
             (
-                pg_sys::tuplestore_begin_heap(true, false, pg_sys::work_mem),
+                pg_sys::tuplestore_begin_heap(true, false, kilobytes),
                 new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
             )
         };
-        Self { store, descriptor, row_memory, columns, values, nulls, locked_table, locations: Vec::new(), returned: 0 }
+        Self {
+            store,
+            descriptor,
+            row_memory,
+            columns,
+            values,
+            nulls,
+            locked_table,
+            locations: Vec::new(),
+            stored: 0,
+            returned: 0,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.stored
+    }
+
+    /// Whether a row follows the current one.
+    pub fn has_next(&self) -> bool {
+        self.returned < self.stored
     }
 
     /// The types of the columns that nodes send.
@@ -92,8 +121,20 @@ impl RowBuffer {
     /// # Safety
     /// `slot` must hold a row with the scan's descriptor.
     pub unsafe fn add_scan_row(&mut self, slot: *mut TupleTableSlot) {
+        self.stored += 1;
         // SAFETY: the store copies the row.
         unsafe { pg_sys::tuplestore_puttupleslot(self.store, slot) }
+    }
+
+    /// # Safety
+    /// `slot` must hold a row whose descriptor begins with the scan's.
+    pub unsafe fn add_columns_of(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
+        // SAFETY: the columns are fetched first, and have the same positions and types in both descriptors.
+        unsafe {
+            values::fetch_columns(slot, self.values.len());
+            let value = |index: usize| (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index));
+            self.add(|column, _| value(column.position), |_| None)
+        }
     }
 
     pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
@@ -159,6 +200,7 @@ impl RowBuffer {
             pg_sys::MemoryContextSwitchTo(before);
             pg_sys::MemoryContextReset(self.row_memory);
         }
+        self.stored += 1;
         Ok(())
     }
 
@@ -175,7 +217,21 @@ impl RowBuffer {
                 ((*slot).tts_tableOid, (*slot).tts_tid) = (Oid::from(*shard), *tid);
             }
         }
-        self.returned += 1;
+        self.returned =
+            if is_forward { (self.returned + 1).min(self.stored + 1) } else { self.returned.saturating_sub(1) };
+    }
+
+    /// Copies the last row into a slot. The buffer must not have been read yet.
+    ///
+    /// # Safety
+    /// `slot` must have the buffer's descriptor, and be for minimal tuples.
+    pub unsafe fn copy_last(&mut self, slot: *mut TupleTableSlot) {
+        // SAFETY: the slot has the store's descriptor, and owns the copy.
+        unsafe {
+            pg_sys::tuplestore_skiptuples(self.store, self.stored as i64 - 1, true);
+            pg_sys::tuplestore_gettupleslot(self.store, true, true, slot);
+        }
+        self.rewind();
     }
 
     pub fn rewind(&mut self) {
@@ -186,7 +242,7 @@ impl RowBuffer {
 
     /// The scan slot must have been cleared, here and in [`Self::end`].
     pub fn clear(&mut self) {
-        (self.returned, self.locations) = (0, Vec::new());
+        (self.stored, self.returned, self.locations) = (0, 0, Vec::new());
         // SAFETY: the type's invariant.
         unsafe { pg_sys::tuplestore_clear(self.store) }
     }

@@ -1,8 +1,9 @@
 //! DistributedScan. It returns the rows of its child plan, which reads the coordinator's shards, and then fetches those of the other nodes.
-//! Without a child plan, all nodes run the remote query at once.
+//! Without a child plan, all nodes run the remote query at once. A sorted scan fetches and merges their rows as it is read.
 
 use super::fetch::Fetcher;
 use super::lookup_cache::LookupCache;
+use super::merge::Merge;
 use super::remote_explain::{property, show};
 use super::rows::RowBuffer;
 use crate::cluster::map;
@@ -37,6 +38,8 @@ pub struct State {
     /// `rows` are those for the current parameters.
     is_fetched: bool,
     cache: LookupCache,
+    /// Of a sorted scan, for the current parameters.
+    merge: Option<Merge>,
 }
 
 #[pg_guard]
@@ -70,6 +73,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
                 rows: None,
                 is_fetched: false,
                 cache: LookupCache::default(),
+                merge: None,
             },
         );
     }
@@ -127,8 +131,20 @@ extern "C-unwind" fn refuse_recheck() {
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, rows, is_fetched, cache, .. }, slot) = (state(scan.cast()), (*scan).ss_ScanTupleSlot);
-        if !*is_fetched {
+        let (State { fetcher, rows, is_fetched, cache, merge, .. }, slot) =
+            (state(scan.cast()), (*scan).ss_ScanTupleSlot);
+        let is_forward = (*(*scan).ps.state).es_direction >= 0;
+        if fetcher.query.order.is_some() {
+            if is_forward && !rows.as_ref().is_some_and(RowBuffer::has_next) {
+                let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
+                let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
+                if let (None, Some(order), Some(map)) = (&merge, &fetcher.query.order, map::current().or_raise()) {
+                    *merge = Some(Merge::new(fetcher, order, map, (*slot).tts_tupleDescriptor));
+                }
+                merge.iter_mut().try_for_each(|merge| merge.extend(fetcher, rows)).or_raise();
+                pg_sys::MemoryContextSwitchTo(before);
+            }
+        } else if !*is_fetched {
             let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
             let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
             pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
@@ -140,7 +156,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
             pg_sys::MemoryContextSwitchTo(before);
             *is_fetched = true;
         }
-        rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table, (*(*scan).ps.state).es_direction >= 0));
+        rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table, is_forward));
         slot
     })
 }
@@ -162,6 +178,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
             state.cache.reset();
         }
         state.is_fetched &= !is_stale;
+        state.merge.take_if(|_| is_stale).into_iter().for_each(Merge::end);
         state.rows.iter_mut().for_each(if is_stale { RowBuffer::clear } else { RowBuffer::rewind });
         state.child.into_iter().for_each(|child| custom_node::rescan_child(node, child));
     }
@@ -172,7 +189,10 @@ unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
     // SAFETY: the node has begun, and its slot is cleared before the buffer is freed.
     unsafe {
         pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
-        custom_node::end::<State>(node, |state| state.rows.take().into_iter().for_each(RowBuffer::end));
+        custom_node::end::<State>(node, |state| {
+            state.merge.take().into_iter().for_each(Merge::end);
+            state.rows.take().into_iter().for_each(RowBuffer::end);
+        });
     }
 }
 
@@ -193,11 +213,20 @@ unsafe extern "C-unwind" fn explain(
     if let Some(bulk) = fetcher.query.bulk.as_ref().filter(|_| cache.is_filled()) {
         property("Hashed After Lookups", &bulk.after_lookups.to_string(), out);
     }
+    if let Some(order) = &fetcher.query.order {
+        property("First Batch", &order.first_batch.to_string(), out);
+        if out.analyze {
+            property("Batches", &fetcher.batches.0.to_string(), out);
+            property("Rows Fetched", &fetcher.batches.1.to_string(), out);
+        }
+    }
     for (id, plan) in &fetcher.plans {
         show(&if *id == map.me { LOCAL_PLAN.into() } else { format!("Plan on Node {id}") }, plan, out);
     }
     // Otherwise the plan would depend on values that do not exist yet.
     if !out.analyze && runs_here && fetcher.query.parameters.is_empty() {
-        show(LOCAL_PLAN, &fetcher.local_query(&map).explain(out.costs).or_raise(), out);
+        let mut local = fetcher.local_query(&fetcher.query, &map);
+        local.text.extend(fetcher.query.order.as_ref().map(|order| format!(" LIMIT {}", order.first_batch)));
+        show(LOCAL_PLAN, &local.explain(out.costs).or_raise(), out);
     }
 }

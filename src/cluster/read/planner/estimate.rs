@@ -25,6 +25,16 @@ pub fn transfer_cost(rows: f64) -> Cost {
     rows * 10.0 * unsafe { pg_sys::cpu_tuple_cost }
 }
 
+pub fn tuple_cost(rows: f64) -> Cost {
+    // SAFETY: reads a setting of this process.
+    rows * unsafe { pg_sys::cpu_tuple_cost }
+}
+
+/// Finding the first `limit` of so many rows, as PostgreSQL estimates it.
+pub fn sort_cost(rows: f64, limit: f64) -> Cost {
+    operator_cost(2.0 * rows * (2.0 * limit).max(2.0).log2())
+}
+
 pub fn operator_cost(rows: f64) -> Cost {
     // SAFETY: reads a setting of this process.
     rows * unsafe { pg_sys::cpu_operator_cost }

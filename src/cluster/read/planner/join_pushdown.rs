@@ -6,6 +6,7 @@ use super::path::{self, Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Filter, KeyColumn, Sharding, ShippedRel, Source};
 use super::select::Select;
+use super::sorted_scan::{self, Order};
 use super::{deduplication, estimate, join_inputs, limit_pushdown, partial_aggregates};
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::cluster::shippable;
@@ -35,7 +36,7 @@ impl Join {
         if !is_plain || matches!(Annotation::of(output), Some(Annotation::Unshippable)) {
             return;
         }
-        self.annotate(sides);
+        let local_paths = self.annotate(sides).unwrap_or_default();
         let Some(join) = ShippedRel::of(output).filter(|join| !join.is_replicated() && !join.has_spurious_nulls) else {
             return;
         };
@@ -43,15 +44,33 @@ impl Join {
         if join.has_single_key() {
             path.total_cost -= estimate::fan_out_cost() - estimate::lookup_cost() / 2.0;
         }
+        // A subquery's floating-point aggregates may differ from one batch to the next.
+        let sorted = (!join.lacks_local_plan(root)).then(|| sorted_scan::Input {
+            root,
+            unsorted: path,
+            tables: join.visible,
+            local: local_paths,
+            nodes: join.node_count(),
+            has_local_filter: false,
+            has_policies: join.has_policies,
+        });
+        let sorted = sorted.map_or_else(Vec::new, |input| input.paths());
         let includes_coordinator =
             !(join.has_single_key() || limit_pushdown::may_stop_early(root)) || join.lacks_local_plan(root);
         if includes_coordinator {
             (path.local, path.startup_cost) = (None, path.total_cost);
         }
         // A round trip for each row saves little if there are as few rows as estimated, and takes minutes if not.
-        output.set_paths(output.paths().into_iter().filter(|path| !is_lookup_loop(*path)), output.partial_paths());
+        // Nor do sorted scans gain from being joined here: the nodes can stop their own join early.
+        let is_kept = |path: &Ref<Path>| !is_lookup_loop(*path) && !sorted_scan::is_joined_in(*path);
+        output.set_paths(output.paths().into_iter().filter(is_kept), output.partial_paths());
+        self.offer(path, join.clone(), includes_coordinator, None);
+        sorted.into_iter().for_each(|(path, order)| self.offer(path, join.clone(), true, Some(order)));
+    }
+
+    fn offer(self, path: ScanPath, join: Rc<ShippedRel>, includes_coordinator: bool, order: Option<Order>) {
         let path = path.build(move |chosen| {
-            let query = remote_query(&chosen, &join)
+            let query = remote_query(&chosen, &join, order.as_ref())
                 .unwrap_or_else(|| OrochiError::Internal("could not deparse a pushed down join".into()).raise());
             join.keep_privilege_checks();
             Scan {
@@ -61,11 +80,11 @@ impl Join {
             }
         });
         // SAFETY: a new path of this relation, whose handle is not used again.
-        unsafe { pg_sys::add_path(output.raw(), path.raw()) };
+        unsafe { pg_sys::add_path(self.output.raw(), path.raw()) };
     }
 
-    /// Records that nodes can compute the join, if these two sides show it.
-    fn annotate(self, sides: [PlannerRel; 2]) -> Option<()> {
+    /// Records that nodes can compute the join, if these two sides show it. Returns the paths that join their local rows.
+    fn annotate(self, sides: [PlannerRel; 2]) -> Option<Vec<Ref<Path>>> {
         let [outer, inner] = [join_inputs::shipped(self.root, sides[0])?, join_inputs::shipped(self.root, sides[1])?];
         let mut join = match self.kind {
             JOIN_RIGHT => Self { kind: JOIN_LEFT, ..self }.combine(&inner, &outer),
@@ -79,8 +98,7 @@ impl Join {
             Annotation::Shipped(Rc::new(join)).attach(self.output);
         }
         let join = ShippedRel::of(self.output).filter(|join| !join.is_replicated())?;
-        self.plan_local_shards(join.local, [&outer, &inner]);
-        Some(())
+        self.plan_local_shards(join.local, [&outer, &inner]).map(PlannerRel::paths)
     }
 
     fn combine(self, left: &Rc<ShippedRel>, right: &Rc<ShippedRel>) -> Option<ShippedRel> {
@@ -162,7 +180,8 @@ impl Join {
     }
 
     /// Has PostgreSQL join the coordinator's rows of both sides, and keeps the result in `best` if it is cheaper than what that has.
-    fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) {
+    /// Returns a relation with all paths that it has found.
+    fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) -> Option<PlannerRel> {
         let Self { root, output, kind, extra } = self;
         let preserved = match kind {
             JOIN_LEFT | JOIN_ANTI => &sides[..1],
@@ -170,7 +189,7 @@ impl Join {
             _ => &sides,
         };
         if preserved.iter().any(|side| side.is_empty_locally()) {
-            return;
+            return None;
         }
         // `add_path` frees paths that it rejects, and those of `best` are in use.
         let candidate = relation::local_copy(output);
@@ -207,7 +226,7 @@ impl Join {
             );
             pg_sys::generate_gather_paths(root.raw(), candidate.raw(), false);
         }
-        let Some(cheapest) = candidate.paths().into_iter().find(|path| path.param_info.is_null()) else { return };
+        let cheapest = candidate.paths().into_iter().find(|path| path.param_info.is_null())?;
         if best.paths().first().is_none_or(|known| cheapest.total_cost < known.total_cost) {
             best.set_rows(candidate.rows);
             // SAFETY: the flag goes with the paths that are taken over.
@@ -215,6 +234,7 @@ impl Join {
             best.set_paths([cheapest], candidate.partial_paths().into_iter().take(1));
             best.adopt_paths();
         }
+        Some(candidate)
     }
 }
 
@@ -247,9 +267,20 @@ fn is_lookup_loop(path: Ref<Path>) -> bool {
     inner.is_some_and(|inner| path::is_distributed(inner) && !inner.param_info.is_null())
 }
 
-fn remote_query(&Chosen { root, rel, ref outputs, .. }: &Chosen, join: &ShippedRel) -> Option<RemoteQuery> {
+fn remote_query(
+    &Chosen { root, rel, ref outputs, .. }: &Chosen,
+    join: &ShippedRel,
+    order: Option<&Order>,
+) -> Option<RemoteQuery> {
     let mut select = Select::new(root, join);
-    let items = select.deparser.deparse_all(outputs)?.into_iter().map(|item| (item, ColumnFormat::Value)).collect();
+    let mut items = select.deparser.deparse_all(outputs)?;
+    let as_values = |items: Vec<String>| items.into_iter().map(|item| (item, ColumnFormat::Value)).collect();
+    if let Some(order) = order {
+        let (clause, order) = order.deparse(&mut items, &mut select.deparser)?;
+        let mut query = select.finish(as_values(items), &clause)?;
+        query.columns.truncate(outputs.len());
+        return Some(RemoteQuery { order: Some(order), ..query });
+    }
     let limit = limit_pushdown::of_rows(root, rel, &mut select.deparser).map(|(clauses, _)| clauses);
-    select.finish(items, &limit.or_else(|| deduplication::clause(root, rel, outputs)).unwrap_or_default())
+    select.finish(as_values(items), &limit.or_else(|| deduplication::clause(root, rel, outputs)).unwrap_or_default())
 }

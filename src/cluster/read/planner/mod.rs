@@ -3,7 +3,8 @@
 //! Each layer uses only those below it:
 //!
 //! 1. [`table_scan`], [`union_all`], [`join_pushdown`] and [`aggregate_pushdown`] add paths.
-//! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`], [`bulk_fetch`] and [`partial_aggregates`] extend.
+//! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`], [`bulk_fetch`], [`partial_aggregates`]
+//!    and [`sorted_scan`] with its [`sort_keys`] extend.
 //! 3. [`predicate_pushdown`] deparses expressions. [`path`] builds nodes, and [`estimate`] and [`statistics`] give their costs.
 //!
 //! [`table_scope`] runs before planning, and [`row_locks`] after it.
@@ -21,6 +22,8 @@ pub mod predicate_pushdown;
 mod relation;
 pub mod row_locks;
 pub mod select;
+mod sort_keys;
+mod sorted_scan;
 pub mod statistics;
 pub mod table_scan;
 pub mod table_scope;

@@ -40,12 +40,15 @@ pub struct Scan {
 
 type Plan = Box<dyn Fn(Chosen) -> Scan>;
 
+#[derive(Clone, Copy)]
 pub struct ScanPath {
     pub rel: PlannerRel,
     pub target: Ref<PathTarget>,
     /// Reads the coordinator's own shards.
     pub local: Option<Ref<Path>>,
     pub parameterization: Option<Ref<pg_sys::ParamPathInfo>>,
+    /// Null unless the scan merges sorted rows.
+    pub pathkeys: *mut List,
     pub rows: f64,
     pub startup_cost: Cost,
     pub total_cost: Cost,
@@ -58,7 +61,16 @@ impl ScanPath {
             local.map_or((0.0, 0.0, 0.0), |local| (local.rows, local.startup_cost, local.total_cost));
         let total_cost =
             local_cost + estimate::fan_out_cost() + estimate::transfer_cost((rel.rows - local_rows).max(1.0));
-        Self { rel, target: rel.target(), local, parameterization: None, rows: rel.rows, startup_cost, total_cost }
+        Self {
+            rel,
+            target: rel.target(),
+            local,
+            parameterization: None,
+            pathkeys: null_mut(),
+            rows: rel.rows,
+            startup_cost,
+            total_cost,
+        }
     }
 
     /// For a path that returns its first row only when all nodes have finished.
@@ -74,6 +86,7 @@ impl ScanPath {
             parent: self.rel.raw(),
             pathtarget: self.target.raw(),
             param_info: self.parameterization.map_or(null_mut(), Ref::raw),
+            pathkeys: self.pathkeys,
             rows: self.rows,
             startup_cost: self.startup_cost.min(self.total_cost),
             total_cost: self.total_cost,

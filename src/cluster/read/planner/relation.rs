@@ -1,6 +1,7 @@
 //! Planner state of a shippable relation, which every node can compute from its own shards.
 
-use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
+use crate::cluster::map;
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::pg::OpenRel;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::stack;
@@ -142,6 +143,12 @@ impl ShippedRel {
     /// The estimated fraction of the rows that is on the coordinator.
     pub fn local_fraction(&self) -> f64 {
         (self.local.rows / self.rel.rows.max(1.0)).min(1.0)
+    }
+
+    /// The number of nodes that share the rows.
+    pub fn node_count(&self) -> f64 {
+        let Some((sharding, map)) = self.sharding.as_ref().zip(map::current().ok().flatten()) else { return 1.0 };
+        if self.has_single_key() { 1.0 } else { Shards::All.nodes(&map, &sharding.group).len().max(1) as f64 }
     }
 
     pub fn is_empty_locally(&self) -> bool {

@@ -3,6 +3,7 @@
 use super::path::{Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
+use super::sorted_scan::{self, Order};
 use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
@@ -69,9 +70,9 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     IS_IN_USE.set(true);
     let local_shards = placements.iter().filter(|node| **node == map.me).count() as f64;
     let scale = if local_shards > 0.0 { placements.len() as f64 / local_shards } else { map.nodes.len() as f64 };
-    let scan = table.scan_path(key_filter, placements.len() as f64, local_shards, scale);
+    let scans = table.scan_paths(key_filter, placements.len() as f64, local_shards, scale);
     let lookups = rel.paths().into_iter().filter_map(|local| table.lookup_path(local, local_shards, scale));
-    rel.set_paths([scan].into_iter().chain(lookups), []);
+    rel.set_paths(scans.into_iter().chain(lookups), []);
     rel.forbid_parallelism();
     hide_partitioning(root, rel);
 }
@@ -110,13 +111,14 @@ impl Table {
         OpenRel::table(self.root.entry(self.rel).relid, pg_sys::NoLock)
     }
 
-    /// `scale` is the number of all shards for each local one.
-    fn scan_path(&self, key_filter: Option<KeyFilter>, shards: f64, local_shards: f64, scale: f64) -> Ref<Path> {
+    /// The unsorted scan, then the sorted ones. `scale` is the number of all shards for each local one.
+    fn scan_paths(&self, key_filter: Option<KeyFilter>, shards: f64, local_shards: f64, scale: f64) -> Vec<Ref<Path>> {
         let Self { root, rel, key, .. } = *self;
         let (deparser, has_single_key) = (self.deparser(), key_filter.is_some_and(|filter| !filter.is_array));
         let mut unshipped = conditions(rel.restrictions());
         unshipped.retain(|condition| !deparser.is_shippable(*condition));
-        let locking = row_locks::prepare(root, rel, has_single_key, !unshipped.is_empty());
+        let has_local_filter = !unshipped.is_empty();
+        let locking = row_locks::prepare(root, rel, has_single_key, has_local_filter);
         // SAFETY: core would make this call right after the hook.
         unsafe { pg_sys::generate_gather_paths(root.raw(), rel.raw(), false) };
         if (!root.is_covered_by(rel) || root.query().is_grouped()) && join_inputs::is_shippable(root, rel) {
@@ -145,8 +147,31 @@ impl Table {
         // SAFETY: every path of a base relation needs at least its lateral references.
         path.parameterization =
             unsafe { Ref::new(pg_sys::get_baserel_parampathinfo(root.raw(), rel.raw(), rel.lateral_relids)) };
-        let table = self.clone();
-        path.build(move |chosen| table.plan(chosen, locking))
+        let sorted = self.sorted_paths(path, if has_single_key { 1.0 } else { scale }, has_local_filter);
+        let build = |(path, order): (ScanPath, Option<Order>)| {
+            let table = self.clone();
+            path.build(move |chosen| table.plan(chosen, locking, order.as_ref()))
+        };
+        [(path, None)]
+            .into_iter()
+            .chain(sorted.into_iter().map(|(path, order)| (path, Some(order))))
+            .map(build)
+            .collect()
+    }
+
+    fn sorted_paths(&self, unsorted: ScanPath, nodes: f64, has_local_filter: bool) -> Vec<(ScanPath, Order)> {
+        let (root, rel, deparser) = (self.root, self.rel, self.deparser());
+        let is_lookup = |condition| deparser.varies_per_outer_row(condition) && deparser.is_shippable(condition);
+        // Each batch would draw another sample. A scan that is repeated for outer rows has its lookup cache instead.
+        if rel.reloptkind != RelOptKind::RELOPT_BASEREL
+            || !root.entry(rel).tablesample.is_null()
+            || conditions(rel.restrictions()).into_iter().any(is_lookup)
+        {
+            return Vec::new();
+        }
+        let local = if rel.is_dummy() { Vec::new() } else { rel.paths() };
+        let (tables, has_policies) = (relids!(rel.relids), self.open().rel().has_policies());
+        sorted_scan::Input { root, unsorted, tables, local, nodes, has_local_filter, has_policies }.paths()
     }
 
     /// Looks up rows on all nodes as a parameterised path does here, so that a join with few rows does not fetch the table.
@@ -179,10 +204,15 @@ impl Table {
             ..ScanPath::new(rel, Some(local))
         };
         let (table, locking) = (self.clone(), row_locks::lock_mark(root, rel).map(|_| Locking::AfterJoin));
-        Some(path.build(move |chosen| table.plan(chosen, locking)))
+        Some(path.build(move |chosen| table.plan(chosen, locking, None)))
     }
 
-    fn plan(&self, Chosen { root, rel, path, outputs, conditions }: Chosen, locking: Option<Locking>) -> Scan {
+    fn plan(
+        &self,
+        Chosen { root, rel, path, outputs, conditions }: Chosen,
+        locking: Option<Locking>,
+        order: Option<&Order>,
+    ) -> Scan {
         let table = self.open();
         let mut deparser = self.deparser().with_outer(if rel.lateral_relids.is_null() {
             path.required_outer()
@@ -199,7 +229,9 @@ impl Table {
         let key_filter = deparser.key_filter(&self.key, rel.index(), &conditions);
         let (mut tail, row_limit) = match root.row_mark(rel) {
             Some(mark) if locking == Some(Locking::Immediate) => (locking_clause(mark), None),
-            _ if filter.is_empty() => limit_pushdown::of_rows(root, rel, &mut deparser).unwrap_or_default(),
+            _ if filter.is_empty() && order.is_none() => {
+                limit_pushdown::of_rows(root, rel, &mut deparser).unwrap_or_default()
+            }
             _ => Default::default(),
         };
         let may_switch = tail.is_empty() && sample.is_empty() && locking.is_none();
@@ -218,6 +250,13 @@ impl Table {
         if locking.is_some_and(Locking::is_deferred) {
             names.extend(["tableoid".into(), "ctid".into()]);
         }
+        let order = order.map(|order| {
+            let (clause, order) = order
+                .deparse(&mut names, &mut deparser)
+                .unwrap_or_else(|| OrochiError::Internal("could not deparse a sort key".into()).raise());
+            tail = clause;
+            order
+        });
         let is_cached = key_filter.is_some_and(|filter| !filter.is_array) || deparser.is_repeated();
         let is_plain =
             root.only_reads() && filter.is_empty() && sample.is_empty() && !limit_pushdown::may_stop_early(root);
@@ -251,13 +290,14 @@ impl Table {
             table: table.rel().oid(),
             group: self.group.clone(),
             reader: root.reader(rel),
-            includes_coordinator: is_plain && (is_search || !tail.is_empty()),
+            includes_coordinator: order.is_some() || is_plain && (is_search || !tail.is_empty()),
             is_cached,
             may_write: locking.is_some() || table.rel().has_policies(),
             locking,
             parameters: deparser.parameters,
             key_filter,
             row_limit,
+            order,
             ..RemoteQuery::default()
         };
         Scan { query, columns: None, filter }
