@@ -293,7 +293,7 @@ def test_late_locks(sessions):
         ok(session, "COMMIT")
         assert ok(session, "SELECT count(*) FROM (SELECT id FROM orders LIMIT 17 FOR UPDATE) l") == [("17",)]
     plan = explained(sessions[0], "SELECT id FROM orders ORDER BY id LIMIT 3 FOR UPDATE")
-    assert plan[1:3] == ["->  LockRows", "->  Custom Scan (ClusterLock)"]
+    assert plan[1:4] == ["->  Custom Scan (ClusterRecheck)", "->  LockRows", "->  Custom Scan (ClusterLock)"]
 
 
 def test_foreign_keys(nodes):

@@ -24,6 +24,7 @@ pub fn register() {
     crate::cluster::snapshot::register(executor::participants::reads);
     executor::scan::register();
     executor::row_locks::register();
+    executor::recheck::register();
 }
 
 /// Adapts a statement to the cluster before it is planned.

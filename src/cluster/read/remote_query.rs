@@ -37,10 +37,13 @@ pub enum Locking {
     AfterFilter,
     /// One by one, after a join has selected them.
     AfterJoin,
+    /// Never, but they are joined with locked rows, whose recheck has to find them again.
+    Reference,
 }
 
 impl Locking {
-    pub fn is_deferred(self) -> bool {
+    /// Whether rows are fetched with their shard and ctid.
+    pub fn needs_row_ids(self) -> bool {
         self != Self::Immediate
     }
 }
@@ -81,6 +84,15 @@ pub struct BulkFetch {
     /// Its LIMIT. A result of this size is incomplete.
     pub max_rows: usize,
     pub after_lookups: u64,
+}
+
+/// A table scan for a single row, which rechecks the shipped conditions.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RowFetch {
+    /// It ends where the condition that identifies the row follows.
+    pub template: String,
+    /// It uses so many of the scan's parameters.
+    pub parameters: usize,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -125,6 +137,7 @@ pub struct RemoteQuery {
     /// It locks rows, or row security may call user functions.
     pub may_write: bool,
     pub locking: Option<Locking>,
+    pub recheck: Option<RowFetch>,
     pub bulk: Option<BulkFetch>,
     pub order: Option<MergeOrder>,
     /// The values of `$1` and the following.
@@ -132,7 +145,7 @@ pub struct RemoteQuery {
     pub parameters: Vec<NodeRef>,
     #[serde(skip)]
     pub key_filter: Option<KeyFilter>,
-    /// With SKIP LOCKED: the number of rows after which a node stops, although more may be needed.
+    /// The LIMIT with which the template ends, if rows are yet to be locked. More rows are needed if many are skipped.
     #[serde(skip)]
     pub row_limit: Option<NodeRef>,
     /// Set if the SQL formats dates or floats. The coordinator plans this query instead when the session has changed its output styles.

@@ -5,6 +5,7 @@ mod expression;
 pub mod named_columns;
 pub mod object_names;
 pub mod parse_tree;
+pub mod plan_links;
 pub mod plan_tree;
 mod planner;
 mod query;

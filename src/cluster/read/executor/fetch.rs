@@ -1,8 +1,10 @@
 //! One execution of a remote query, on all of its nodes at once.
 
 use super::local::{self, LocalQuery};
+use super::recheck::Source;
+use super::remote_explain;
+use super::remote_row::{self, RemoteRow};
 use super::rows::RowBuffer;
-use super::{remote_explain, row_locks};
 use crate::cluster::codec::Encoder;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
@@ -16,6 +18,9 @@ use crate::pg::statement::{CheckAs, Deparsed};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+/// The factor by which a row limit is raised.
+const LIMIT_GROWTH: usize = 8;
+
 /// Invariant: the expressions were initialised for `node`, which lives as long as this.
 pub struct Fetcher {
     pub query: RemoteQuery,
@@ -25,6 +30,10 @@ pub struct Fetcher {
     parameters: Vec<*mut ExprState>,
     key: Option<*mut ExprState>,
     row_limit: Option<*mut ExprState>,
+    /// What the row limit is multiplied by.
+    limit_factor: usize,
+    /// The row limit, if a node has reached it in the last execution.
+    truncated_at: Option<usize>,
     /// The snapshots that nodes hold for the query; none if each takes its own.
     point: Option<Rc<Point>>,
     /// The current user when the query started.
@@ -48,7 +57,9 @@ impl Fetcher {
                 parameters: query.parameters.iter().copied().map(prepare).collect(),
                 key: query.key_filter.map(|filter| prepare(filter.value)),
                 row_limit: query.row_limit.map(prepare),
-                point: snapshot::point(executor.es_snapshot),
+                limit_factor: 1,
+                truncated_at: None,
+                point: Source::of(executor.raw()).map_or_else(|| snapshot::point(executor.es_snapshot), Source::point),
                 is_table_scan: plan.scan.scanrelid > 0,
                 node: Ref::of(node),
                 user: crate::pg::server::current_user(),
@@ -108,7 +119,12 @@ impl Fetcher {
             return Ok(());
         }
         let values: Vec<_> = self.parameters.iter().map(|value| self.evaluate(*value)).collect();
-        let replies = self.send(&self.query, map, &shards, nodes, &values, rows)?;
+        let raised = (self.limit_factor > 1).then(|| RemoteQuery {
+            template: format!("{} * {}", self.query.template, self.limit_factor),
+            ..self.query.clone()
+        });
+        let replies = self.send(raised.as_ref().unwrap_or(&self.query), map, &shards, nodes, &values, rows)?;
+        self.truncated_at = None;
         self.plans.clear();
         if runs_here {
             // SAFETY: the values are those of the parameters, and the rows those of the remote query.
@@ -118,18 +134,49 @@ impl Fetcher {
             };
             self.plans.extend(plan.map(|plan| (map.me, plan)));
         }
-        let row_limit = self.row_limit.and_then(|limit| self.evaluate(limit));
+        let row_limit = self
+            .row_limit
+            .and_then(|limit| self.evaluate(limit))
+            .map(|limit| limit.value().saturating_mul(self.limit_factor));
         for (link, reply) in replies {
             let mut count = 0;
             while let Some(answer) = reply.next()? {
                 count += answer.rows();
                 rows.add_remote(&answer, link.node().id)?;
             }
-            if row_limit.is_some_and(|limit| count >= limit.value()) {
-                row_locks::note_truncated(self.executor.raw());
-            }
+            self.truncated_at = self.truncated_at.or(row_limit.filter(|limit| count >= *limit));
             if self.executor.es_instrument != 0 {
                 self.plans.push(remote_explain::fetch(&link)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises the row limit for the next execution if a node has reached it, and the query has `consumed` as many rows.
+    pub fn raise_limit(&mut self, consumed: usize) -> bool {
+        let is_reached = self.truncated_at.take_if(|limit| consumed >= *limit).is_some();
+        if is_reached {
+            self.limit_factor *= LIMIT_GROWTH;
+        }
+        is_reached
+    }
+
+    /// Fetches one version of a row, if it meets the shipped conditions.
+    pub fn fetch_row(&mut self, map: &ClusterMap, row: RemoteRow, rows: &mut RowBuffer) -> Result<(), OrochiError> {
+        let Some(recheck) = self.query.recheck.as_ref().filter(|_| self.point.is_some()) else {
+            return Err(remote_row::concurrent_update("The row is joined with rows on other nodes."));
+        };
+        let template =
+            format!("{}tableoid = '{}'::oid AND ctid = '{}'::tid", recheck.template, row.shard.oid, row.ctid());
+        let values: Vec<_> = (0..recheck.parameters).map(|index| self.parameter(index)).collect();
+        let query = RemoteQuery { template, is_cached: false, ..self.query.clone() };
+        // The query's snapshot does not see a later version. The lock keeps that version visible to a new one.
+        let held = self.point.take_if(|_| row.is_updated);
+        let replies = self.send(&query, map, &Shards::All, [row.shard.node].into(), &values, rows);
+        self.point = self.point.take().or(held);
+        for (_, reply) in replies? {
+            while let Some(answer) = reply.next()? {
+                rows.add_remote(&answer, row.shard.node)?;
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! - [`scan`] is DistributedScan. It [`fetch`]es [`rows`] from other nodes and from [`local`] execution, with [`numeric_state`]s.
 //!   A [`lookup_cache`] replaces repeated fetches. A sorted scan [`merge`]s one [`stream`] per node.
-//! - [`row_locks`] is ClusterLock.
+//! - [`row_locks`] is ClusterLock, which locks each [`remote_row`]. [`recheck`] evaluates the query again for one that has changed.
 //! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
 
 mod fetch;
@@ -11,7 +11,9 @@ pub mod lookup_cache;
 mod merge;
 mod numeric_state;
 pub mod participants;
+pub mod recheck;
 pub mod remote_explain;
+mod remote_row;
 pub mod row_locks;
 mod rows;
 pub mod scan;

@@ -60,7 +60,7 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {
         reads.scans += 1;
-        reads.repeats |= !remote.executor_parameters().is_empty() || remote.order.is_some();
+        reads.repeats |= !remote.executor_parameters().is_empty() || remote.order.is_some() || remote.recheck.is_some();
         reads.nodes.extend(nodes.into_iter().map(|node| (node, remote.reader.to_u32())));
     }
 }

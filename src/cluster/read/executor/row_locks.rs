@@ -1,62 +1,24 @@
-//! ClusterLock locks rows on other nodes one by one, at the point where PostgreSQL would lock them.
+//! ClusterLock locks rows on other nodes one by one, just before the LockRows above it locks those on this node.
 //!
-//! Such a row carries its ctid, and as its tableoid a small number that stands for the remote shard. No partition has that OID, so
-//! LockRows above ignores the row.
+//! It records which version of each [`RemoteRow`] the current row consists of, for a [`recheck`](super::recheck).
 
-use crate::cluster::map::{self, NodeId};
+use super::remote_row::{Lock, RemoteRow, Tid};
+use super::scan;
 use crate::cluster::read::remote_query::locking_clause;
-use crate::cluster::{connection, part};
+use crate::cluster::snapshot::{self, Point};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
-use crate::pg::statement::{CheckAs, Deparsed};
-use crate::pg::{OpenRel, pg_sys};
-use pgrx::{PgSqlErrorCode, pg_guard};
-use std::cell::{Cell, RefCell};
-use std::ffi::{CStr, CString};
-use std::result::Result;
-use std::string::String;
-
-/// OIDs below this belong to system catalogs.
-const MAX_SHARD_NUMBER: u32 = FirstGenbkiObjectId;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct RemoteShard {
-    node: NodeId,
-    /// On that node.
-    oid: u32,
-    table: Oid,
-    /// Invalid for the current user.
-    reader: Oid,
-}
-
-thread_local! {
-    /// The shards that this session has numbered.
-    static SHARDS: RefCell<Vec<RemoteShard>> = const { RefCell::new(Vec::new()) };
-    /// The last query for which a node has stopped at its row limit.
-    static TRUNCATED: Cell<*const EState> = const { Cell::new(std::ptr::null()) };
-}
-
-pub fn note_truncated(query: *const EState) {
-    TRUNCATED.set(query);
-}
-
-pub fn shard_number(node: NodeId, oid: u32, (table, reader): (Oid, Oid)) -> Result<u32, OrochiError> {
-    let shard = RemoteShard { node, oid, table, reader };
-    SHARDS.with_borrow_mut(|shards| {
-        // Rows of a shard mostly come together.
-        let index = shards.iter().rposition(|known| *known == shard).unwrap_or_else(|| {
-            shards.push(shard);
-            shards.len() - 1
-        });
-        let number = u32::try_from(index + 1).ok().filter(|number| *number < MAX_SHARD_NUMBER);
-        number.ok_or_else(|| OrochiError::TooMuch { what: "this session has locked rows in too many shards".into() })
-    })
-}
+use crate::pg::pg_sys::{
+    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, LockClauseStrength, PlanRowMark, TupleTableSlot,
+};
+use pgrx::pg_guard;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::rc::Rc;
 
 custom_node::named_node!(c"ClusterLock", State);
 
@@ -70,98 +32,112 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 });
 
 pub struct State {
-    locks: Vec<Lock>,
-    /// Rows were left out, for others have locked them.
-    has_skipped: bool,
+    pub marks: Vec<Mark>,
+    /// The snapshots that nodes hold for the query.
+    pub point: Option<Rc<Point>>,
+    /// The slot of the row that was returned last.
+    pub current: *mut TupleTableSlot,
+    /// The scan below, if nodes apply the query's LIMIT to it.
+    limited_scan: Option<*mut CustomScanState>,
+    /// Then the rows that it has returned.
+    seen: HashSet<(u32, Tid)>,
 }
 
-/// Where the rows of a table are among the columns, and how they are locked.
-struct Lock {
+/// A distributed table of the query.
+pub struct Mark {
+    /// Its range table index.
+    pub relation: pg_sys::Index,
+    /// Its junk columns.
     table: AttrNumber,
     tid: AttrNumber,
-    clause: String,
-    skips: bool,
+    /// `None` if it is only joined with locked tables.
+    lock: Option<Lock>,
+    /// Its part of the current row, if that is on another node.
+    pub row: Option<RemoteRow>,
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: core makes nodes in the memory of the query.
+    // SAFETY: core creates nodes in the query's memory context.
     unsafe { custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast() }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: core's arguments; our plans have marks.
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
+    // SAFETY: core has initialised the node from our plan, which has a child and a private list of row marks.
     unsafe {
         let plan = (*node).ss.ps.plan.cast::<CustomScan>();
         let child = (*plan).scan.plan.lefttree;
-        (*node).ss.ps.lefttree = ExecInitNode(child, estate, flags);
+        // A Sort must read its input again when the scan's limit is raised.
+        (*node).ss.ps.lefttree = pg_sys::ExecInitNode(child, estate, flags & !(pg_sys::EXEC_FLAG_REWIND as i32));
         // Rows come in the slots of the child.
-        (*node).ss.ps.resultopsset = true;
-        (*node).ss.ps.resultopsfixed = false;
+        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
         let find = |name: String| {
             let name = CString::new(name).unwrap_or_default();
-            match ExecFindJunkAttributeInTlist((*child).targetlist, name.as_ptr()) {
+            match pg_sys::ExecFindJunkAttributeInTlist((*child).targetlist, name.as_ptr()) {
                 0 => OrochiError::Internal(format!("a plan that locks rows lacks {}", name.to_string_lossy())).raise(),
                 found => found,
             }
         };
-        let marks = pointers::<PlanRowMark>((*plan).custom_private).into_iter().map(|mark| Lock {
-            table: find(format!("tableoid{}", (*mark).rowmarkId)),
-            tid: find(format!("ctid{}", (*mark).rowmarkId)),
-            clause: locking_clause(Ref::of(mark)),
-            skips: (*mark).waitPolicy == LockWaitPolicy::LockWaitSkip,
-        });
-        custom_node::set_state(node, State { locks: marks.collect(), has_skipped: false });
+        let marks =
+            pointers::<PlanRowMark>((*plan).custom_private).into_iter().map(|mark| Ref::of(mark)).map(|mark| Mark {
+                relation: mark.rti,
+                table: find(format!("tableoid{}", mark.rowmarkId)),
+                tid: find(format!("ctid{}", mark.rowmarkId)),
+                lock: (mark.strength != LockClauseStrength::LCS_NONE).then(|| Lock {
+                    clause: locking_clause(mark),
+                    skips_locked: mark.waitPolicy == pg_sys::LockWaitPolicy::LockWaitSkip,
+                    blocks_updates: mark.strength != LockClauseStrength::LCS_FORKEYSHARE,
+                }),
+                row: None,
+            });
+        let marks: Vec<_> = marks.collect();
+        let state = State {
+            limited_scan: marks.first().and_then(|mark| scan::find_limited((*node).ss.ps.lefttree, mark.relation)),
+            marks,
+            point: snapshot::point((*estate).es_snapshot),
+            current: std::ptr::null_mut(),
+            seen: HashSet::new(),
+        };
+        custom_node::set_state(node, state);
     }
 }
 
-/// The next row whose locks could be had. Not guarded, as that of the scan.
+/// The next row whose locks were acquired. Not guarded: errors of the child pass through this frame, which owns nothing.
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments; the child is there as long as the node.
+    // SAFETY: the node has begun, and the child lives as long as it does.
     unsafe {
         let child = (*node).ss.ps.lefttree;
         loop {
-            if !(*child).chgParam.is_null() {
+            if !(*child).chgParam.is_null() || must_fetch_more(node) {
                 unguarded::ExecReScan(child);
             }
             let Some(next) = (*child).ExecProcNode else { return std::ptr::null_mut() };
             let slot = next(child);
-            if !(*(*node).ss.ps.state).es_epq_active.is_null() {
-                return slot;
-            }
-            if slot.is_null() || u32::from((*slot).tts_flags) & TTS_FLAG_EMPTY != 0 {
-                check_end(node);
-                return slot;
-            }
-            if lock(node, slot) {
+            let is_end = slot.is_null() || u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0;
+            if is_end && must_fetch_more(node) {
+                unguarded::ExecReScan(child);
+            } else if is_end || !(*(*node).ss.ps.state).es_epq_active.is_null() || lock(node, slot) {
                 return slot;
             }
         }
     }
 }
 
-/// Refuses to say that there are no more rows if nodes have some that they did not send.
+/// Raises the scan's limit if so many rows were skipped that the next one might be among those that a node did not send.
 ///
 /// # Safety
 /// `node` must have begun.
 #[pg_guard]
-unsafe extern "C-unwind" fn check_end(node: *mut CustomScanState) {
-    // SAFETY: `execute` holds no reference to the state.
+unsafe extern "C-unwind" fn must_fetch_more(node: *mut CustomScanState) -> bool {
+    // SAFETY: `execute` holds no reference to the state, and the scan below is not running.
     unsafe {
-        if state(node).has_skipped && std::ptr::eq(TRUNCATED.get(), (*node).ss.ps.state) {
-            OrochiError::NotDone {
-                what: "too many rows are locked by other transactions".into(),
-                sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
-                detail: "The first 1000 candidate rows on a node are all locked.".into(),
-                hint: Some("Retry, or add a WHERE condition that gives each session different rows."),
-            }
-            .raise();
-        }
+        let state = state(node);
+        state.limited_scan.is_some_and(|scan| scan::raise_limit(scan, state.seen.len()))
     }
 }
 
-/// Locks what other nodes have of a row; false if that is to be left out.
+/// Locks the parts of a row that are on other nodes. Returns false if the row is to be skipped.
 ///
 /// # Safety
 /// `node` must have begun, and `slot` hold a row of its child.
@@ -169,66 +145,44 @@ unsafe extern "C-unwind" fn check_end(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
     // SAFETY: the junk columns are an oid and a tid, and `execute` holds no reference to the state.
     error_fields::keep(|| unsafe {
-        let state = state(node);
-        let is_locked = state.locks.iter().all(|lock| {
-            let mut is_null = false;
-            let table = ExecGetJunkAttribute(slot, lock.table, &mut is_null).value() as u32;
-            if is_null || table == 0 || table >= MAX_SHARD_NUMBER {
-                return true;
+        let State { marks, point, current, limited_scan, seen } = state(node);
+        *current = slot;
+        marks.iter_mut().all(|mark| {
+            let junk = |column| {
+                let mut is_null = false;
+                Some(pg_sys::ExecGetJunkAttribute(slot, column, &mut is_null)).filter(|_| !is_null)
+            };
+            let id = junk(mark.table).zip(junk(mark.tid)).map(|(table, tid)| {
+                (
+                    table.value() as u32,
+                    pgrx::itemptr::item_pointer_get_both(*tid.cast_mut_ptr::<pg_sys::ItemPointerData>()),
+                )
+            });
+            if limited_scan.is_some() && id.is_some_and(|id| !seen.insert(id)) {
+                return false;
             }
-            let tid = ExecGetJunkAttribute(slot, lock.tid, &mut is_null);
-            let tid = CStr::from_ptr(OidOutputFunctionCall(Oid::from(F_TIDOUT), tid)).to_owned();
-            lock_remote_row(table, tid, lock).or_raise()
-        });
-        state.has_skipped |= !is_locked;
-        is_locked
+            mark.row = id.and_then(|(table, tid)| RemoteRow::of(table, tid));
+            let Some((row, lock)) = mark.row.zip(mark.lock.as_ref()) else { return true };
+            mark.row = row.lock(lock, point.as_deref()).or_raise();
+            mark.row.is_some()
+        })
     })
-}
-
-fn lock_remote_row(number: u32, tid: CString, lock: &Lock) -> Result<bool, OrochiError> {
-    let found = SHARDS.with_borrow(|shards| shards.get(number as usize - 1).copied()).zip(map::current()?);
-    let (shard, map) = found.ok_or_else(|| OrochiError::Internal("a remote row has no shard".into()))?;
-    // Through the parent, whose policies apply.
-    let (table, alias) = (OpenRel::table(shard.table, NoLock).rel().sql_name(), part::alias(map.version, 1));
-    let text = format!("SELECT 1 FROM {table} AS {alias} WHERE tableoid = $1::oid AND ctid = $2::tid{}", lock.clause);
-    let link = connection::to(shard.node)?;
-    let statement = Deparsed { text: &text, check_as: CheckAs::all(shard.reader) };
-    link.may_have_written.set(true);
-    let reply = link.query_deparsed(
-        statement,
-        Some(Default::default()),
-        &[CString::new(shard.oid.to_string()).ok(), Some(tid)],
-    )?;
-    let mut found = 0;
-    while let Some(answer) = reply.next()? {
-        found += answer.rows();
-    }
-    match found > 0 || lock.skips {
-        true => Ok(found > 0),
-        // It may not be what the statement asks for any more, or be there no more.
-        false => Err(OrochiError::NotDone {
-            what: "could not lock a row due to a concurrent update".into(),
-            sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-            detail: format!(
-                "The row is on node {}, and was selected by a join, filter or LIMIT on the coordinator.",
-                shard.node
-            ),
-            hint: Some("Retry the transaction."),
-        }),
-    }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::rescan_child(node, (*node).ss.ps.lefttree) };
+    // SAFETY: the node has begun, and is not running.
+    unsafe {
+        state(node).seen.clear();
+        custom_node::rescan_child(node, (*node).ss.ps.lefttree);
+    }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
+    // SAFETY: core ends a node once, after it has begun.
     unsafe {
-        ExecEndNode((*node).ss.ps.lefttree);
+        pg_sys::ExecEndNode((*node).ss.ps.lefttree);
         custom_node::drop_state::<State>(node);
     }
 }

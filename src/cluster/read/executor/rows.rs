@@ -1,6 +1,6 @@
 //! The rows that nodes have returned. They are buffered until the scan ends, beyond `work_mem` in a temporary file.
 
-use super::{numeric_state, row_locks};
+use super::{numeric_state, remote_row};
 use crate::cluster::codec::{Decoder, Encoder};
 use crate::cluster::connection::Shape;
 use crate::cluster::map::NodeId;
@@ -31,7 +31,7 @@ pub struct RowBuffer {
     columns: Vec<Column>,
     values: Vec<Datum>,
     nulls: Vec<bool>,
-    /// The table and its reader, if rows are yet to be locked.
+    /// The table and its reader, if rows are yet to be locked or rechecked.
     locked_table: Option<(Oid, Oid)>,
     /// Then the shard number and the ctid of each row.
     locations: Vec<(u32, ItemPointerData)>,
@@ -62,7 +62,7 @@ impl RowBuffer {
         let columns = columns.collect();
         let (values, nulls) =
             attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
-        let locked_table = query.locking.is_some_and(Locking::is_deferred).then_some((query.table, query.reader));
+        let locked_table = query.locking.is_some_and(Locking::needs_row_ids).then_some((query.table, query.reader));
         // SAFETY: both are allocated in the query's memory context.
         let (store, row_memory) = unsafe {
             (
@@ -150,7 +150,7 @@ impl RowBuffer {
                     .and_then(|shard| shard.parse().ok())
                     .zip(text(width + 1).and_then(parse_tid))
                     .ok_or_else(unexpected)?;
-                self.locations.push((row_locks::shard_number(node, shard, table)?, tid));
+                self.locations.push((remote_row::shard_number(node, shard, table)?, tid));
             }
             // SAFETY: each value comes from its column's decoder.
             unsafe {
@@ -266,8 +266,8 @@ fn filler(column: &pg_sys::FormData_pg_attribute) -> Option<Datum> {
 }
 
 fn parse_tid(text: &str) -> Option<ItemPointerData> {
-    let (block, offset) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
+    let (block, offset) = remote_row::parse_tid(text)?;
     let mut tid = ItemPointerData::default();
-    pgrx::itemptr::item_pointer_set_all(&mut tid, block.parse().ok()?, offset.parse().ok()?);
+    pgrx::itemptr::item_pointer_set_all(&mut tid, block, offset);
     Some(tid)
 }

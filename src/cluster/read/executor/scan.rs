@@ -4,17 +4,22 @@
 use super::fetch::Fetcher;
 use super::lookup_cache::LookupCache;
 use super::merge::Merge;
+use super::recheck::Source;
 use super::remote_explain::{property, show};
+use super::remote_row;
 use super::rows::RowBuffer;
 use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
+use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot};
-use pgrx::{PgSqlErrorCode, pg_guard};
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{
+    self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot,
+};
+use pgrx::pg_guard;
 
 custom_node::named_node!(c"DistributedScan", State);
 
@@ -37,9 +42,12 @@ pub struct State {
     rows: Option<RowBuffer>,
     /// `rows` are those for the current parameters.
     is_fetched: bool,
+    is_limit_raised: bool,
     cache: LookupCache,
     /// Of a sorted scan, for the current parameters.
     merge: Option<Merge>,
+    /// In a recheck: where the scan's only row is recorded, and under which range table index.
+    recheck: Option<(Source, pg_sys::Index)>,
 }
 
 #[pg_guard]
@@ -63,6 +71,8 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         // Rows come in the child's slots or in our own.
         ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
         let fetcher = Fetcher::new(node.cast());
+        let relation = (*(*node).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid;
+        let source = Source::of(estate).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
         custom_node::set_state(
             node,
             State {
@@ -72,8 +82,10 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
                 is_child_done: false,
                 rows: None,
                 is_fetched: false,
+                is_limit_raised: false,
                 cache: LookupCache::default(),
                 merge: None,
+                recheck: source.map(|source| (source, relation)),
             },
         );
     }
@@ -87,6 +99,9 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
         let is_forward = (*(*node).ss.ps.state).es_direction >= 0;
         let has_row =
             |slot: *mut TupleTableSlot| !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0;
+        if state.recheck.is_some_and(|(source, relation)| source.remote_row(relation).is_some()) {
+            return custom_node::computed_row(node, next_remote_row);
+        }
         if !is_forward && state.is_child_done {
             let slot = custom_node::computed_row(node, next_remote_row);
             if has_row(slot) {
@@ -105,9 +120,13 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
             }
             state.is_child_done = true;
         }
-        // EvalPlanQual rechecks one local row. In a join that may be another table's, whose partner from another node is not kept.
-        if let Some(locking) = state.fetcher.query.locking.filter(|_| !(*(*node).ss.ps.state).es_epq_active.is_null()) {
-            if locking == Locking::AfterJoin && !state.has_local_rows {
+        // EvalPlanQual rechecks one local row. Without a ClusterLock as its source, a join's partner from another node is not known.
+        let is_locked = state.fetcher.query.locking.is_some_and(|locking| locking != Locking::Reference);
+        if state.recheck.is_some() || is_locked && !(*(*node).ss.ps.state).es_epq_active.is_null() {
+            if state.recheck.is_none()
+                && state.fetcher.query.locking == Some(Locking::AfterJoin)
+                && !state.has_local_rows
+            {
                 refuse_recheck();
             }
             return pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
@@ -118,20 +137,40 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 
 #[pg_guard]
 extern "C-unwind" fn refuse_recheck() {
-    OrochiError::NotDone {
-        what: "could not lock a row due to a concurrent update".into(),
-        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-        detail: "The row is joined with rows on other nodes.".into(),
-        hint: Some("Retry the transaction."),
+    remote_row::concurrent_update("The row is joined with rows on other nodes.").raise();
+}
+
+/// The scan of a table at or below `node`, if the other nodes limit its rows.
+///
+/// # Safety
+/// `node` must have begun, and no node below it may be running.
+pub unsafe fn find_limited(node: *mut PlanState, relation: pg_sys::Index) -> Option<*mut CustomScanState> {
+    // SAFETY: a child is null or has begun, and the methods prove a DistributedScan.
+    unsafe {
+        let mut chain =
+            std::iter::successors(Some(node), |node| Some((**node).lefttree).filter(|child| !child.is_null()));
+        let scan = chain.find_map(|node| custom_node::with_methods(node, &raw const EXEC_METHODS.0))?;
+        let is_table = (*(*scan).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid == relation;
+        (is_table && state(scan).fetcher.query.row_limit.is_some()).then_some(scan)
     }
-    .raise();
+}
+
+/// See [`Fetcher::raise_limit`]. If this returns true, the next rescan fetches the rows again.
+///
+/// # Safety
+/// `node` must come from [`find_limited`], and not be running.
+pub unsafe fn raise_limit(node: *mut CustomScanState, consumed: usize) -> bool {
+    // SAFETY: a DistributedScan that is not running has no reference to its state.
+    let state = unsafe { state(node) };
+    state.is_limit_raised = state.fetcher.raise_limit(consumed);
+    state.is_limit_raised
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, rows, is_fetched, cache, merge, .. }, slot) =
+        let (State { fetcher, rows, is_fetched, cache, merge, recheck, .. }, slot) =
             (state(scan.cast()), (*scan).ss_ScanTupleSlot);
         let is_forward = (*(*scan).ps.state).es_direction >= 0;
         if fetcher.query.order.is_some() {
@@ -148,10 +187,12 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
             let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
             let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
             pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
-            if let Some(map) = map::current().or_raise()
-                && !cache.serve(fetcher, &map, rows, slot).or_raise()
-            {
-                fetcher.fetch(&map, rows).or_raise();
+            match (map::current().or_raise(), recheck.and_then(|(source, relation)| source.remote_row(relation))) {
+                (Some(map), Some(row)) => fetcher.fetch_row(&map, row, rows).or_raise(),
+                (Some(map), None) if !cache.serve(fetcher, &map, rows, slot).or_raise() => {
+                    fetcher.fetch(&map, rows).or_raise()
+                }
+                _ => {}
             }
             pg_sys::MemoryContextSwitchTo(before);
             *is_fetched = true;
@@ -173,7 +214,9 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
             !changed.is_null()
                 && executor_parameters(*value).into_iter().any(|number| pg_sys::bms_is_member(number, changed))
         };
-        let is_stale = query.expressions().iter().any(has_changed);
+        let is_stale = std::mem::take(&mut state.is_limit_raised)
+            || state.recheck.is_some()
+            || query.expressions().iter().any(has_changed);
         if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
             state.cache.reset();
         }
@@ -205,7 +248,7 @@ unsafe extern "C-unwind" fn explain(
     const LOCAL_PLAN: &str = "Plan Here";
     let Some(map) = map::current().or_raise() else { return };
     // SAFETY: the node has begun and is not running, and `out` is core's.
-    let (State { fetcher, cache, .. }, out) = unsafe { (state(node), crate::pg::node::Ref::of(out)) };
+    let (State { fetcher, cache, .. }, out) = unsafe { (state(node), Ref::of(out)) };
     let mut nodes = fetcher.expected_nodes(&map);
     let runs_here = nodes.remove(&map.me) && fetcher.query.includes_coordinator;
     property("Nodes", &nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), out);

@@ -5,19 +5,19 @@ use crate::cluster::shippable;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, bigint, child, items, limit_with_offset};
 use crate::pg::pg_sys::{self, NodeTag, RelOptKind};
 
-/// With SKIP LOCKED, nodes send so many more rows, to replace those that others have locked.
-const SPARE_ROWS: i64 = 1000;
+/// Nodes send so many more rows that are yet to be locked, to replace those that are skipped. ClusterLock asks for more if it has to.
+const SPARE_ROWS: i64 = 100;
 
-/// ORDER BY and LIMIT for a relation whose conditions are all shipped. With SKIP LOCKED, also the number of rows in that LIMIT.
+/// ORDER BY and LIMIT for a relation whose conditions are all shipped. For rows that are yet to be locked, also the number of rows in that LIMIT.
 pub fn of_rows(root: Planner, rel: PlannerRel, deparser: &mut Deparser) -> Option<(String, Option<NodeRef>)> {
     let is_top =
         matches!(rel.reloptkind, RelOptKind::RELOPT_BASEREL | RelOptKind::RELOPT_JOINREL) && root.is_covered_by(rel);
     if !is_top || !rel.lateral_relids.is_null() || is_grouped(root) {
         return None;
     }
-    let skips_locked = root.row_mark(rel).is_some_and(|mark| mark.waitPolicy == pg_sys::LockWaitPolicy::LockWaitSkip);
-    let count = root.fold(limit_with_offset(needed_rows(root)?, skips_locked.then(|| bigint(SPARE_ROWS))));
-    Some((clauses(root, count, deparser)?, skips_locked.then_some(count)))
+    let is_locked = root.row_mark(rel).is_some();
+    let count = root.fold(limit_with_offset(needed_rows(root)?, is_locked.then(|| bigint(SPARE_ROWS))));
+    Some((clauses(root, count, deparser)?, is_locked.then_some(count)))
 }
 
 /// ORDER BY and LIMIT for groups that are complete on their nodes.

@@ -7,7 +7,7 @@ use super::sorted_scan::{self, Order};
 use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
-use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, locking_clause};
+use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::{map, part, snapshot};
 use crate::pg::catalog::{self, Function};
@@ -203,7 +203,7 @@ impl Table {
             parameterization,
             ..ScanPath::new(rel, Some(local))
         };
-        let (table, locking) = (self.clone(), row_locks::lock_mark(root, rel).map(|_| Locking::AfterJoin));
+        let (table, locking) = (self.clone(), row_locks::in_join(root, rel));
         Some(path.build(move |chosen| table.plan(chosen, locking, None)))
     }
 
@@ -226,6 +226,7 @@ impl Table {
             shippable.into_iter().partition(|condition| deparser.varies_per_outer_row(*condition));
         let (mut shipped, fixed_parameters) = (deparser.split(&fixed).0, deparser.parameters.len());
         shipped.extend(deparser.split(&per_row).0);
+        let condition_parameters = deparser.parameters.len();
         let key_filter = deparser.key_filter(&self.key, rel.index(), &conditions);
         let (mut tail, row_limit) = match root.row_mark(rel) {
             Some(mark) if locking == Some(Locking::Immediate) => (locking_clause(mark), None),
@@ -247,7 +248,7 @@ impl Table {
             .filter(|column| !column.attisdropped && (used.contains(&0) || used.contains(&column.attnum)))
             .collect();
         let mut names: Vec<_> = columns.iter().map(|column| table.rel().sql_column(column.attnum)).collect();
-        if locking.is_some_and(Locking::is_deferred) {
+        if locking.is_some_and(Locking::needs_row_ids) {
             names.extend(["tableoid".into(), "ctid".into()]);
         }
         let order = order.map(|order| {
@@ -283,6 +284,10 @@ impl Table {
             let rows = if path.param_info.is_null() { rel.tuples * root.selectivity(fixed.clone()) } else { rel.rows };
             bulk_fetch::plan(rel, select(&shipped[..fixed.len()]), fixed_parameters, lookup_keys, rows)
         });
+        let recheck = locking.is_some_and(Locking::needs_row_ids).then(|| RowFetch {
+            template: select(&shipped) + if shipped.is_empty() { " WHERE " } else { " AND " },
+            parameters: condition_parameters,
+        });
         let query = RemoteQuery {
             template: select(&shipped) + &tail,
             bulk: bulk.flatten(),
@@ -292,8 +297,9 @@ impl Table {
             reader: root.reader(rel),
             includes_coordinator: order.is_some() || is_plain && (is_search || !tail.is_empty()),
             is_cached,
-            may_write: locking.is_some() || table.rel().has_policies(),
+            may_write: locking.is_some_and(|locking| locking != Locking::Reference) || table.rel().has_policies(),
             locking,
+            recheck,
             parameters: deparser.parameters,
             key_filter,
             row_limit,
