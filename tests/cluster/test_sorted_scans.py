@@ -150,9 +150,16 @@ def test_later_batches_use_the_first_snapshot(cluster, pair, isolation):
     compare(pair, "FETCH ALL c")
 
 
+def test_tables_of_an_open_cursor_are_in_use(pair):
+    cursor = "DECLARE c CURSOR FOR SELECT id, name FROM posts JOIN authors USING (id) ORDER BY id"
+    assert "JOIN" in plan(pair[1], cursor) and is_merged(pair[1], cursor)
+    compare(pair, "BEGIN", cursor, "FETCH c")
+    assert [perform(session, "TRUNCATE authors").error[0] for session in pair] == ["55006"] * 2
+
+
 def test_row_security_and_view_owners(pair):
     query = "SELECT id, row_number() OVER (ORDER BY id) FROM {} ORDER BY id LIMIT 5"
-    for session, schema in zip(pair, ("unsharded", "sharded")):
+    for session, schema in zip(pair, ("unsharded", "sharded"), strict=True):
         ok(session, f"""BEGIN; GRANT ALL ON SCHEMA {schema} TO sorted_reader; GRANT SELECT (id) ON authors TO sorted_reader;
             ALTER TABLE authors ENABLE ROW LEVEL SECURITY; CREATE POLICY odd ON authors USING (id % 2 = 1 AND bio > '');
             CREATE VIEW everyone AS SELECT id FROM authors; GRANT SELECT ON everyone TO sorted_reader""")

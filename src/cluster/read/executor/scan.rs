@@ -15,9 +15,9 @@ use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
-use crate::pg::node::Ref;
+use crate::pg::node::{Ref, field, relids};
 use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, PlanState, TupleTableSlot,
+    self, CustomExecMethods, CustomScan, CustomScanState, PlanState, RangeTblEntry, TupleTableSlot,
 };
 use pgrx::pg_guard;
 
@@ -71,6 +71,9 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         // Rows come in the child's slots or in our own.
         ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
         let fetcher = Fetcher::new(node.cast());
+        if fetcher.query.order.is_some() {
+            open_tables(Ref::of((*node).ss.ps.plan.cast()), Ref::of(estate), flags);
+        }
         let relation = (*(*node).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid;
         let source = Source::of(estate).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
         custom_node::set_state(
@@ -88,6 +91,17 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
                 recheck: source.map(|source| (source, relation)),
             },
         );
+    }
+}
+
+/// Opens the tables of a join, so that the session cannot alter or truncate them between two batches.
+fn open_tables(plan: Ref<CustomScan>, estate: Ref<pg_sys::EState>, flags: i32) {
+    for index in relids!(plan.custom_relids).iter() {
+        let entry = field!(estate.es_range_table).and_then(|entries| entries.member(index)?.cast::<RangeTblEntry>());
+        if entry.is_some_and(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION) {
+            // SAFETY: a table of the plan, which is locked. The executor closes it.
+            unsafe { pg_sys::ExecOpenScanRelation(estate.raw(), index.cast_unsigned(), flags) };
+        }
     }
 }
 
