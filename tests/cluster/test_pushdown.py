@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from harness import settings, tenant_queries
+from harness import process, settings, tenant_queries
 from harness.cluster import Cluster
 from harness.session import ok, perform
 
@@ -236,6 +236,58 @@ def test_partial_aggregation_with_workers(sessions):
                                     "CASE WHEN count(DISTINCT n) IS NULL THEN NULL::bigint END"])
 def test_malformed_requests_for_states(sessions, column):
     assert result(sessions[1], f"SELECT {column} FROM kinds HAVING current_setting('partial aggregation') IS NULL") == "0A000"
+
+
+@pytest.fixture(name="products", scope="module")
+def trigram_table(sessions):
+    if not ok(sessions[0], "SELECT FROM pg_available_extensions WHERE name = 'pg_trgm'"):
+        pytest.skip("needs pg_trgm")
+    for session in sessions[:2]:
+        ok(session, """CREATE EXTENSION pg_trgm; CREATE TABLE products (id int, name text);
+            INSERT INTO products SELECT i, CASE WHEN i <= 60 THEN left('umbrella stand', 1 + i % 14) || repeat(' x', i % 2) ELSE i::text END
+                FROM generate_series(1, 18000) i""")
+    ok(sessions[1], "SELECT create_distributed_table('products', 'id', 3)")
+    for session in sessions[:2]:
+        ok(session, "CREATE INDEX ON products USING gin (name gin_trgm_ops); ANALYZE products")
+
+
+@pytest.mark.parametrize("operator, setting", [("%", ""), ("<%", "word_"), ("%>", "word_"), ("<<%", "strict_word_"), ("%>>", "strict_word_")])
+def test_trigram_operators_follow_the_session(sessions, products, operator, setting):
+    query = f"SELECT id FROM products WHERE name {operator} 'umbrela' ORDER BY id"
+    assert f"{operator}) 'umbrela'" in explained(sessions[1], query, "Remote Statement")[0]
+    counts = set()
+    for value in ("0.1", "0.72", "DEFAULT"):
+        for session in sessions:
+            ok(session, f"SET pg_trgm.{setting}similarity_threshold = {value}")
+        compare(sessions, query)
+        counts.add(len(ok(sessions[0], query)))
+    assert len(counts) > 1
+
+
+def test_trigram_search_uses_the_index(sessions, products):
+    lines = ok(sessions[1], "EXPLAIN ANALYZE SELECT id FROM products WHERE name % 'umbrela'")
+    assert sum("Bitmap Index Scan" in line for line, in lines) == 3
+
+
+def test_trigram_threshold_of_one_server(sessions, products):
+    """The coordinator's value applies, whether it is the default or configured, and with all its digits: some rows have a similarity of 0.7."""
+    name, query = "pg_trgm.similarity_threshold", "SELECT id FROM products WHERE name % 'umbrela' ORDER BY id"
+    delete = "DELETE FROM products WHERE name % 'umbrela' RETURNING id"
+    for session in sessions:
+        ok(session, query)
+    try:
+        ok(sessions[2], f"ALTER SYSTEM SET {name} = 0.7000001")
+        ok(sessions[2], "SELECT pg_reload_conf()")
+        process.wait_until(lambda: ok(sessions[2], f"SHOW {name}") == [("0.7",)], 60, "the setting is reloaded")
+        for session, value in [(sessions[1], "0.3"), (sessions[2], "0.7000001"), (sessions[3], "0.3")]:
+            expected = ok(sessions[0], f"SET {name} = {value}; {query}")
+            assert ok(session, query) == expected
+            assert sorted(ok(session, f"BEGIN; {delete}")) == sorted(expected)
+            ok(session, "ROLLBACK")
+        assert ok(sessions[0], f"SET {name} = 0.69; {query}") != ok(sessions[2], query)
+    finally:
+        ok(sessions[2], f"ALTER SYSTEM RESET {name}")
+        ok(sessions[2], "SELECT pg_reload_conf()")
 
 
 def test_random_reads(sessions):

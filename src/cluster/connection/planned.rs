@@ -7,10 +7,11 @@ use super::reply::Reply;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::FormData_pg_attribute;
 use crate::pg::server::identity::role_name;
+use crate::pg::server::{self, session_settings};
 use crate::pg::statement::{CheckAs, Deparsed};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
@@ -22,6 +23,8 @@ const UNCACHED: u64 = 0;
 thread_local! {
     /// That of the next one.
     static NUMBER: Cell<u64> = const { Cell::new(1) };
+    /// See [`Link::always_forward`].
+    static FORWARDED: RefCell<Vec<&'static CStr>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The types of the columns that a statement gives. With others, after ALTER TABLE, it is another statement: a prepared one would fail.
@@ -78,7 +81,23 @@ impl Plans {
     }
 }
 
+/// Runs `body` as if the session had SET these settings to the values that they have in `state`.
+fn as_session_settings<R>(names: &[&CStr], state: &[u8], body: &dyn Fn() -> R) -> R {
+    let Some((name, others)) = names.split_first() else { return body() };
+    let value = CString::new(session_settings::exact_value(state, name)).unwrap_or_default();
+    server::with_setting(name, Some(&value), || as_session_settings(others, state, body))
+}
+
 impl Link {
+    /// Sends an extension's setting with all deparsed statements, also if its value is the default or comes from this server's configuration.
+    pub fn always_forward(setting: &'static CStr) {
+        FORWARDED.with_borrow_mut(|all| {
+            if !all.contains(&setting) {
+                all.push(setting);
+            }
+        });
+    }
+
     /// Sends a deparsed statement without waiting. With a shape, the participant caches its plan. The link can be used for other statements before the reply has been read.
     pub fn query_deparsed(
         self: &Rc<Self>,
@@ -88,7 +107,9 @@ impl Link {
     ) -> Result<Reply, OrochiError> {
         self.make_free()?;
         let (target_role, source_role) = (role_name(statement.check_as.target), role_name(statement.check_as.sources));
-        let context = self.context(Origin::Client);
+        let forwarded = FORWARDED.with_borrow(Vec::clone);
+        let state = if forwarded.is_empty() { Vec::new() } else { session_settings::state() };
+        let context = as_session_settings(&forwarded, &state, &|| self.context(Origin::Client));
         self.keep_for_replay(&context, !self.may_have_written.get(), || {
             let (name, target_role, source_role) =
                 (format!("{STATEMENT_PREFIX}{UNCACHED}"), target_role.clone(), source_role.clone());

@@ -1,7 +1,7 @@
 //! The shippability of functions and aggregates.
 
 use super::Shippability::{self, *};
-use super::objects;
+use super::{extensions, objects};
 use crate::pg::catalog::{self, Aggregate, Function};
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::RefCell;
@@ -50,6 +50,7 @@ fn classify(function: Oid) -> Shippability {
     match catalog::volatility(function) {
         volatility if catalog::is_builtin(function) => of_builtin(&definition, volatility),
         pg_sys::PROVOLATILE_IMMUTABLE => Portable,
+        pg_sys::PROVOLATILE_STABLE if extensions::make_portable(function, &definition.name) => Portable,
         _ => NodeDependent,
     }
 }

@@ -2,8 +2,10 @@
 //! class that they accept.
 //!
 //! - [`functions`] and [`types`] classify catalog objects. [`objects`] finds out whether they exist on all nodes.
+//! - [`extensions`] lists the stable functions of extensions that are portable.
 //! - [`hoisting`] finds the expressions that the coordinator evaluates once and sends as parameters.
 
+mod extensions;
 mod functions;
 pub mod hoisting;
 mod objects;

@@ -15,7 +15,22 @@ pub fn state() -> Vec<u8> {
 }
 
 /// Calls `see` with the name and value of each setting that comes from the role, the client or SET, and with whether a superuser has set it.
-pub fn visit(state: &[u8], mut see: impl FnMut(&str, &str, bool)) {
+pub fn visit(state: &[u8], see: impl FnMut(&str, &str, bool)) {
+    visit_from(pg_sys::GucSource::PGC_S_USER, state, see);
+}
+
+/// The value of a setting in the current `state`. Unlike [`get`], it does not round a configured real number.
+pub fn exact_value(state: &[u8], name: &CStr) -> String {
+    let mut found = None;
+    visit_from(pg_sys::GucSource::PGC_S_DEFAULT, state, |other, value, _| {
+        if other.as_bytes() == name.to_bytes() {
+            found = Some(value.to_owned());
+        }
+    });
+    found.unwrap_or_else(|| get(name))
+}
+
+fn visit_from(lowest_source: pg_sys::GucSource::Type, state: &[u8], mut see: impl FnMut(&str, &str, bool)) {
     let mut rest = state;
     let Some(length) = number(&mut rest) else { return };
     rest = rest.get(..length as usize).unwrap_or_default();
@@ -25,7 +40,7 @@ pub fn visit(state: &[u8], mut see: impl FnMut(&str, &str, bool)) {
         let field = |offset: usize| Some(u32::from_ne_bytes(*rest.get(skipped + offset..)?.first_chunk()?));
         let (Some(source), Some(context)) = (field(0), field(4)) else { return };
         rest = rest.get(skipped + 12..).unwrap_or_default();
-        if source >= pg_sys::GucSource::PGC_S_USER {
+        if source >= lowest_source {
             let is_privileged = [pg_sys::GucContext::PGC_SUSET, pg_sys::GucContext::PGC_SU_BACKEND].contains(&context);
             see(&name.to_string_lossy(), &value.to_string_lossy(), is_privileged);
         }
