@@ -2,6 +2,15 @@
 
 \echo Use "ALTER EXTENSION orochi UPDATE" to load this file. \quit
 
+-- Updating the schema's row invalidates the cached plans of all sessions, whose calls are not redirected yet.
+REVOKE CREATE ON SCHEMA orochi_internal FROM PUBLIC;
+CREATE FUNCTION orochi_internal.redirected_setval(builtin cstring, counter regclass, number bigint, is_called boolean) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_setval_wrapper';
+CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is_called boolean) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'local_setval_wrapper';
+CREATE FUNCTION orochi_internal.redirected_notify(builtin cstring, channel text, payload text) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_notify_wrapper';
+
 CREATE FUNCTION @extschema@.cluster_version() RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'cluster_version_wrapper';
 CREATE FUNCTION @extschema@.finalize_upgrade() RETURNS int

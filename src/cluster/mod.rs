@@ -14,6 +14,7 @@
 //! - [`moves`]: online shard moves and the rebalancer.
 //! - [`connection`]: connections to other nodes. [`transaction`]: two-phase commit. [`snapshot`]: consistent reads
 //!   across nodes.
+//! - [`session`]: redirected built-in functions, advisory locks and notifications.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
 //! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
@@ -34,6 +35,7 @@ pub mod placement;
 pub mod raft;
 pub mod read;
 pub mod removal;
+pub mod session;
 pub mod settings;
 mod shard_pruning;
 mod shippable;

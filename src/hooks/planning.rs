@@ -1,7 +1,6 @@
 //! The hook around the planner.
 
 use super::PREVIOUS;
-use crate::cluster::tables::setval;
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::execution;
@@ -85,9 +84,6 @@ unsafe fn plan_here(
         }
         if !cluster::map::is_absent() {
             cluster::read::prepare(query, text, options, parameters);
-            if (*query).commandType == CmdType::CMD_SELECT && !write::is_alone() {
-                setval::replace(query);
-            }
         }
         if hypertable::now::may_concern(query) {
             reserve::require();

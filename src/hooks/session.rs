@@ -3,6 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
+use crate::cluster::session::redirect;
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
@@ -31,6 +32,10 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
         if analysis::is_active() {
             analysis::end(text, query);
         }
+        if (*query).utilityStmt.as_ref().is_some_and(|node| node.type_ == NodeTag::T_CallStmt) && !map::is_absent() {
+            reserve::hold();
+            redirect::apply(query, text);
+        }
         if let Some(next) = PREVIOUS.get().and_then(|p| p.post_parse_analyze) {
             next(state, query, jumble);
         }
@@ -45,6 +50,10 @@ pub unsafe extern "C-unwind" fn plan(
 ) -> *mut PlannedStmt {
     // SAFETY: the planner's arguments are passed on.
     unsafe {
+        if !map::is_absent() {
+            reserve::hold();
+            redirect::apply(query, text);
+        }
         let original = stale_plans::may_concern(query).then(|| {
             reserve::hold();
             reserve::require();
@@ -52,7 +61,6 @@ pub unsafe extern "C-unwind" fn plan(
         });
         if participant::is_active() {
             timestamps::restore();
-            notify::redirect_calls(query);
         }
         let plan = planning::plan(query, text, options, parameters);
         if let Some(original) = original {
@@ -147,7 +155,7 @@ pub unsafe extern "C-unwind" fn process_utility(
 
 pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     analysis::is_active() && analysis::watches(function)
-        || participant::is_active() && !participant::is_internal() && notify::prevents_inlining(function)
+        || !map::is_absent() && redirect::prevents_inlining(function)
         || gapfill::prevents_inlining(function)
         // SAFETY: the argument is passed on unchanged.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })

@@ -68,7 +68,7 @@ mod retyped;
 mod schema_sync;
 mod sequence_statements;
 mod sequences;
-pub mod setval;
+mod setval;
 mod shard;
 mod shared_object;
 pub mod single_shard;

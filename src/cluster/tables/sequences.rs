@@ -218,7 +218,7 @@ impl Sequence {
         format!("ALTER SEQUENCE {} CACHE {}", self.name, self.cache)
     }
 
-    /// The statements that move a node's copy beyond a position, unless it is there already.
+    /// The statements that move a node's copy beyond a position, unless it is there already. `session::redirect` recognizes their wording.
     pub fn advance(&self, node: NodeId, position: (i64, bool)) -> String {
         let next = self.declared.first_of_node(self.after(position), node, self.stride);
         let within = next.clamp(*self.bounds.start(), *self.bounds.end());
@@ -329,7 +329,7 @@ impl Sequence {
         let alter = self.alter(self.declared.increment.into(), self.declared.start.into(), within);
         let (name, literal, is_exhausted) = (&self.name, pgrx::spi::quote_literal(&self.name), within != next);
         format!(
-            "{alter}; SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS NULL; SELECT FROM pg_catalog.setval({literal}, {within}, {is_exhausted});"
+            "{alter}; SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS NULL; SELECT moved FROM pg_catalog.setval({literal}, {within}, {is_exhausted}) moved;"
         )
     }
 }

@@ -1,56 +1,45 @@
-//! Replaces `setval()`, after which a node would return the values of another, with the function in `setval.sql`.
+//! `setval()` on a cluster. Setting one copy of a shared sequence would make its node return the values of another.
 
-use crate::pg::compat::{list, pointers};
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
-
-use pgrx::{extension_sql_file, pg_guard};
-use std::ffi::c_void;
+use super::sequences;
+use crate::cluster::session::redirect::builtins::{Builtin, Family, SETVAL};
+use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::pg_sys::{self, Oid};
+use pgrx::prelude::*;
+use std::ffi::CStr;
 
 extension_sql_file!("setval.sql", name = "set_sequence", requires = ["internal_schema"]);
 
-/// Invalid in a database without the extension, or with an older one.
-fn replacement() -> Oid {
-    let types = [pg_sys::REGCLASSOID, pg_sys::INT8OID, pg_sys::BOOLOID];
-    // SAFETY: within a transaction; as many types as it is told.
-    unsafe {
-        let name = list([c"orochi_internal", c"set_sequence"].map(|name| pg_sys::makeString(name.as_ptr().cast_mut())));
-        pg_sys::LookupFuncName(name, 3, types.as_ptr(), true)
-    }
+const BUILTIN: Oid = Oid::from_u32(pg_sys::F_SETVAL_REGCLASS_INT8_BOOL);
+
+/// Replaces `setval`. The function in `setval.sql` sets all copies.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_setval(builtin cstring, counter regclass, number bigint, is_called boolean) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn redirected_setval(builtin: &CStr, counter: Oid, number: i64, is_called: bool) -> i64 {
+    error_fields::keep(|| {
+        let builtin = Builtin::authorize(Family::Setval, builtin).or_raise();
+        let on_all_nodes = sequences::is_shared(counter).then(|| builtin.counterpart(c"set_sequence")).flatten();
+        call(on_all_nodes.unwrap_or(BUILTIN), counter, number, is_called)
+    })
 }
 
-/// Replaces the calls among the columns of a query, which is where programs have them.
-///
-/// # Safety
-/// `query` must be analysed, and about to be planned.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn replace(query: *mut pg_sys::Query) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        for entry in pointers::<pg_sys::TargetEntry>((*query).targetList) {
-            visit((*entry).expr.cast(), std::ptr::null_mut());
-        }
-    }
+/// Replaces `setval` in the statements that set one copy.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is_called boolean) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn local_setval(counter: Oid, number: i64, is_called: bool) -> i64 {
+    error_fields::keep(|| {
+        Builtin::authorize(Family::Setval, SETVAL).or_raise();
+        call(BUILTIN, counter, number, is_called)
+    })
 }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool {
-    const SETVAL: [u32; 2] = [pg_sys::F_SETVAL_REGCLASS_INT8, pg_sys::F_SETVAL_REGCLASS_INT8_BOOL];
-    // SAFETY: the walker passes valid nodes or null; the tag says which type a node has.
-    unsafe {
-        if node.is_null() || [NodeTag::T_Var, NodeTag::T_Const, NodeTag::T_Query].contains(&(*node).type_) {
-            return false;
-        }
-        let call = node.cast::<pg_sys::FuncExpr>();
-        if (*node).type_ == NodeTag::T_FuncExpr
-            && SETVAL.contains(&(*call).funcid.to_u32())
-            && let ours = replacement()
-            && ours != pg_sys::InvalidOid
-        {
-            (*call).funcid = ours;
-            if (*(*call).args).length == 2 {
-                (*call).args = pg_sys::lappend((*call).args, pg_sys::makeBoolConst(true, false).cast());
-            }
-        }
-        pg_sys::expression_tree_walker(node, Some(visit), context)
-    }
+fn call(function: Oid, counter: Oid, number: i64, is_called: bool) -> i64 {
+    // SAFETY: both callers pass a function with the signature of `setval`, whose types are all passed by value.
+    let result = unsafe {
+        pg_sys::OidFunctionCall3Coll(function, pg_sys::InvalidOid, counter.into(), number.into(), is_called.into())
+    };
+    result.value() as i64
 }

@@ -28,7 +28,7 @@ pub use supervisor::supervise;
 
 use super::connection::wait::{Patience, Stopped};
 use super::connection::{self, Link, serializable};
-use super::{map, snapshot, waits};
+use super::{map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
@@ -84,6 +84,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     }
     let may_be_member = !map::is_absent();
     if may_be_member {
+        session::before_event(event);
         durability::before_event(event);
     }
     if !connection::is_unused() {

@@ -1,10 +1,11 @@
-//! Temporary listeners on `object_access_hook`. A permanent hook would slow down every query.
+//! Listeners on `object_access_hook`. A permanent hook adds work to every query, so only sessions of a cluster have one.
 
 use crate::pg::error::error_fields;
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::rc::Rc;
+use std::sync::OnceLock;
 
 /// A kind of access, and the catalog of the objects.
 type Event = (ObjectAccessType::Type, Oid);
@@ -82,4 +83,45 @@ extern "C-unwind" fn dispatch(access: ObjectAccessType::Type, catalog: Oid, obje
         let listeners = LISTENERS.with_borrow(Vec::clone).into_iter();
         listeners.filter(|(event, _)| *event == (access, catalog)).for_each(|(_, callback)| callback(object));
     });
+}
+
+/// The permanent hook's callback and predecessor.
+static CALL_WATCHER: OnceLock<(fn(Oid), pg_sys::object_access_hook_type)> = OnceLock::new();
+
+/// From now on, calls `callback` without a guard for each function that an expression is prepared to call. Call it when no [`Listener`] exists.
+pub fn watch_function_calls(callback: fn(Oid)) {
+    // SAFETY: only the main thread uses the hook, and `on_any_access` chains to its predecessor.
+    CALL_WATCHER.get_or_init(|| unsafe {
+        (callback, std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_any_access)))
+    });
+}
+
+pub fn watches_function_calls() -> bool {
+    CALL_WATCHER.get().is_some()
+}
+
+/// Whether anything but [`watch_function_calls`] uses the hook.
+pub fn has_listeners() -> bool {
+    // SAFETY: only the main thread uses the hook.
+    unsafe { pg_sys::object_access_hook }.is_some_and(|hook| {
+        hook as *const () != on_any_access as *const () || CALL_WATCHER.get().is_some_and(|(_, next)| next.is_some())
+    })
+}
+
+#[inline(never)]
+unsafe extern "C-unwind" fn on_any_access(
+    access: ObjectAccessType::Type,
+    catalog: Oid,
+    object: Oid,
+    column: c_int,
+    argument: *mut c_void,
+) {
+    let Some((callback, previous)) = CALL_WATCHER.get() else { return };
+    if let Some(previous) = previous {
+        // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.
+        unsafe { previous(access, catalog, object, column, argument) };
+    }
+    if access == ObjectAccessType::OAT_FUNCTION_EXECUTE {
+        callback(object);
+    }
 }

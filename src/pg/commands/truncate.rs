@@ -80,8 +80,8 @@ unsafe fn is_simple(statement: *mut pg_sys::TruncateStmt, hidden: fn(pg_sys::Rel
     // SAFETY: the caller's promise.
     unsafe {
         let logical = pg_sys::wal_level >= pg_sys::WalLevel::WAL_LEVEL_LOGICAL as i32;
-        let watcher = pg_sys::object_access_hook;
-        if !logical || pg_sys::XactReadOnly || pg_sys::IsInParallelMode() || watcher.is_some() {
+        let is_watched = crate::pg::catalog::object_access::has_listeners();
+        if !logical || pg_sys::XactReadOnly || pg_sys::IsInParallelMode() || is_watched {
             return false;
         }
         let mut all = Vec::new();

@@ -1,8 +1,9 @@
-//! The language that a function is written in.
+//! The language that a function is written in, and the bodies of SQL functions.
 
-use pgrx::pg_catalog::pg_proc::{PgProc, ProVolatile};
+use pgrx::pg_catalog::pg_proc::PgProc;
 
-use crate::pg::pg_sys::Oid;
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
+use std::ffi::CStr;
 
 /// Fixed OIDs of catalog/pg_language_d.h, which has no bindings.
 const INTERNAL_LANGUAGE: Oid = Oid::from_u32(12);
@@ -13,7 +14,35 @@ pub fn is_compiled(function: Oid) -> bool {
     PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))
 }
 
-pub fn is_volatile_sql(function: Oid) -> bool {
-    PgProc::new(function)
-        .is_some_and(|found| found.prolang() == SQL_LANGUAGE && found.provolatile() == ProVolatile::Volatile)
+pub enum SqlBody {
+    Source(String),
+    /// A serialized query tree, from RETURN or BEGIN ATOMIC.
+    Tree(String),
+}
+
+/// `None` for other languages. The text need not be UTF-8.
+pub fn sql_body(function: Oid) -> Option<SqlBody> {
+    PgProc::new(function).filter(|found| found.prolang() == SQL_LANGUAGE)?;
+    let cache = SysCacheIdentifier::PROCOID as i32;
+    // SAFETY: the tuple is pinned until it is released, and both columns have the representation of `text`.
+    unsafe {
+        let tuple = pg_sys::SearchSysCache1(cache, function.into());
+        if tuple.is_null() {
+            return None;
+        }
+        let read = |column: u32| {
+            let mut is_null = true;
+            let value = pg_sys::SysCacheGetAttr(cache, tuple, column as i16, &mut is_null);
+            (!is_null).then(|| {
+                let copy = pg_sys::text_to_cstring(value.cast_mut_ptr());
+                let text = CStr::from_ptr(copy).to_string_lossy().into_owned();
+                pg_sys::pfree(copy.cast());
+                text
+            })
+        };
+        let tree = read(pg_sys::Anum_pg_proc_prosqlbody).map(SqlBody::Tree);
+        let body = tree.or_else(|| read(pg_sys::Anum_pg_proc_prosrc).map(SqlBody::Source));
+        pg_sys::ReleaseSysCache(tuple);
+        body
+    }
 }

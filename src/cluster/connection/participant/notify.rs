@@ -4,15 +4,12 @@
 //! Those from a subtransaction that the coordinator does not know, such as an EXCEPTION block in a trigger, wait here until it commits.
 
 use crate::cluster::connection::protocol::{NOTIFICATION_SQLSTATE, Notification};
-use crate::pg::compat::list;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::ffi::externs::guarded;
-use crate::pg::node::NodeRef;
-use crate::pg::node::plan_tree;
 use crate::pg::pg_sys;
-use crate::pg::pg_sys::{NodeTag, Oid};
-use crate::pg::server::{self, authentication, function_language};
+use crate::pg::pg_sys::Oid;
+use crate::pg::server::{self, authentication};
 use pgrx::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char};
@@ -83,41 +80,7 @@ pub unsafe extern "C-unwind" fn execute(statement: *const pg_sys::NotifyStmt) {
     }
 }
 
-/// Replaces the calls of `pg_notify` in a query, because calls of built-in functions have no hook.
-///
-/// # Safety
-/// `query` must be the planner's argument.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn redirect_calls(query: *mut pg_sys::Query) {
-    fn visit(node: NodeRef) -> bool {
-        // SAFETY: the tag proves the layout, the planner may modify its input, and both functions have the same signature.
-        unsafe {
-            let call = node.raw::<pg_sys::FuncExpr>();
-            if node.tag() == NodeTag::T_FuncExpr && (*call).funcid == PG_NOTIFY {
-                (*call).funcid = replacement().unwrap_or(PG_NOTIFY);
-            }
-        }
-        node.any_child(&mut visit)
-    }
-    // SAFETY: the planner's argument is a well-formed tree.
-    unsafe { NodeRef::new(query) }.map(visit);
-}
-
-/// Whether inlining a function could hide a call from [`redirect_calls`].
-#[pg_guard]
-pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
-    function_language::is_volatile_sql(function)
-}
-
-/// `None` until ALTER EXTENSION has created it.
-fn replacement() -> Option<Oid> {
-    let (name, types) = (["orochi_internal", "notify"].map(plan_tree::string), [pg_sys::TEXTOID; 2]);
-    // SAFETY: the name is a list of strings, and there are two argument types.
-    let found = unsafe { pg_sys::LookupFuncName(list(name), 2, types.as_ptr(), true) };
-    (found != pg_sys::InvalidOid).then_some(found)
-}
-
-/// `pg_notify` for participants.
+/// Replaces `pg_notify` on participants with extension version 0.3.0.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.notify(channel text, payload text) RETURNS void
     PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

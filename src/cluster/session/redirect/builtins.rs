@@ -1,0 +1,81 @@
+//! The built-in functions that are redirected, and their replacements in `orochi_internal`.
+
+use crate::pg::catalog::Function;
+use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server::authentication;
+use std::ffi::CStr;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Family {
+    Setval,
+    Notify,
+}
+
+pub struct Builtin {
+    pub oid: u32,
+    /// As `regprocedure` prints it.
+    pub signature: &'static CStr,
+    pub family: Family,
+    /// It takes the signature, and then `arguments`.
+    replacement: &'static CStr,
+    arguments: &'static [Oid],
+}
+
+const fn setval(oid: u32, signature: &'static CStr) -> Builtin {
+    let arguments = &[pg_sys::REGCLASSOID, pg_sys::INT8OID, pg_sys::BOOLOID];
+    Builtin { oid, signature, family: Family::Setval, replacement: c"redirected_setval", arguments }
+}
+
+pub const SETVAL: &CStr = c"setval(regclass,bigint,boolean)";
+
+pub const BUILTINS: &[Builtin] = &[
+    setval(pg_sys::F_SETVAL_REGCLASS_INT8_BOOL, SETVAL),
+    setval(pg_sys::F_SETVAL_REGCLASS_INT8, c"setval(regclass,bigint)"),
+    Builtin {
+        oid: pg_sys::F_PG_NOTIFY,
+        signature: c"pg_notify(text,text)",
+        family: Family::Notify,
+        replacement: c"redirected_notify",
+        arguments: &[pg_sys::TEXTOID; 2],
+    },
+];
+
+impl Builtin {
+    /// Raises nothing.
+    #[inline]
+    pub fn find(function: Oid) -> Option<&'static Self> {
+        BUILTINS.iter().find(|builtin| builtin.oid == function.to_u32())
+    }
+
+    pub fn name(&self) -> &'static str {
+        self.signature.to_str().ok().and_then(|signature| signature.split('(').next()).unwrap_or_default()
+    }
+
+    /// The function that a replacement was called for, if the current user may execute it. The signature is untrusted.
+    pub fn authorize(family: Family, signature: &CStr) -> Result<&'static Self, OrochiError> {
+        let found = BUILTINS.iter().find(|builtin| builtin.signature == signature && builtin.family == family);
+        let builtin = found.ok_or_else(|| OrochiError::InvalidOption {
+            what: format!("this function does not replace \"{}\"", signature.to_string_lossy()),
+            hint: "Call the built-in function instead.".into(),
+        })?;
+        if !authentication::may_execute(builtin.oid.into()) {
+            return Err(OrochiError::Forbidden { what: format!("permission denied for function {}", builtin.name()) });
+        }
+        Ok(builtin)
+    }
+
+    /// `None` until ALTER EXTENSION has created it.
+    pub fn replacement(&self) -> Option<Oid> {
+        internal_function(self.replacement, &[&[pg_sys::CSTRINGOID], self.arguments].concat())
+    }
+
+    /// A function of `orochi_internal` that takes the same arguments.
+    pub fn counterpart(&self, name: &CStr) -> Option<Oid> {
+        internal_function(name, self.arguments)
+    }
+}
+
+fn internal_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
+    Some(Function::find(c"orochi_internal", name, arguments)).filter(|found| *found != pg_sys::InvalidOid)
+}

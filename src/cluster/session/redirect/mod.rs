@@ -1,0 +1,109 @@
+//! Redirects calls of built-in functions whose effect must reach other nodes. PostgreSQL has no hook for such calls.
+//!
+//! Before planning, `setval(s, 1)` becomes `orochi_internal.redirected_setval('setval(regclass,bigint)', s, 1, true)`. The signature has the pseudo-type `cstring`, so
+//! the call is never pushed down, like the original. The replacement decides at run time whether other nodes are concerned, so cached plans stay valid.
+//!
+//! - [`builtins`]: the functions. [`guard`]: refuses the calls that the planner never sees.
+
+pub mod builtins;
+pub mod guard;
+
+use crate::cluster::connection::participant;
+use crate::cluster::map;
+use crate::pg::node::{NodeRef, build};
+use crate::pg::pg_sys::{self, FuncExpr, NodeTag, Oid, Query};
+use crate::pg::server::function_language;
+use builtins::{BUILTINS, Builtin, Family};
+use pgrx::pg_guard;
+use std::ffi::{CStr, c_char};
+
+/// Orochi's own statements that set one copy of a sequence. Released SQL functions and older nodes send them too, so the wording is part of the protocol.
+const LOCAL_SETVAL: [&str; 3] = [
+    "SELECT result FROM setval(counter, number, is_called) result",
+    "SELECT FROM pg_catalog.pg_sequence s, pg_catalog.setval(s.seqrelid, ",
+    "SELECT moved FROM pg_catalog.setval(",
+];
+
+/// Parts of the names of all redirected functions.
+const NAME_PARTS: [&str; 2] = ["setval", "pg_notify"];
+
+fn is_member() -> bool {
+    matches!(map::current(), Ok(Some(_)))
+}
+
+/// Redirects the calls in a query at any depth, or in the arguments of CALL.
+///
+/// # Safety
+/// `query` must be analyzed and modifiable, and `text` must be null or its source.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
+    if !is_member() {
+        return;
+    }
+    // SAFETY: an analyzed query is well-formed, the cast follows the tag, and a source text is terminated.
+    let (tree, text) = unsafe {
+        let tree = match NodeRef::new((*query).utilityStmt) {
+            Some(call) if call.tag() == NodeTag::T_CallStmt => NodeRef::new((*call.raw::<pg_sys::CallStmt>()).funcexpr),
+            _ => NodeRef::new(query),
+        };
+        (tree, if text.is_null() { c"" } else { CStr::from_ptr(text) })
+    };
+    tree.map(|tree| visit(tree, text));
+}
+
+fn visit(node: NodeRef, text: &CStr) -> bool {
+    if matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param) {
+        return false;
+    }
+    if let Some(builtin) = node.cast::<FuncExpr>().and_then(|call| Builtin::find(call.funcid))
+        && let Some((function, takes_signature)) = target(builtin, text)
+    {
+        let signature = takes_signature.then(|| cstring_constant(builtin.signature));
+        let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| build::constant(pg_sys::BOOLOID, true));
+        let call = node.raw::<FuncExpr>();
+        // SAFETY: the node is a FuncExpr of a modifiable tree. The new function has the same result type, and takes these arguments.
+        unsafe {
+            let arguments = signature.into_iter().chain(NodeRef::members((*call).args)).chain(is_called);
+            ((*call).funcid, (*call).args) = (function, crate::pg::node::list_of(arguments));
+        }
+    }
+    node.any_child(&mut |child| visit(child, text))
+}
+
+/// The function to call instead, and whether it takes the signature. The alternatives are those of extension version 0.3.0.
+fn target(builtin: &Builtin, text: &CStr) -> Option<(Oid, bool)> {
+    let plain = |name| builtin.counterpart(name).map(|function| (function, false));
+    if builtin.family == Family::Setval && LOCAL_SETVAL.iter().any(|own| text.to_string_lossy().contains(own)) {
+        return plain(c"local_setval");
+    }
+    builtin.replacement().map(|function| (function, true)).or_else(|| match builtin.family {
+        Family::Setval => plain(c"set_sequence"),
+        Family::Notify if participant::is_active() => plain(c"notify"),
+        _ => None,
+    })
+}
+
+fn cstring_constant(text: &'static CStr) -> NodeRef {
+    let node = build::null(pg_sys::CSTRINGOID);
+    // SAFETY: the node is a new Const, and a `cstring` datum points to a terminated string, which PostgreSQL does not modify.
+    let constant = unsafe { &mut *node.raw::<pg_sys::Const>() };
+    (constant.constvalue, constant.constisnull) = (text.as_ptr().into(), false);
+    node
+}
+
+/// Whether inlining a function could hide a call from [`apply`]. Its body is then planned as a query of its own.
+#[pg_guard]
+pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
+    let Some(body) = function_language::sql_body(function) else { return false };
+    let calls_builtin = match body {
+        function_language::SqlBody::Source(text) => {
+            let text = text.to_ascii_lowercase();
+            NAME_PARTS.iter().any(|part| text.contains(part))
+        }
+        function_language::SqlBody::Tree(tree) => tree
+            .split(":funcid ")
+            .filter_map(|rest| rest.split_once(' ')?.0.parse::<u32>().ok())
+            .any(|called| BUILTINS.iter().any(|builtin| builtin.oid == called)),
+    };
+    calls_builtin && is_member()
+}
