@@ -10,6 +10,16 @@ CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'local_setval_wrapper';
 CREATE FUNCTION orochi_internal.redirected_notify(builtin cstring, channel text, payload text) RETURNS void
     PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_notify_wrapper';
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_void_wrapper';
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring, key bigint) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_void_single_wrapper';
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring, key1 int, key2 int) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_void_pair_wrapper';
+CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key bigint) RETURNS boolean
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_bool_single_wrapper';
+CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key1 int, key2 int) RETURNS boolean
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_bool_pair_wrapper';
 
 CREATE FUNCTION @extschema@.cluster_version() RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'cluster_version_wrapper';

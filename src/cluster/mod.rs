@@ -55,6 +55,7 @@ pub fn init() {
     deadlock::register();
     definition::register();
     connection::register();
+    session::register();
     read::register();
     write::register();
     tables::register();

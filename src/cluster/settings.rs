@@ -1,7 +1,16 @@
 //! Settings of distributed tables and connections between nodes, with the reasons for their defaults.
 
 use crate::pg::server::guc::{boolean, int, text};
-use pgrx::guc::{GucContext, GucFlags, GucSetting};
+use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
+
+/// How far a feature reaches that PostgreSQL scopes to one server.
+#[derive(Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
+pub enum Scope {
+    #[name = c"cluster"]
+    Cluster,
+    #[name = c"node"]
+    Node,
+}
 
 /// Valid shard counts.
 pub const SHARD_COUNTS: std::ops::RangeInclusive<i32> = 1..=1024;
@@ -14,9 +23,19 @@ static CONSISTENT_READS: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Off, because an incomplete dump goes unnoticed until it is restored.
 static DUMP_OWN_SHARDS: GucSetting<bool> = GucSetting::<bool>::new(false);
+/// Migration tools and job queues assume one lock space.
+static ADVISORY_LOCK_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    GucRegistry::define_enum_guc(
+        c"orochi.advisory_lock_scope",
+        c"Whether advisory locks exclude sessions on all nodes or on one.",
+        c"Node-local locks need no round trip, and stay available while other nodes are down.",
+        &ADVISORY_LOCK_SCOPE,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
     boolean(
         text(
             c"orochi.consistent_reads",
@@ -91,4 +110,9 @@ pub fn dump_own_shards() -> bool {
 /// `orochi.max_node_connections`; 0 derives the limit from `max_connections`.
 pub fn max_node_connections() -> u32 {
     MAX_NODE_CONNECTIONS.get().unsigned_abs()
+}
+
+/// `orochi.advisory_lock_scope`.
+pub fn advisory_lock_scope() -> Scope {
+    ADVISORY_LOCK_SCOPE.get()
 }

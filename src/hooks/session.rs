@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::session::redirect;
+use crate::cluster::session::{self, redirect};
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
@@ -132,7 +132,14 @@ pub unsafe extern "C-unwind" fn process_utility(
             }
         }
         if !participant::is_active() {
-            return next();
+            // Read first: a statement may free its own parse tree.
+            let discards_all = (*node).type_ == NodeTag::T_DiscardStmt
+                && (*node.cast::<DiscardStmt>()).target == DiscardMode::DISCARD_ALL;
+            next();
+            if discards_all {
+                session::after_discard_all();
+            }
+            return;
         }
         timestamps::restore();
         match (*node).type_ {

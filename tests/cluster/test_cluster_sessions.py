@@ -1,13 +1,18 @@
 """setval, advisory locks and notifications span the nodes of a cluster, as they span the sessions of one server."""
 
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg2
 import pytest
 
-from harness import settings
+from harness import process, settings
 from harness.cluster import Cluster
-from harness.session import ok, perform
+from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
+TIMEOUT = 120
+LOCKS = "SELECT objid, mode FROM pg_locks WHERE locktype = 'advisory' AND objsubid <= 2 AND classid <= 1"
 #: A row of `probe` runs `code` in a trigger on its node, and `at_commit` in a deferred trigger.
 SCHEMA = """
 CREATE TABLE probe (k int, code text, at_commit text, result text);
@@ -59,6 +64,14 @@ def sessions(cluster):
     yield connect
     for session in opened:
         session.close()
+    process.wait_until(lambda: not cluster.query(f"{LOCKS} AND granted"), TIMEOUT, "the locks of closed sessions are released")
+
+
+@pytest.fixture(name="pool")
+def threads():
+    pool = ThreadPoolExecutor()
+    yield pool
+    pool.shutdown(wait=False)
 
 
 def probe(cluster, code, *nodes, column="code"):
@@ -97,15 +110,161 @@ def test_setval_on_a_local_sequence(connect):
 def test_calls_outside_queries_are_refused(connect):
     session, plain = connect(2), connect(0)
     for statement in ("PREPARE p(bigint) AS SELECT $1; EXECUTE p(setval('orders_id_seq', 5))",
-                      "CREATE TEMP TABLE t (n int CHECK (setval('orders_id_seq', n) > 0)); INSERT INTO t VALUES (5)"):
+                      "CREATE TEMP TABLE t (n int CHECK (setval('orders_id_seq', n) > 0)); INSERT INTO t VALUES (5)",
+                      "PREPARE q(bool) AS SELECT $1; EXECUTE q(pg_try_advisory_xact_lock(1))"):
         assert (sqlstate(session, statement), sqlstate(plain, statement)) == ("0A000", None)
 
 
 def test_revoked_functions_stay_revoked(connect):
     session = connect(2)
     for signature, call in (("setval(regclass, bigint, boolean)", "setval('orders_id_seq', 1, true)"),
-                            ("setval(regclass, bigint)", "setval('orders_id_seq', 1)"), ("pg_notify(text, text)", "pg_notify('c', '')")):
+                            ("setval(regclass, bigint)", "setval('orders_id_seq', 1)"), ("pg_notify(text, text)", "pg_notify('c', '')"),
+                            ("pg_advisory_lock(int, int)", "pg_advisory_lock(1, 2)")):
         ok(session, f"""BEGIN; SET LOCAL orochi.enable_ddl_propagation = off; REVOKE EXECUTE ON FUNCTION {signature} FROM PUBLIC;
             SET LOCAL ROLE pg_write_all_data""")
         assert perform(session, f"SELECT {call}").error == ("42501", None, f"permission denied for function {call.split('(', maxsplit=1)[0]}")
         ok(session, "ROLLBACK")
+
+
+def is_free(session, key):
+    return ok(session, f"SELECT pg_try_advisory_xact_lock({key})") == [("t",)]
+
+
+def await_waiter(cluster, node=1):
+    process.wait_until(lambda: cluster.query(f"{LOCKS} AND NOT granted", node=node), TIMEOUT, "a session waits")
+
+
+def lock_script(cluster):
+    """Statements of the holder. After each, another session tests the keys in both modes."""
+    for key in ("-1", "1, 2"):
+        for mode in ("", "_shared"):
+            lock, unlock = f"SELECT pg_advisory_lock{mode}({key})", f"SELECT pg_advisory_unlock{mode}({key})"
+            xact = f"SELECT pg_advisory_xact_lock{mode}({key})"
+            yield from (lock, lock.replace("pg_", "pg_try_"), unlock, unlock, unlock, xact)
+            yield from ("BEGIN", xact.replace("pg_", "pg_try_"), lock, unlock, unlock, "COMMIT")
+    lock, xact = "SELECT pg_advisory_lock(-1)", "SELECT pg_advisory_xact_lock(1, 2)"
+    yield from ("BEGIN", "SAVEPOINT a", lock, xact, "ROLLBACK TO a", "SAVEPOINT b", xact, "RELEASE b", "SAVEPOINT c", xact, "ROLLBACK TO c",
+                "SELECT pg_advisory_unlock_all()", lock, "SELECT 1 / 0", "ROLLBACK", "BEGIN", "DISCARD ALL", "ROLLBACK", "DISCARD ALL")
+    yield from (lock, "SELECT pg_advisory_lock_shared(-1)", "SELECT pg_advisory_unlock(-1)", "SELECT pg_advisory_lock(NULL), pg_advisory_unlock_all()")
+    yield from ("BEGIN", xact, probe(cluster, xact, 1, 2, 3), probe(cluster, "SELECT pg_try_advisory_lock(-1)", 3), "COMMIT",
+                probe(cluster, "SELECT pg_advisory_unlock(-1)", 1, 3), lock)
+    yield from (probe(cluster, "SELECT pg_advisory_xact_lock(-1)", *nodes, column="at_commit") for nodes in ((3,), (1, 2, 3)))
+    yield "SELECT pg_advisory_unlock_all()"
+
+
+@pytest.mark.parametrize("nodes", [(2, 3), (1, 2), (3, 1)])
+def test_advisory_locks_match_one_server(cluster, connect, nodes):
+    attempts = ", ".join(f"pg_try_advisory_xact_lock{mode}({key})" for mode in ("_shared", "") for key in ("-1", "1, 2"))
+
+    def observe(holder, other, statement):
+        outcome = perform(holder, statement)
+        own = None if holder.info.transaction_status == psycopg2.extensions.TRANSACTION_STATUS_INERROR else ok(
+            holder, "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' AND objsubid <= 2 AND pid = pg_backend_pid()")
+        return outcome.error, sorted(outcome.rows or [], key=str), outcome.notices, sorted(own or []), ok(other, f"SELECT {attempts}")
+
+    distributed, plain = [connect(node) for node in nodes], [connect(0), connect(0)]
+    for number, statement in enumerate(lock_script(cluster)):
+        assert observe(*distributed, statement) == observe(*plain, statement), f"{number}: {statement}"
+
+
+def test_interrupted_waits_keep_other_locks(cluster, connect, pool):
+    holder, waiter, other = connect(3), connect(2), connect(1)
+    ok(holder, "SELECT pg_advisory_lock(1)")
+    ok(waiter, "SELECT pg_advisory_lock(2)")
+    wait = "SELECT pg_advisory_lock(1)"
+    assert sqlstate(waiter, f"SET LOCAL lock_timeout = 20; {wait}") == "55P03"
+    assert perform_within(waiter, 50, wait).error[0] == "57014"
+    caught = "DO $$BEGIN SET LOCAL lock_timeout = 20; PERFORM pg_advisory_lock(1); EXCEPTION WHEN lock_not_available THEN END$$; SELECT 'caught'"
+    assert ok(waiter, probe(cluster, caught, 3)) == [("caught",)]
+    for statement in (wait, probe(cluster, wait, 3), probe(cluster, wait, 3, column="at_commit")):
+        outcome = pool.submit(sqlstate, waiter, statement)
+        await_waiter(cluster)
+        waiter.cancel()
+        assert outcome.result(TIMEOUT) == "57014"
+    assert not is_free(other, 2)
+    assert ok(waiter, f"{LOCKS} AND pid = pg_backend_pid()") == [("2", "ExclusiveLock")]
+    outcome = pool.submit(sqlstate, waiter, wait)
+    await_waiter(cluster)
+    holder.close()
+    assert outcome.result(TIMEOUT) is None
+    assert ok(waiter, "SELECT pg_advisory_unlock(1)") == [("t",)] and is_free(other, 1)
+
+
+def test_next_holder_sees_all_nodes_committed(cluster, connect, pool):
+    def increment(session):
+        for _ in range(5):
+            ok(session, "SET orochi.consistent_reads = off; BEGIN; SELECT pg_advisory_xact_lock(7)")
+            (value,), = ok(session, "SELECT DISTINCT n FROM orders WHERE id = -1")
+            ok(session, f"UPDATE orders SET n = {value} + 1 WHERE id = -1; COMMIT")
+
+    cluster.query("INSERT INTO orders SELECT unnest(%s), -1, 0", (list(cluster.keys.values()),))
+    list(pool.map(increment, [connect(node) for node in (1, 2, 2, 3)], timeout=TIMEOUT))
+    assert cluster.query("SELECT n FROM orders WHERE id = -1") == [(20,)] * 3
+
+
+@pytest.mark.parametrize("other", ["SELECT pg_advisory_xact_lock(2)", "UPDATE orders SET n = n WHERE k = {}"])
+def test_deadlock(cluster, connect, pool, other):
+    first, second = connect(2), connect(3)
+    statements = ("SELECT pg_advisory_xact_lock(1)", other.format(cluster.keys[3]))
+    ok(first, f"BEGIN; {statements[0]}")
+    ok(second, f"BEGIN; {statements[1]}")
+    outcomes = pool.map(sqlstate, (first, second), reversed(statements), timeout=TIMEOUT)
+    assert set(outcomes) == {None, "40P01"}
+
+
+def test_node_local_locks(cluster, connect):
+    holder, local, elsewhere = connect(2), connect(2), connect(3)
+    ok(holder, "SET orochi.advisory_lock_scope = node; SELECT pg_advisory_lock(1); RESET ALL; SELECT pg_advisory_lock(2), pg_advisory_lock(1869770344, 9)")
+    assert [is_free(session, 1) for session in (local, elsewhere)] == [False, True]
+    assert is_free(elsewhere, "1869770344, 9") and is_free(connect(0), 2)
+    assert ok(holder, "SELECT pg_advisory_unlock(1)") == [("t",)] and is_free(local, 1)
+    assert sqlstate(local, "BEGIN; SELECT pg_advisory_xact_lock(3); PREPARE TRANSACTION 'p'") == "0A000"
+    assert is_free(elsewhere, 3) and not cluster.query("TABLE pg_prepared_xacts", node=2)
+
+
+def await_end(cluster, node, pid):
+    process.wait_until(lambda: not cluster.query(f"SELECT FROM pg_stat_activity WHERE pid = {pid}", node=node), TIMEOUT, "the session ends")
+
+
+def test_idle_holder_ends_with_its_lock_connection(cluster, connect):
+    holder, former = connect(2), connect(2)
+    ok(former, "SELECT pg_advisory_xact_lock(1)")
+    ok(holder, "SELECT pg_advisory_lock(1)")
+    pid = holder.get_backend_pid()
+    cluster.query("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE query LIKE '%%\"Request\"%%' AND pid <> pg_backend_pid()")
+    await_end(cluster, 2, pid)
+    assert is_free(former, 1)
+
+
+@pytest.fixture(name="own")
+def private_cluster(installation):
+    yield from start(installation)
+
+
+@pytest.mark.slow
+def test_lock_node_crashes(own):
+    holder, other = own.connect(2), own.connect(3)
+    ok(holder, "SELECT pg_advisory_lock(1)")
+    pid = holder.get_backend_pid()
+    own.servers[0].crash()
+    await_end(own, 2, pid)
+    assert sqlstate(other, "SELECT pg_try_advisory_lock(1)") == "08006"
+    own.servers[0].start()
+    assert is_free(other, 1)
+    assert own.scalar("SELECT clock_timestamp() - pg_postmaster_start_time() >= '6 s'"), "grants are delayed"
+
+
+@pytest.mark.slow
+def test_lock_node_is_removed(installation):
+    cluster = Cluster(installation)
+    try:
+        holder = cluster.start().connect(3)
+        ok(holder, "SELECT pg_advisory_lock(1)")
+        pid = holder.get_backend_pid()
+        cluster.query("SELECT orochi.remove_node(1)", node=2)
+        await_end(cluster, 3, pid)
+        holder = cluster.connect(3)
+        ok(holder, "SELECT pg_advisory_lock(1)")
+        assert not is_free(cluster.connect(2), 1)
+    finally:
+        cluster.destroy()

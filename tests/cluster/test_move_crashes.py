@@ -22,6 +22,8 @@ SCHEMA = LEDGER.format(shards=3) + f""";
     CREATE FUNCTION stall_commit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(3); RETURN NULL; END';
     ALTER TABLE accounts ADD CHECK (stall(1, id)); CREATE INDEX ON accounts (stall(2, id));
     INSERT INTO accounts SELECT generate_series(1, {ACCOUNTS})"""
+#: A lock holds up one node, and must survive the crash of another.
+LOCAL_LOCKS = {"orochi.advisory_lock_scope": "node"}
 #: How each step is held up: on which node, by which statement, and in which state.
 STEPS = {
     "capture": ("source", "SELECT FROM entries_shard_0", "preparing"),
@@ -89,7 +91,7 @@ def interrupt(servers, step, victim):
 
 @pytest.mark.slow
 def test_killed_at_each_step(installation):
-    cluster = Cluster(installation, config={"synchronous_commit": "on"})
+    cluster = Cluster(installation, config={"synchronous_commit": "on", **LOCAL_LOCKS})
     try:
         servers = cluster.start().servers
         prepare(servers)
@@ -110,7 +112,7 @@ def test_killed_at_each_step(installation):
 
 @pytest.mark.slow
 def test_failover_during_a_move(installation):
-    with Machines(installation, config={"orochi.failback_delay": -1}) as machines:
+    with Machines(installation, config={"orochi.failback_delay": -1, **LOCAL_LOCKS}) as machines:
         prepare(machines.primaries)
         machines.add_standbys()
         with Transfers(machines.servers, ACCOUNTS, settings.size(3, 6)) as load:

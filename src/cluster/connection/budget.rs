@@ -75,7 +75,7 @@ thread_local! {
 }
 
 /// How many connections there may be to a node. By default others have half of those that a node admits, if it is like this one.
-fn budget() -> u32 {
+pub(super) fn budget() -> u32 {
     match settings::max_node_connections() {
         0 => {
             let others = map::current().ok().flatten().map_or(1, |map| map.others().count().max(1));

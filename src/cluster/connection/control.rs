@@ -2,9 +2,9 @@
 
 use super::failover::Request;
 use super::link::Link;
-use super::notices;
 use super::protocol::{Message, Origin};
 use super::wait::{self, Patience, Stopped};
+use super::{callback, notices};
 use crate::pg::client::libpq::{Answer, Progress, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -149,9 +149,15 @@ impl Link {
         let mut is_cancel_pending = false;
         let (mut asked, mut patience) = (Instant::now(), SILENCE);
         let mut outcome = Ok(None);
-        while let Err(stopped) = self.read_script(&mut outcome, Patience::Until(Instant::now() + LOOK)) {
+        while let Err(stopped) = self.read_script(&mut outcome, Patience::UntilCallback(Instant::now() + LOOK)) {
             if stopped != Stopped::Late || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Err(self.gone(stopped));
+            }
+            // A deferred trigger that waits for a callback has not committed, so an error here is safe.
+            if deadline.is_none() {
+                callback::serve();
+            } else {
+                callback::discard(1);
             }
             if asked.elapsed() > patience {
                 if self.is_unreachable(false) {

@@ -3,10 +3,12 @@
 //! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`]: how many there are in all.
 //! - [`wait`]: waits on a socket. [`failover`]: reconnecting to a new primary. [`standby`]: waits for replication.
 //! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
+//! - [`side`]: a second connection, outside the transaction. [`callback`]: requests from participants.
 //! - [`protocol`]: control messages. [`context`]: the session that they describe. [`participant`]: the backend that receives them.
 //! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit. `cluster::transaction` ends transactions.
 
 pub mod budget;
+pub mod callback;
 pub mod constraints;
 mod context;
 mod control;
@@ -24,6 +26,7 @@ mod planned;
 mod protocol;
 mod reply;
 pub mod serializable;
+pub mod side;
 mod sql;
 pub mod standby;
 pub mod wait;
@@ -60,6 +63,7 @@ thread_local! {
 pub fn register() {
     budget::register();
     events::register();
+    server::shmem::register(&side::AREA);
     server::shmem::register(&participant::registry::AREA);
 }
 

@@ -2,8 +2,9 @@
 //!
 //! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
 
+use super::callback;
 use super::participant::notify;
-use super::protocol::{NOTIFICATION_SQLSTATE, Notification};
+use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification};
 use crate::pg::client::libpq::{Answer, NoticeHandler};
 use crate::pg::error::report::Report;
 use crate::pg::server;
@@ -30,6 +31,11 @@ fn receive(notice: &Answer, forwards_notices: bool) {
     let report = notice.report();
     if report.sqlstate == NOTIFICATION_SQLSTATE {
         RECEIVED.with_borrow_mut(|received| received.extend(serde_json::from_str::<Notification>(&report.message)));
+    } else if report.sqlstate == CALLBACK_SQLSTATE {
+        // RAISE can choose the SQLSTATE, but not the source file.
+        if notice.error_field(b'F').as_deref() == Some("orochi") {
+            callback::receive(&report.message);
+        }
     } else if forwards_notices && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
     } else {
@@ -43,7 +49,7 @@ pub(super) fn count() -> u64 {
     COUNT.get()
 }
 
-/// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake.
+/// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake. Serves callbacks.
 pub fn deliver() {
     for (level, report) in NOTICES.take() {
         report.emit(level);
@@ -52,10 +58,12 @@ pub fn deliver() {
     for notification in RECEIVED.with_borrow_mut(|received| received.extract_if(.., is_due).collect::<Vec<_>>()) {
         notify::issue(&notification.channel, &notification.payload);
     }
+    callback::serve();
 }
 
 /// The (sub)transaction at `level` has been rolled back.
 pub fn discard(level: i32) {
     NOTICES.take();
+    callback::discard(level);
     RECEIVED.with_borrow_mut(|received| received.retain(|notification| notification.level < level));
 }

@@ -17,6 +17,10 @@ pub const CHALLENGE: &CStr = c"orochi.challenge";
 pub const STATEMENT_PREFIX: &str = "orochi_";
 /// The SQLSTATE of an INFO message that carries a [`Notification`].
 pub const NOTIFICATION_SQLSTATE: &str = "00OR1";
+/// The same for a [`Callback`].
+pub const CALLBACK_SQLSTATE: &str = "00OR2";
+/// The parameter in which a participant reports the result of a [`Message::Request`].
+pub const RESULT: &CStr = c"orochi.result";
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
@@ -34,6 +38,10 @@ pub enum Message {
     Certify,
     /// Fails unless the synchronous standby soon has all of this node's WAL.
     StandbyBarrier,
+    /// A request on a side link. Since cluster version 2.
+    Request(serde_json::Value),
+    /// The answer to the [`Callback`] of another participant on this node. Since cluster version 2.
+    Answer { process: i32, answer: u64 },
 }
 
 /// A node between two failovers.
@@ -106,6 +114,17 @@ pub struct Notification {
     pub level: i32,
     pub channel: String,
     pub payload: String,
+}
+
+/// A participant's request to its coordinator. Since cluster version 2.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Callback {
+    /// The transaction nesting level of the coordinator's statement.
+    pub level: i32,
+    pub node: NodeId,
+    pub process: i32,
+    pub token: u64,
+    pub request: serde_json::Value,
 }
 
 impl Message {

@@ -34,12 +34,19 @@ pub enum Patience {
     Session(Option<Instant>),
     /// The deadline only. Nothing is raised, so that transactions can end with it.
     Until(Instant),
+    /// The same, but a callback counts as the deadline.
+    UntilCallback(Instant),
 }
 
 impl Patience {
     /// How long to sleep before the next check.
     fn slice(self) -> Result<Duration, Stopped> {
-        let (Self::Session(Some(deadline)) | Self::Until(deadline)) = self else { return Ok(POLL_INTERVAL) };
+        let (Self::Session(Some(deadline)) | Self::Until(deadline) | Self::UntilCallback(deadline)) = self else {
+            return Ok(POLL_INTERVAL);
+        };
+        if matches!(self, Self::UntilCallback(_)) && super::callback::is_due() {
+            return Err(Stopped::Late);
+        }
         deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(Stopped::Late)
     }
 

@@ -91,6 +91,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
         end_transaction(event);
     }
     if may_be_member {
+        session::after_event(event);
         durability::after_event(event);
     }
     use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};

@@ -4,8 +4,8 @@
 
 use super::recovery;
 use crate::cluster::connection::participant::registry;
-use crate::cluster::map;
 use crate::cluster::snapshot::orphans;
+use crate::cluster::{map, session};
 use crate::pg::pg_sys;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
@@ -38,6 +38,7 @@ pub static AREA: Area<Supervision> = Area::new(c"orochi recovery");
 pub fn supervise() {
     let (Some(shared), Ok(Some(map))) = (AREA.get(), map::of_server()) else { return };
     registry::terminate_superseded();
+    session::supervise(&map);
     registry::take_overdue(recovery::OVERDUE).for_each(orphans::add);
     if !orphans::may_exist() {
         return;

@@ -3,3 +3,4 @@
 pub mod libpq;
 pub mod remote;
 pub mod row_buffer;
+pub mod socket;

@@ -12,7 +12,7 @@ pub mod registry;
 mod session;
 
 use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX};
-use super::{credentials, serializable, standby};
+use super::{credentials, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
@@ -140,6 +140,11 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         }
         Message::Certify => serializable::certify_for_coordinator(),
         Message::StandbyBarrier => standby::barrier(),
+        Message::Request(request) => side::handle(request),
+        Message::Answer { process, answer } => {
+            registry::set_answer(process, answer);
+            Ok(())
+        }
     }
 }
 

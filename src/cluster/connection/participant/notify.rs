@@ -34,6 +34,10 @@ pub(super) fn set_statement_level(level: i32) {
     STATEMENT_LEVEL.set(level);
 }
 
+pub fn statement_level() -> i32 {
+    STATEMENT_LEVEL.get()
+}
+
 /// Issues a notification in the client's session, whichever node that is on.
 pub fn issue(channel: &str, payload: &str) {
     let is_valid = (1..pg_sys::NAMEDATALEN as usize).contains(&channel.len()) && payload.len() < PAYLOAD_LIMIT;

@@ -22,6 +22,8 @@ struct Slot {
     /// The transaction that awaits phase two, or 0, and since when by the workers' clock.
     prepared: AtomicU32,
     prepared_at: AtomicI64,
+    /// The coordinator's answer to the last callback.
+    answer: AtomicU64,
 }
 
 pub struct Participants {
@@ -72,6 +74,18 @@ pub fn set_prepared(xid: Option<TransactionId>) {
     if let Some(slot) = MINE.get() {
         slot.prepared_at.store(workers::now(), SeqCst);
         slot.prepared.store(xid.unwrap_or(pg_sys::InvalidTransactionId).into(), SeqCst);
+    }
+}
+
+/// `None` if this participant has no slot.
+pub fn answer() -> Option<u64> {
+    MINE.get().map(|slot| slot.answer.load(SeqCst))
+}
+
+pub(super) fn set_answer(pid: i32, answer: u64) {
+    if let Some(slot) = slots().find(|slot| slot.pid.load(SeqCst) == pid) {
+        slot.answer.store(answer, SeqCst);
+        process::wake(pid);
     }
 }
 

@@ -10,6 +10,7 @@ use std::ffi::CStr;
 pub enum Family {
     Setval,
     Notify,
+    Advisory,
 }
 
 pub struct Builtin {
@@ -27,8 +28,23 @@ const fn setval(oid: u32, signature: &'static CStr) -> Builtin {
     Builtin { oid, signature, family: Family::Setval, replacement: c"redirected_setval", arguments }
 }
 
+const fn advisory(
+    oid: u32,
+    signature: &'static CStr,
+    replacement: &'static CStr,
+    arguments: &'static [Oid],
+) -> Builtin {
+    Builtin { oid, signature, family: Family::Advisory, replacement, arguments }
+}
+
+const VOID: &CStr = c"redirected_advisory_void";
+const BOOL: &CStr = c"redirected_advisory_bool";
+const SINGLE: &[Oid] = &[pg_sys::INT8OID];
+const PAIR: &[Oid] = &[pg_sys::INT4OID; 2];
+
 pub const SETVAL: &CStr = c"setval(regclass,bigint,boolean)";
 
+#[rustfmt::skip]
 pub const BUILTINS: &[Builtin] = &[
     setval(pg_sys::F_SETVAL_REGCLASS_INT8_BOOL, SETVAL),
     setval(pg_sys::F_SETVAL_REGCLASS_INT8, c"setval(regclass,bigint)"),
@@ -39,6 +55,27 @@ pub const BUILTINS: &[Builtin] = &[
         replacement: c"redirected_notify",
         arguments: &[pg_sys::TEXTOID; 2],
     },
+    advisory(pg_sys::F_PG_ADVISORY_LOCK_INT8, c"pg_advisory_lock(bigint)", VOID, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_LOCK_INT4_INT4, c"pg_advisory_lock(integer,integer)", VOID, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_LOCK_SHARED_INT8, c"pg_advisory_lock_shared(bigint)", VOID, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_LOCK_SHARED_INT4_INT4, c"pg_advisory_lock_shared(integer,integer)", VOID, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_XACT_LOCK_INT8, c"pg_advisory_xact_lock(bigint)", VOID, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_XACT_LOCK_INT4_INT4, c"pg_advisory_xact_lock(integer,integer)", VOID, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_XACT_LOCK_SHARED_INT8, c"pg_advisory_xact_lock_shared(bigint)", VOID, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_XACT_LOCK_SHARED_INT4_INT4, c"pg_advisory_xact_lock_shared(integer,integer)", VOID, PAIR),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_LOCK_INT8, c"pg_try_advisory_lock(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_LOCK_INT4_INT4, c"pg_try_advisory_lock(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_LOCK_SHARED_INT8, c"pg_try_advisory_lock_shared(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_LOCK_SHARED_INT4_INT4, c"pg_try_advisory_lock_shared(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_XACT_LOCK_INT8, c"pg_try_advisory_xact_lock(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, c"pg_try_advisory_xact_lock(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_XACT_LOCK_SHARED_INT8, c"pg_try_advisory_xact_lock_shared(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_TRY_ADVISORY_XACT_LOCK_SHARED_INT4_INT4, c"pg_try_advisory_xact_lock_shared(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_UNLOCK_INT8, c"pg_advisory_unlock(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_UNLOCK_INT4_INT4, c"pg_advisory_unlock(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT8, c"pg_advisory_unlock_shared(bigint)", BOOL, SINGLE),
+    advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4, c"pg_advisory_unlock_shared(integer,integer)", BOOL, PAIR),
+    advisory(pg_sys::F_PG_ADVISORY_UNLOCK_ALL, c"pg_advisory_unlock_all()", VOID, &[]),
 ];
 
 impl Builtin {

@@ -38,6 +38,10 @@ fn on_call(function: Oid) {
 extern "C-unwind" fn check(builtin: &Builtin) {
     let (concerns_others, hint) = match builtin.family {
         Family::Setval => (session::multi_node_map().is_some(), "Call it in a query or in a PL/pgSQL function."),
+        Family::Advisory => (
+            session::advisory::cluster().is_some(),
+            "Call it in a query or in a PL/pgSQL function, or set orochi.advisory_lock_scope to node.",
+        ),
         Family::Notify => (participant::is_active(), "Call it in a query or in a PL/pgSQL function."),
     };
     if concerns_others && builtin.replacement().is_some() {

@@ -25,7 +25,7 @@ const LOCAL_SETVAL: [&str; 3] = [
 ];
 
 /// Parts of the names of all redirected functions.
-const NAME_PARTS: [&str; 2] = ["setval", "pg_notify"];
+const NAME_PARTS: [&str; 3] = ["setval", "pg_notify", "_advisory_"];
 
 fn is_member() -> bool {
     matches!(map::current(), Ok(Some(_)))

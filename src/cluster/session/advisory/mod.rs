@@ -1,0 +1,140 @@
+//! Cluster-wide advisory locks. The node with the lowest id, the *lock node*, grants all of them.
+//!
+//! - [`lock`]: keys and modes. [`held`]: the locks of a session. [`lock_node`]: the backend that holds them for it. [`timeout`]: `lock_timeout`.
+//! - [`fencing`]: keeps the holders from before a failover apart from those after it.
+//!
+//! A participant passes every call to its coordinator, so triggers share the client's locks.
+
+pub mod fencing;
+pub mod held;
+mod lock;
+pub mod lock_node;
+mod timeout;
+
+pub use lock::Lock;
+
+use super::redirect::builtins::{Builtin, Family};
+use crate::cluster::connection::{callback, participant};
+use crate::cluster::map::ClusterMap;
+use crate::cluster::settings;
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::pg_sys;
+use crate::pg::server::process;
+use crate::pg::transaction::subtransaction;
+use lock::{Duration, Key};
+use pgrx::prelude::*;
+use serde::{Deserialize, Serialize};
+use std::ffi::CStr;
+use std::rc::Rc;
+
+/// The result of a callback, besides false and true.
+const TIMED_OUT: u8 = 2;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Call {
+    Lock { lock: Lock, duration: Duration, waits: bool },
+    Unlock(Lock),
+    UnlockAll,
+}
+
+/// A participant's call, with its `lock_timeout`.
+#[derive(Serialize, Deserialize)]
+pub struct Relayed(Call, u32);
+
+/// The map, if this session's locks are cluster-wide.
+pub fn cluster() -> Option<Rc<ClusterMap>> {
+    super::cluster_for(settings::advisory_lock_scope())
+}
+
+fn execute(call: Call) -> Result<bool, OrochiError> {
+    let is_reserved = matches!(call, Call::Lock { lock, .. } | Call::Unlock(lock) if lock.is_reserved());
+    match (cluster().filter(|_| !is_reserved), call) {
+        (Some(_), _) if process::is_parallel_worker() => Err(OrochiError::Unsupported {
+            what: "cannot use cluster-wide advisory locks in a parallel worker".into(),
+            hint: Some("Declare the calling function PARALLEL RESTRICTED."),
+        }),
+        (Some(map), _) if participant::is_active() => match callback::call(map.me, &Relayed(call, timeout::current()))?
+        {
+            TIMED_OUT => Err(timeout::error()),
+            result => Ok(result != 0),
+        },
+        (Some(map), Call::Lock { lock, duration, waits }) => held::acquire(&map, lock, duration, waits),
+        (None, Call::Lock { lock, duration, waits }) => Ok(lock.acquire_here(duration, waits)),
+        (_, Call::Unlock(lock)) => Ok(held::release(lock)),
+        (_, Call::UnlockAll) => {
+            lock::release_all_here();
+            held::forget_session_locks();
+            Ok(true)
+        }
+    }
+}
+
+/// Executes a participant's call. A lock timeout is raised there, where a trigger may catch it.
+pub fn execute_relayed(Relayed(call, milliseconds): Relayed) -> Result<u8, OrochiError> {
+    super::watch_subtransactions();
+    let run = || timeout::with(milliseconds, || u8::from(execute(call).or_raise()));
+    // SAFETY: reads the state of this process.
+    let may_catch = milliseconds > 0 && !unsafe { pg_sys::IsInParallelMode() };
+    Ok(match may_catch {
+        true => subtransaction::catch(PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, run).unwrap_or(TIMED_OUT),
+        false => run(),
+    })
+}
+
+fn call(signature: &CStr, key: Option<Key>) -> bool {
+    error_fields::keep(|| {
+        let name = Builtin::authorize(Family::Advisory, signature).or_raise().name();
+        let duration = if name.contains("_xact_") { Duration::Transaction } else { Duration::Session };
+        let call = match key.map(|key| Lock { key, is_shared: name.ends_with("_shared") }) {
+            _ if name.ends_with("_unlock_all") => Call::UnlockAll,
+            Some(lock) if name.contains("_unlock") => Call::Unlock(lock),
+            Some(lock) => Call::Lock { lock, duration, waits: !name.contains("_try_") },
+            None => OrochiError::InvalidOption {
+                what: format!("{name} needs a key"),
+                hint: "Call the built-in function instead.".into(),
+            }
+            .raise(),
+        };
+        execute(call).or_raise()
+    })
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn advisory_void(builtin: &CStr) {
+    call(builtin, None);
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring, key bigint) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn advisory_void_single(builtin: &CStr, key: i64) {
+    call(builtin, Some(Key::Single(key)));
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring, key1 int, key2 int) RETURNS void
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn advisory_void_pair(builtin: &CStr, key1: i32, key2: i32) {
+    call(builtin, Some(Key::Pair(key1, key2)));
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key bigint) RETURNS boolean
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn advisory_bool_single(builtin: &CStr, key: i64) -> bool {
+    call(builtin, Some(Key::Single(key)))
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key1 int, key2 int) RETURNS boolean
+    PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn advisory_bool_pair(builtin: &CStr, key1: i32, key2: i32) -> bool {
+    call(builtin, Some(Key::Pair(key1, key2)))
+}

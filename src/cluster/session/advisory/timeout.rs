@@ -1,0 +1,39 @@
+//! `lock_timeout` for a wait that has several steps, in several processes.
+
+use crate::pg::error::OrochiError;
+use crate::pg::{pg_sys, server};
+use pgrx::PgSqlErrorCode;
+use std::ffi::CString;
+use std::time::Instant;
+
+/// The setting in milliseconds; 0 is no limit.
+pub fn current() -> u32 {
+    // SAFETY: only the main thread changes settings.
+    unsafe { pg_sys::LockTimeout }.unsigned_abs()
+}
+
+/// What is left of it for a wait that began earlier.
+pub fn remaining(since: Instant) -> Result<u32, OrochiError> {
+    match current() {
+        0 => Ok(0),
+        limit => Some(u128::from(limit).saturating_sub(since.elapsed().as_millis()) as u32)
+            .filter(|left| *left > 0)
+            .ok_or_else(error),
+    }
+}
+
+pub fn with<R>(milliseconds: u32, body: impl FnOnce() -> R) -> R {
+    if milliseconds == current() {
+        return body();
+    }
+    server::with_setting(c"lock_timeout", CString::new(milliseconds.to_string()).ok().as_deref(), body)
+}
+
+pub fn error() -> OrochiError {
+    OrochiError::NotDone {
+        what: "canceling statement due to lock timeout".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+        detail: "The statement was waiting for an advisory lock.".into(),
+        hint: None,
+    }
+}
