@@ -20,6 +20,23 @@ CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key bi
     PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_bool_single_wrapper';
 CREATE FUNCTION orochi_internal.redirected_advisory_bool(builtin cstring, key1 int, key2 int) RETURNS boolean
     PARALLEL RESTRICTED LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'advisory_bool_pair_wrapper';
+-- Committed notifications that another node has not confirmed yet. A row has those of one transaction, as JSON.
+CREATE TABLE orochi_internal.notification_outbox (
+    node          int,
+    id            bigint,
+    created_at    timestamptz NOT NULL,
+    notifications text NOT NULL,
+    PRIMARY KEY (node, id)
+);
+-- The outbox rows of other nodes that were delivered here, and that may be sent again.
+CREATE TABLE orochi_internal.notification_receipt (
+    node int,
+    id   bigint,
+    PRIMARY KEY (node, id)
+);
+CREATE FUNCTION orochi_internal.receive_notifications(sender int, oldest bigint, batch text) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'receive_notifications_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.receive_notifications(int, bigint, text) FROM PUBLIC;
 
 CREATE FUNCTION @extschema@.cluster_version() RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'cluster_version_wrapper';

@@ -25,9 +25,19 @@ static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static DUMP_OWN_SHARDS: GucSetting<bool> = GucSetting::<bool>::new(false);
 /// Migration tools and job queues assume one lock space.
 static ADVISORY_LOCK_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+/// A listener cannot know through which node a sender is connected.
+static NOTIFY_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    GucRegistry::define_enum_guc(
+        c"orochi.notify_scope",
+        c"Whether NOTIFY reaches the listeners of all nodes or only those of the sender's node.",
+        c"Set it to node for applications that listen on every node.",
+        &NOTIFY_SCOPE,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
     GucRegistry::define_enum_guc(
         c"orochi.advisory_lock_scope",
         c"Whether advisory locks exclude sessions on all nodes or on one.",
@@ -115,4 +125,9 @@ pub fn max_node_connections() -> u32 {
 /// `orochi.advisory_lock_scope`.
 pub fn advisory_lock_scope() -> Scope {
     ADVISORY_LOCK_SCOPE.get()
+}
+
+/// `orochi.notify_scope`.
+pub fn notify_scope() -> Scope {
+    NOTIFY_SCOPE.get()
 }

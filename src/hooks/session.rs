@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::session::{self, redirect};
+use crate::cluster::session::{redirect, statements};
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
@@ -132,14 +132,13 @@ pub unsafe extern "C-unwind" fn process_utility(
             }
         }
         if !participant::is_active() {
-            // Read first: a statement may free its own parse tree.
-            let discards_all = (*node).type_ == NodeTag::T_DiscardStmt
-                && (*node.cast::<DiscardStmt>()).target == DiscardMode::DISCARD_ALL;
-            next();
-            if discards_all {
-                session::after_discard_all();
+            if !statements::may_concern((*node).type_) {
+                return next();
             }
-            return;
+            // The portal keeps the parse tree of these statements.
+            next();
+            reserve::require();
+            return statements::after(node);
         }
         timestamps::restore();
         match (*node).type_ {

@@ -1,5 +1,6 @@
 """setval, advisory locks and notifications span the nodes of a cluster, as they span the sessions of one server."""
 
+import select
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
@@ -236,6 +237,99 @@ def test_idle_holder_ends_with_its_lock_connection(cluster, connect):
     assert is_free(former, 1)
 
 
+def heard(listener, last="end"):
+    """The payloads before `last`."""
+    def has_ended():
+        select.select([listener], [], [], 0.1)
+        listener.poll()
+        return any(each.payload == last for each in listener.notifies)
+
+    process.wait_until(has_ended, TIMEOUT, f"notification {last}")
+    payloads = [each.payload for each in listener.notifies]
+    del listener.notifies[:payloads.index(last) + 1]
+    return payloads[:payloads.index(last)]
+
+
+def await_empty_outbox(cluster, node):
+    process.wait_until(lambda: not cluster.query("TABLE orochi_internal.notification_outbox", node=node), TIMEOUT, "the outbox is empty")
+
+
+@pytest.mark.parametrize("node", [1, 2])
+def test_notifications_match_one_server(cluster, connect, node):
+    script = [
+        "NOTIFY c", "NOTIFY c", "NOTIFY c; NOTIFY c", "NOTIFY other, 'unheard'", """SELECT pg_notify('c', ' é"\\ '), pg_notify('c', NULL)""",
+        "BEGIN; NOTIFY c, 'rolled back'; ROLLBACK", "BEGIN READ ONLY; NOTIFY c, 'read only'; COMMIT", "SELECT pg_notify('c', repeat('x', 8000))",
+        "BEGIN; NOTIFY c, 'a'; SAVEPOINT s; NOTIFY c, 'b'; NOTIFY c, 'a'; NOTIFY c, 'undone'; ROLLBACK TO s; NOTIFY c, 'c'; NOTIFY c, 'b'; RELEASE s; COMMIT",
+        "SELECT pg_notify('c', repeat(i || ' ', 100)) FROM generate_series(1, 150) i", probe(cluster, "SELECT pg_notify('c', 'trigger')", 1, 2, 3),
+        probe(cluster, "SELECT pg_notify('c', 'deferred')", 3, column="at_commit"), "NOTIFY c, 'failed'; " + probe(cluster, "SELECT 1 / 0", 3, column="at_commit"),
+        "NOTIFY c, 'end'",
+    ]
+    listeners = [connect(each) for each in (0, 1, 2, 3)]
+    for listener in listeners:
+        ok(listener, "BEGIN; LISTEN c; LISTEN d; UNLISTEN d; COMMIT; BEGIN; UNLISTEN c; ROLLBACK")
+    distributed, plain = connect(node), connect(0)
+    assert [sqlstate(distributed, statement) for statement in script] == [sqlstate(plain, statement) for statement in script]
+    expected, *got = map(heard, listeners)
+    assert len(expected) > 150 and got == [expected] * 3
+
+
+def test_rows_are_visible_when_a_notification_arrives(cluster, connect, pool):
+    def send(session, first):
+        for number in range(first, first + 10):
+            ok(session, f"INSERT INTO orders VALUES ({cluster.keys[1]}, -2, {number}), ({cluster.keys[3]}, -2, {number}); NOTIFY c, '{number}'")
+
+    def receive(listener, reader):
+        numbers = []
+        while len(numbers) < 20:
+            assert select.select([listener], [], [], TIMEOUT)[0]
+            listener.poll()
+            while listener.notifies:
+                numbers.append(int(listener.notifies.pop(0).payload))
+                assert len(ok(reader, f"SET orochi.consistent_reads = off; SELECT FROM orders WHERE id = -2 AND n = {numbers[-1]}")) == 2
+        return sorted(numbers, key=lambda number: number // 10)
+
+    listeners = [connect(2), connect(3)]
+    for listener in listeners:
+        ok(listener, "LISTEN c")
+    received = [pool.submit(receive, listener, connect(1)) for listener in listeners]
+    list(pool.map(send, [connect(2), connect(2)], (0, 10), timeout=TIMEOUT))
+    assert [each.result(TIMEOUT) for each in received] == [list(range(20))] * 2
+
+
+def test_notify_writes_only_for_remote_listeners(cluster, connect):
+    sender, local, remote = connect(3), connect(3), connect(2)
+
+    def writes_outbox():
+        ok(sender, "NOTIFY quiet; SELECT pg_stat_force_next_flush()")
+        count = "SELECT n_tup_ins FROM pg_stat_all_tables WHERE relname = 'notification_outbox'"
+        before = ok(sender, count)
+        ok(sender, "NOTIFY quiet; SELECT pg_stat_force_next_flush()")
+        return ok(sender, count) != before
+
+    ok(local, "LISTEN quiet")
+    process.wait_until(lambda: not writes_outbox(), TIMEOUT, "no node is subscribed")
+    await_empty_outbox(cluster, 3)
+    ok(remote, "LISTEN quiet")
+    ok(sender, "SET orochi.notify_scope = node; NOTIFY quiet, 'local'; RESET ALL; NOTIFY quiet, 'end'")
+    assert heard(remote) == [] and heard(local)[-1] == "local" and writes_outbox()
+    ok(remote, "DISCARD ALL")
+    process.wait_until(lambda: not writes_outbox(), TIMEOUT, "the subscription ends")
+
+
+def test_repeated_delivery_is_heard_once(cluster, connect):
+    sender, listener, admin = connect(1), connect(2), connect(1)
+    ok(listener, "LISTEN c")
+    ok(admin, """SET orochi.enable_ddl_propagation = off; CREATE SEQUENCE attempts;
+        CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM 1 / (nextval(''public.attempts'') - 1); RETURN old; END'""")
+    await_empty_outbox(cluster, 1)
+    ok(admin, "CREATE TRIGGER fail BEFORE DELETE ON orochi_internal.notification_outbox FOR EACH ROW WHEN (old.node = 2) EXECUTE FUNCTION fail_once()")
+    ok(sender, "NOTIFY c, 'once'")
+    await_empty_outbox(cluster, 1)
+    ok(sender, "NOTIFY c, 'end'")
+    assert heard(listener) == ["once"] and int(ok(admin, "SELECT last_value FROM attempts")[0][0]) > 1
+    ok(admin, "DROP FUNCTION fail_once CASCADE")
+
+
 @pytest.fixture(name="own")
 def private_cluster(installation):
     yield from start(installation)
@@ -266,5 +360,39 @@ def test_lock_node_is_removed(installation):
         holder = cluster.connect(3)
         ok(holder, "SELECT pg_advisory_lock(1)")
         assert not is_free(cluster.connect(2), 1)
+    finally:
+        cluster.destroy()
+
+
+@pytest.mark.slow
+def test_notifications_survive_a_crash_of_the_sender(own):
+    listener, blocker = own.connect(2), own.connect(2)
+    ok(listener, "LISTEN c")
+    ok(blocker, "BEGIN; LOCK orochi_internal.notification_receipt")
+    own.query("NOTIFY c, 'before'", node=3)
+    own.servers[2].crash()
+    ok(blocker, "COMMIT")
+    late = own.connect(1)
+    assert perform(late, "LISTEN d").notices[0].startswith("WARNING:  could not reach node 3")
+    own.servers[2].start()
+    await_empty_outbox(own, 3)
+    own.query("NOTIFY c, 'end'; NOTIFY d, 'end'", node=3)
+    assert (heard(listener), heard(late)) == (["before"], [])
+
+
+@pytest.mark.slow
+def test_sessions_from_before_the_cluster(installation):
+    cluster = Cluster(installation, size=2)
+    try:
+        for server in cluster.servers:
+            server.init().start().query("CREATE EXTENSION orochi")
+        early = cluster.connect(1)
+        ok(early, "LISTEN c; SELECT pg_advisory_lock(1); PREPARE tell AS SELECT pg_notify('d', 'end'); EXECUTE tell")
+        cluster.query("SELECT orochi.add_node('127.0.0.1', %s)", (cluster.servers[1].port,))
+        other = cluster.connect(2)
+        ok(other, "LISTEN d; NOTIFY c, 'end'")
+        assert heard(early) == [] and not is_free(other, 1)
+        ok(early, "EXECUTE tell")
+        assert heard(other) == []
     finally:
         cluster.destroy()

@@ -3,6 +3,7 @@
 use super::link::Link;
 use super::protocol::{Message, Origin, Session, Setting};
 use super::{notices, participant};
+use crate::cluster::map::{self, Version};
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
 use crate::pg::server::replication;
@@ -33,8 +34,13 @@ const FORWARDED_IF_SET: &[&str] = &[
 const ALWAYS_FORWARDED: [&CStr; 4] = [c"TimeZone", c"application_name", c"lc_monetary", c"synchronous_commit"];
 
 fn is_forwarded(name: &str) -> bool {
-    // The coordinator takes the consistent snapshots for all nodes.
-    name.contains('.') && name != "orochi.consistent_reads" || FORWARDED_IF_SET.contains(&name)
+    match name {
+        // The coordinator takes the consistent snapshots for all nodes, and issues their notifications.
+        "orochi.consistent_reads" | "orochi.notify_scope" => false,
+        // Older nodes would reject it.
+        "orochi.advisory_lock_scope" => map::cluster_version() >= Version::V2,
+        _ => name.contains('.') || FORWARDED_IF_SET.contains(&name),
+    }
 }
 
 pub(super) const BOOTSTRAP_SUPERUSER: pg_sys::Oid = pg_sys::Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);

@@ -1,14 +1,15 @@
 //! Makes features that PostgreSQL scopes to one server work across the cluster.
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
-//! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY.
+//! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
 mod notifications;
 pub mod redirect;
+pub mod statements;
 
 use super::connection::{callback, side};
-use super::map::{self, ClusterMap, Version};
+use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings::Scope;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::memory::exhaustion;
@@ -16,6 +17,7 @@ use crate::pg::pg_sys::{self, SubXactEvent, XactEvent};
 use crate::pg::server::{self, shmem};
 use advisory::fencing::{self, Grantor};
 use advisory::{Lock, held, lock_node};
+use notifications::{Channels, forwarder, listeners, outbox, subscribers};
 use pgrx::pg_guard;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,11 +30,13 @@ use std::sync::Once;
 enum Request {
     Lock { grantor: Grantor, map_version: u64, lock: Lock, waits: bool, timeout: u32 },
     Unlock(Vec<Lock>),
+    Subscribe { node: NodeId, channels: Channels },
 }
 
 /// Once, in `_PG_init`.
 pub fn register() {
     shmem::register(&fencing::AREA);
+    notifications::register();
     side::HANDLER.get_or_init(|| |request| handle(decode(request)?));
     callback::HANDLER.get_or_init(|| |request| advisory::execute_relayed(decode(request)?));
 }
@@ -50,6 +54,7 @@ fn handle(request: Request) -> Result<bool, OrochiError> {
             return lock_node::grant(grantor, map_version, lock, waits, timeout);
         }
         Request::Unlock(locks) => lock_node::release(&locks),
+        Request::Subscribe { node, channels } => subscribers::subscribe(node, channels),
     }
     Ok(true)
 }
@@ -68,46 +73,58 @@ fn cluster_for(scope: Scope) -> Option<Rc<ClusterMap>> {
 /// For background workers, between transactions. Never waits for another server.
 pub fn supervise(map: &ClusterMap) {
     fencing::supervise(map);
-}
-
-/// After DISCARD ALL has run.
-#[pg_guard]
-pub extern "C-unwind" fn after_discard_all() {
-    if held::is_used() {
-        held::forget_session_locks();
-    }
+    forwarder::supervise(map);
 }
 
 /// Called on cluster members before other nodes learn of a transaction event. Unguarded: it owns nothing.
 pub fn before_event(event: XactEvent::Type) {
     #[pg_guard]
-    extern "C-unwind" fn check_locks(is_prepare: bool) {
+    extern "C-unwind" fn before_end(is_prepare: bool) {
         // A session that has lost its locks must not commit.
         crate::pg::check_for_interrupts();
-        if is_prepare {
-            error_fields::keep(|| held::check_prepare().or_raise());
+        error_fields::keep(|| if is_prepare { held::check_prepare() } else { outbox::write() }.or_raise());
+    }
+    #[pg_guard]
+    extern "C-unwind" fn before_delivery() {
+        outbox::await_participants();
+    }
+    let is_commit = event == XactEvent::XACT_EVENT_PRE_COMMIT;
+    if is_commit {
+        redirect::guard::install();
+        // A listener reads the queue in a transaction without a statement, and flushes its messages after that.
+        // SAFETY: only the main thread sets the pointer.
+        if listeners::has_listened() && unsafe { pg_sys::debug_query_string }.is_null() {
+            before_delivery();
         }
     }
-    if event == XactEvent::XACT_EVENT_PRE_COMMIT {
-        redirect::guard::install();
-    }
-    if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE) && held::is_used() {
-        check_locks(event == XactEvent::XACT_EVENT_PRE_PREPARE);
+    if (is_commit || event == XactEvent::XACT_EVENT_PRE_PREPARE) && (held::is_used() || outbox::is_pending()) {
+        before_end(!is_commit);
     }
 }
 
-/// The same afterwards: at commit, all participants have committed.
+/// The same afterwards: before the commit, all participants have prepared, and after it they have committed.
 pub fn after_event(event: XactEvent::Type) {
     #[pg_guard]
-    extern "C-unwind" fn end_transaction() {
+    extern "C-unwind" fn after_prepare() {
+        // A participant may have committed in one phase, so a cancellation comes too late.
+        error_fields::keep(|| server::holding_interrupts(|| outbox::write().or_raise()));
+        outbox::mark_committing();
+    }
+    #[pg_guard]
+    extern "C-unwind" fn end_transaction(is_committed: bool) {
+        outbox::end_transaction(is_committed);
         side::recover();
         held::end_level(1);
         side::rest();
     }
-    let has_ended =
-        matches!(event, XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT | XactEvent::XACT_EVENT_PREPARE);
-    if has_ended && (held::is_used() || side::is_used()) {
-        end_transaction();
+    match event {
+        XactEvent::XACT_EVENT_PRE_COMMIT if outbox::is_pending() => after_prepare(),
+        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT | XactEvent::XACT_EVENT_PREPARE
+            if held::is_used() || side::is_used() || outbox::is_pending() =>
+        {
+            end_transaction(event == XactEvent::XACT_EVENT_COMMIT)
+        }
+        _ => {}
     }
 }
 
@@ -129,10 +146,14 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     let level = server::transaction_level();
     match event {
         _ if exhaustion::is_exiting() => {}
-        SubXactEvent::SUBXACT_EVENT_COMMIT_SUB => held::merge_level(level),
+        SubXactEvent::SUBXACT_EVENT_COMMIT_SUB => {
+            held::merge_level(level);
+            outbox::end_subtransaction(level, true);
+        }
         SubXactEvent::SUBXACT_EVENT_ABORT_SUB => {
             side::recover();
             held::end_level(level);
+            outbox::end_subtransaction(level, false);
         }
         _ => {}
     }

@@ -13,6 +13,7 @@ use crate::pg::server::{self, authentication};
 use pgrx::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char};
+use std::sync::OnceLock;
 
 guarded! {
     /// Validates a notification and queues it until commit (commands/async.h).
@@ -22,6 +23,9 @@ guarded! {
 /// `NOTIFY_PAYLOAD_MAX_LENGTH` of commands/async.c.
 const PAYLOAD_LIMIT: usize = (pg_sys::BLCKSZ - pg_sys::NAMEDATALEN - 128) as usize;
 const PG_NOTIFY: Oid = Oid::from_u32(pg_sys::F_PG_NOTIFY);
+
+/// Called for each notification that [`issue`] has queued in this session.
+pub static ON_ISSUE: OnceLock<fn(&str, &str)> = OnceLock::new();
 
 thread_local! {
     /// The transaction nesting level of the coordinator's statement.
@@ -48,6 +52,12 @@ pub fn issue(channel: &str, payload: &str) {
             payload: payload.into(),
         });
     }
+    issue_here(channel, payload);
+    ON_ISSUE.get().inspect(|callback| callback(channel, payload));
+}
+
+/// Issues a notification for this server's listeners only.
+pub fn issue_here(channel: &str, payload: &str) {
     let [channel, payload] = [channel, payload].map(|text| CString::new(text).unwrap_or_default());
     // SAFETY: within a transaction; the strings are copied. Invalid ones get PostgreSQL's own error.
     unsafe { Async_Notify(channel.as_ptr(), payload.as_ptr()) };

@@ -1,11 +1,46 @@
-//! LISTEN and NOTIFY on a cluster.
+//! LISTEN and NOTIFY on a cluster. PostgreSQL serves the listeners of the sender's own node.
+//!
+//! A transaction that notifies cannot be prepared, so other nodes get their notifications afterwards, from a transactional outbox.
+//!
+//! - [`listeners`]: the channels of this node's sessions. [`subscribers`]: those of other nodes. [`channels`]: how both are stored.
+//! - [`outbox`]: the sender's transaction. [`forwarder`]: the worker that delivers. [`receiver`]: its counterpart.
+
+mod channels;
+pub mod forwarder;
+pub mod listeners;
+pub mod outbox;
+mod receiver;
+pub mod subscribers;
+
+pub use channels::Channels;
 
 use super::redirect::builtins::{Builtin, Family};
 use crate::cluster::connection::participant::notify;
+use crate::cluster::map::ClusterMap;
+use crate::cluster::settings;
 use crate::pg::error::{OrRaise, error_fields};
-use crate::pg::server;
+use crate::pg::server::{self, shmem};
 use pgrx::prelude::*;
 use std::ffi::CStr;
+use std::rc::Rc;
+
+extension_sql_file!("schema.sql", name = "notifications", requires = ["internal_schema"]);
+
+/// A channel and a payload.
+type Notification = (String, String);
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    shmem::register(&listeners::AREA);
+    shmem::register(&subscribers::AREA);
+    shmem::register(&forwarder::AREA);
+    notify::ON_ISSUE.get_or_init(|| outbox::record);
+}
+
+/// The map, if this session's notifications are cluster-wide.
+pub fn cluster() -> Option<Rc<ClusterMap>> {
+    super::cluster_for(settings::notify_scope())
+}
 
 /// Replaces `pg_notify`.
 #[pg_extern(sql = r#"

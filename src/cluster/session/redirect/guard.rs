@@ -42,7 +42,10 @@ extern "C-unwind" fn check(builtin: &Builtin) {
             session::advisory::cluster().is_some(),
             "Call it in a query or in a PL/pgSQL function, or set orochi.advisory_lock_scope to node.",
         ),
-        Family::Notify => (participant::is_active(), "Call it in a query or in a PL/pgSQL function."),
+        Family::Notify => (
+            participant::is_active() || session::notifications::cluster().is_some(),
+            "Call it in a query or in a PL/pgSQL function.",
+        ),
     };
     if concerns_others && builtin.replacement().is_some() {
         let error = OrochiError::NotDone {
