@@ -1,5 +1,6 @@
 """setval, advisory locks and notifications span the nodes of a cluster, as they span the sessions of one server."""
 
+import io
 import select
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,6 +9,7 @@ import pytest
 
 from harness import process, settings
 from harness.cluster import Cluster
+from harness.machines import Machines
 from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
@@ -168,6 +170,31 @@ def test_advisory_locks_match_one_server(cluster, connect, nodes):
         assert observe(*distributed, statement) == observe(*plain, statement), f"{number}: {statement}"
 
 
+def test_advisory_locks_in_distributed_statements(connect):
+    lock = "pg_try_advisory_xact_lock"
+    statements = [
+        f"SELECT k FROM queue WHERE k < 4 AND {lock}(k)", f"SELECT {lock}(k) FROM (SELECT k FROM queue ORDER BY k LIMIT 2 FOR UPDATE) q",
+        f"SELECT count(*) FILTER (WHERE {lock}(k)), count(pg_advisory_xact_lock_shared(k)::text) FROM queue",
+        f"UPDATE queue SET n = 1 WHERE k = 2 AND {lock}(k) RETURNING pg_advisory_xact_lock(n), pg_notify('q', '')",
+        f"DELETE FROM queue WHERE {lock}(k) RETURNING k", f"INSERT INTO queue VALUES (20, {lock}(20)::int) RETURNING {lock}(k + n)",
+        f"MERGE INTO queue q USING (VALUES (1), (2)) s (k) ON q.k = s.k WHEN MATCHED THEN UPDATE SET n = {lock}(s.k)::int",
+        f"CREATE POLICY p ON queue USING ({lock}(k)); ALTER TABLE queue ENABLE ROW LEVEL SECURITY; SET LOCAL ROLE pg_read_all_data; TABLE queue",
+    ]
+
+    def observe(session):
+        ok(session, "CREATE TABLE queue (k int PRIMARY KEY, n int); SELECT distribute('queue'); INSERT INTO queue SELECT generate_series(1, 6)")
+        for statement in [*statements, None]:
+            ok(session, "BEGIN")
+            if statement:
+                yield statement, sorted(ok(session, statement) or [], key=str)
+            else:
+                session.cursor().copy_expert("COPY probe (k, code) FROM STDIN", io.StringIO("".join(f"{k}\tSELECT {lock}({k})\n" for k in range(12))))
+            yield statement, sorted(ok(session, f"{LOCKS} AND pid = pg_backend_pid()"))
+            ok(session, "ROLLBACK")
+
+    assert list(observe(connect(2))) == list(observe(connect(0)))
+
+
 def test_interrupted_waits_keep_other_locks(cluster, connect, pool):
     holder, waiter, other = connect(3), connect(2), connect(1)
     ok(holder, "SELECT pg_advisory_lock(1)")
@@ -198,9 +225,9 @@ def test_next_holder_sees_all_nodes_committed(cluster, connect, pool):
             (value,), = ok(session, "SELECT DISTINCT n FROM orders WHERE id = -1")
             ok(session, f"UPDATE orders SET n = {value} + 1 WHERE id = -1; COMMIT")
 
-    cluster.query("INSERT INTO orders SELECT unnest(%s), -1, 0", (list(cluster.keys.values()),))
+    cluster.query("INSERT INTO orders SELECT unnest(%s::int[]), -1, 0", (list(cluster.keys.values()),))
     list(pool.map(increment, [connect(node) for node in (1, 2, 2, 3)], timeout=TIMEOUT))
-    assert cluster.query("SELECT n FROM orders WHERE id = -1") == [(20,)] * 3
+    assert cluster.query("SELECT n FROM orders WHERE id = -1") == [("20",)] * 3
 
 
 @pytest.mark.parametrize("other", ["SELECT pg_advisory_xact_lock(2)", "UPDATE orders SET n = n WHERE k = {}"])
@@ -261,7 +288,8 @@ def test_notifications_match_one_server(cluster, connect, node):
         "BEGIN; NOTIFY c, 'rolled back'; ROLLBACK", "BEGIN READ ONLY; NOTIFY c, 'read only'; COMMIT", "SELECT pg_notify('c', repeat('x', 8000))",
         "BEGIN; NOTIFY c, 'a'; SAVEPOINT s; NOTIFY c, 'b'; NOTIFY c, 'a'; NOTIFY c, 'undone'; ROLLBACK TO s; NOTIFY c, 'c'; NOTIFY c, 'b'; RELEASE s; COMMIT",
         "SELECT pg_notify('c', repeat(i || ' ', 100)) FROM generate_series(1, 150) i", probe(cluster, "SELECT pg_notify('c', 'trigger')", 1, 2, 3),
-        probe(cluster, "SELECT pg_notify('c', 'deferred')", 3, column="at_commit"), "NOTIFY c, 'failed'; " + probe(cluster, "SELECT 1 / 0", 3, column="at_commit"),
+        probe(cluster, "SELECT pg_notify('c', 'deferred')", 3, column="at_commit"),
+        "NOTIFY c, 'failed'; " + probe(cluster, "SELECT 1 / 0", 3, column="at_commit"),
         "NOTIFY c, 'end'",
     ]
     listeners = [connect(each) for each in (0, 1, 2, 3)]
@@ -394,5 +422,49 @@ def test_sessions_from_before_the_cluster(installation):
         assert heard(early) == [] and not is_free(other, 1)
         ok(early, "EXECUTE tell")
         assert heard(other) == []
+    finally:
+        cluster.destroy()
+
+
+@pytest.mark.slow
+@pytest.mark.once
+def test_holder_ends_before_a_promoted_lock_node_grants(installation):
+    with Machines(installation, config={"orochi.failback_delay": -1}) as machines:
+        machines.add_standbys()
+        _, second, third = machines.primaries
+        holder, other, cut_off = second.connect(), third.connect(), machines.primaries[0].connect()
+        ok(holder, "SELECT pg_advisory_lock(1)")
+        ok(cut_off, "SELECT pg_advisory_lock(2)")
+        pid = holder.get_backend_pid()
+        with machines.partition(1):
+            process.wait_until(lambda: perform(other, "SELECT pg_try_advisory_lock(1)").rows == [("t",)], TIMEOUT, "the standby grants the lock")
+            assert not second.query(f"SELECT FROM pg_stat_activity WHERE pid = {pid}")
+            with pytest.raises(psycopg2.OperationalError):
+                cut_off.cursor().execute("SELECT")
+            promoted = machines.servers[3].connect()
+            ok(promoted, "LISTEN c")
+            ok(other, "NOTIFY c, 'end'")
+            assert heard(promoted) == []
+
+
+@pytest.mark.slow
+def test_before_the_upgrade_is_finalized(installation):
+    """Node 2 has only the SQL functions of version 0.3.0."""
+    cluster = Cluster(installation, size=2)
+    try:
+        for server in cluster.servers:
+            server.init().start().query("CREATE EXTENSION orochi; UPDATE pg_extension SET extversion = '0.3.0' WHERE extname = 'orochi'")
+        new = "SELECT oid::regprocedure FROM pg_proc WHERE proname ~ '^redirected_|^local_setval$'"
+        for function, in cluster.query(new, node=2):
+            cluster.query(f"ALTER EXTENSION orochi DROP FUNCTION {function}; DROP FUNCTION {function}", node=2)
+        cluster.query("SELECT orochi.add_node('127.0.0.1', %s)", (cluster.servers[1].port,))
+        cluster.query("CREATE TABLE t (k int, id serial); SELECT orochi.create_distributed_table('t', 'k', 2)")
+        nodes = [cluster.connect(1), cluster.connect(2)]
+        for session, value in zip(nodes, (1000, 2000), strict=True):
+            ok(session, f"LISTEN c; SELECT pg_notify('c', 'end') FROM setval('t_id_seq', {value})")
+            drawn = {int(ok(each, "SELECT nextval('t_id_seq')")[0][0]) for each in nodes}
+            assert len(drawn) == 2 and min(drawn) > value
+            assert ok(session, "SELECT pg_try_advisory_lock(1)") == [("t",)]
+            assert heard(session) == [] and not ok(session, "TABLE orochi_internal.notification_outbox")
     finally:
         cluster.destroy()
