@@ -155,6 +155,7 @@ def lock_script(cluster):
     yield "SELECT pg_advisory_unlock_all()"
 
 
+@pytest.mark.slow(unless="nodes1")
 @pytest.mark.parametrize("nodes", [(2, 3), (1, 2), (3, 1)])
 def test_advisory_locks_match_one_server(cluster, connect, nodes):
     attempts = ", ".join(f"pg_try_advisory_xact_lock{mode}({key})" for mode in ("_shared", "") for key in ("-1", "1, 2"))
@@ -170,6 +171,7 @@ def test_advisory_locks_match_one_server(cluster, connect, nodes):
         assert observe(*distributed, statement) == observe(*plain, statement), f"{number}: {statement}"
 
 
+@pytest.mark.slow
 def test_advisory_locks_in_distributed_statements(connect):
     lock = "pg_try_advisory_xact_lock"
     statements = [
@@ -195,6 +197,7 @@ def test_advisory_locks_in_distributed_statements(connect):
     assert list(observe(connect(2))) == list(observe(connect(0)))
 
 
+@pytest.mark.slow
 def test_interrupted_waits_keep_other_locks(cluster, connect, pool):
     holder, waiter, other = connect(3), connect(2), connect(1)
     ok(holder, "SELECT pg_advisory_lock(1)")
@@ -218,6 +221,7 @@ def test_interrupted_waits_keep_other_locks(cluster, connect, pool):
     assert ok(waiter, "SELECT pg_advisory_unlock(1)") == [("t",)] and is_free(other, 1)
 
 
+@pytest.mark.slow
 def test_next_holder_sees_all_nodes_committed(cluster, connect, pool):
     def increment(session):
         for _ in range(5):
@@ -301,6 +305,7 @@ def test_notifications_match_one_server(cluster, connect, node):
     assert len(expected) > 150 and got == [expected] * 3
 
 
+@pytest.mark.slow
 def test_rows_are_visible_when_a_notification_arrives(cluster, connect, pool):
     def send(session, first):
         for number in range(first, first + 10):
@@ -324,6 +329,7 @@ def test_rows_are_visible_when_a_notification_arrives(cluster, connect, pool):
     assert [each.result(TIMEOUT) for each in received] == [list(range(20))] * 2
 
 
+@pytest.mark.slow
 def test_notify_writes_only_for_remote_listeners(cluster, connect):
     sender, local, remote = connect(3), connect(3), connect(2)
 
@@ -344,6 +350,7 @@ def test_notify_writes_only_for_remote_listeners(cluster, connect):
     process.wait_until(lambda: not writes_outbox(), TIMEOUT, "the subscription ends")
 
 
+@pytest.mark.slow
 def test_repeated_delivery_is_heard_once(cluster, connect):
     sender, listener, admin = connect(1), connect(2), connect(1)
     ok(listener, "LISTEN c")

@@ -82,6 +82,7 @@ def primary_standby_witness(installation, copies):
     return primary, standby, witness
 
 
+@pytest.mark.slow
 def test_standalone_server(make_server):
     server = make_server()
     run(server, "CREATE EXTENSION orochi")

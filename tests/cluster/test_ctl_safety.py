@@ -110,6 +110,7 @@ def test_shared_tablespace_is_reported_and_separated(pair):
     assert not primary.query(SHARED)
 
 
+@pytest.mark.slow
 def test_stopped_server_that_joined_a_tablespace(pair):
     primary, standby = pair
     create_tablespace(primary, put(primary.root / "ssd"))

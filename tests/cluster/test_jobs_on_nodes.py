@@ -57,6 +57,7 @@ def test_policies_change_on_all_nodes(sessions):
     assert on_both(sessions, "SELECT proc FROM orochi.jobs") == [[], [("app.idle",)]]
 
 
+@pytest.mark.slow
 def test_replacing_the_default_refresh_policy(sessions):
     ok(sessions[0], """CREATE MATERIALIZED VIEW daily WITH (orochi.continuous) AS
         SELECT orochi.time_bucket('1 day', at) AS day, device, count(*) FROM readings GROUP BY 1, 2 WITH NO DATA""")
@@ -64,7 +65,7 @@ def test_replacing_the_default_refresh_policy(sessions):
     assert on_both(sessions, "SELECT config ->> 'start_offset' FROM orochi.jobs") == [[("9 days",)]] * 2
 
 
-@pytest.mark.slow(unless="delete")
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["delete_job(job_id)", "alter_job(job_id, scheduled => false)",
                                     """alter_job(job_id, config => '{"drop_after": "90 years"}')"""])
 def test_retention_waits_until_the_copies_agree(sessions, change):

@@ -251,6 +251,7 @@ def trigram_table(sessions):
         ok(session, "CREATE INDEX ON products USING gin (name gin_trgm_ops); ANALYZE products")
 
 
+@pytest.mark.slow(unless="^%-")
 @pytest.mark.parametrize("operator, setting", [("%", ""), ("<%", "word_"), ("%>", "word_"), ("<<%", "strict_word_"), ("%>>", "strict_word_")])
 def test_trigram_operators_follow_the_session(sessions, products, operator, setting):
     query = f"SELECT id FROM products WHERE name {operator} 'umbrela' ORDER BY id"

@@ -91,6 +91,7 @@ def race(cluster, writer, reader, change, query, end="COMMIT"):
         return outcome.result()
 
 
+@pytest.mark.slow(unless="UPDATE events|LEFT JOIN")
 @pytest.mark.parametrize("change, query", CASES)
 def test_same_rows(cluster, sides, change, query):
     expected, found = (race(cluster, writer, reader, change, query) for writer, reader in sides)
@@ -135,12 +136,14 @@ def test_cursor_follows_committed_changes_but_not_its_own(sides):
     assert found[0] == found[1] and len(found[0][0]) > 8
 
 
+@pytest.mark.slow
 def test_skip_locked_passes_many_rows(sides):
     for writer, reader in sides:
         ok(writer, "BEGIN; SELECT FROM queue WHERE id < 500 FOR UPDATE")
         assert ok(reader, "SELECT id FROM queue ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED") == [("500",), ("501",)]
 
 
+@pytest.mark.slow
 def test_policies_apply_to_the_new_version(cluster, sides):
     """The role has no privilege on the shards or on system columns."""
     found = []

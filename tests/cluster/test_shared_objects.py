@@ -48,6 +48,7 @@ def test_every_statement_is_classified(installation):
     assert statements - classified == {f"{name}Stmt" for name in not_utility}
 
 
+@pytest.mark.slow
 def test_replaced_views(pair, session):
     ok(session, "CREATE VIEW s.v AS TABLE s.ours; GRANT SELECT ON s.v TO guest")
     assert perform(session, "CREATE OR REPLACE VIEW s.v AS SELECT id FROM s.ours JOIN s.mine USING (id)").error[0] == "0A000"
@@ -80,6 +81,7 @@ def test_changes_with_local_dependencies_fail(pair, session):
     ok(session, "DROP SCHEMA alone CASCADE; DROP ROLE loner")
 
 
+@pytest.mark.slow
 def test_privileges_reach_the_nodes_that_have_the_object(pair, session):
     ok(session, LOCALLY.format("CREATE ROLE loner; CREATE SCHEMA alone"))
     ok(session, "CREATE FUNCTION s.shared() RETURNS int RETURN 1; CREATE FUNCTION s.local(s.mine) RETURNS int RETURN 1")
@@ -117,6 +119,7 @@ def test_read_only_default_can_be_undone(pair, session):
     assert on_both(pair, "SHOW transaction_read_only") == ["off", "off"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["local first", "others first"])
 def test_statements_repeated_with_run_on_nodes(pair, session, order):
     """What version 0.3.0 required."""
@@ -172,6 +175,7 @@ def test_chained_grants_keep_their_grantors(installation, copies, copied_by):
     assert first.query(ACLS) == second.query(ACLS) == [("orders", "postgres", "guest", "SELECT", "f"), ("report", "postgres", "deputy", "SELECT", "f")]
 
 
+@pytest.mark.slow
 def test_cascading_drops_check_the_tables_that_they_reach(pair, session):
     ok(session, """CREATE TYPE s.mood AS ENUM ('ok'); CREATE DOMAIN s.moods AS s.mood[]; CREATE SCHEMA empty;
         CREATE FUNCTION s.positive(int) RETURNS bool IMMUTABLE RETURN $1 > 0; ALTER TABLE s.ours ADD CHECK (s.positive(id))""")

@@ -107,6 +107,7 @@ def test_first_page_of_a_join_transfers_few_rows(pair):
     assert max(int(rows) for rows in re.findall(r"(?:actual rows=|Rows Fetched: )(\d+)", text)) < 150, text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["score", "score DESC", "level, price DESC", 'title COLLATE "und-x-icu"', "v <-> '[77, 1]'"])
 def test_every_row_arrives_once(pair, order):
     """Groups of equal keys and nulls span the ends of batches, which spill to disk."""
@@ -172,6 +173,7 @@ def test_row_security_and_view_owners(pair):
         ok(session, "ROLLBACK")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["complete", "relaxed_order"])
 def test_vector_index(pair, mode):
     """Nodes use it below a window function, and later batches repeat no row. A query for all rows stays exact."""

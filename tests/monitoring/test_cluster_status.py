@@ -102,6 +102,7 @@ def test_cluster(installation, copies):
         assert "fenced" in sections["health"] and "clickstream" in sections["pipelines"]
 
 
+@pytest.mark.slow
 def test_expired_lease_witness_and_copy(installation, copies):
     for machine in ("a", "b"):
         copies.append(monitoring.enable(Server(installation, {**machines.CONFIG, "orochi.machine": machine, "orochi.failover_timeout": "10s"})))

@@ -218,6 +218,7 @@ def test_continuous_aggregates_and_dump(server, database, db):
         server.query("DROP DATABASE restored_summaries WITH (FORCE)")
 
 
+@pytest.mark.slow
 def test_shards_overlap_in_time(cluster):
     with closing(cluster.connect(1, options=PATH)) as session:
         ok(session, f"{TABLE}; SELECT create_hypertable('samples', 'at', interval '7 days')")
