@@ -287,9 +287,9 @@ def test_replacing_the_secret(cluster):
         file.write_text("a new secret of sufficient length\n")
         process.give_away(file)
         assert sqlstate(cluster.connect(), "TABLE notes") == (None if server is cluster.servers[-1] else "28000")
-    cluster.query("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC", node=2)
+    cluster.query("SET orochi.enable_ddl_propagation = off; REVOKE CONNECT ON DATABASE postgres FROM PUBLIC", node=2)
     process.wait_until(lambda: not sqlstate(cluster.connect(user="gateway"), "TABLE notes"), 30, "the cluster role can log in again", 0.2)
-    cluster.query("GRANT CONNECT ON DATABASE postgres TO PUBLIC", node=2)
+    cluster.query("SET orochi.enable_ddl_propagation = off; GRANT CONNECT ON DATABASE postgres TO PUBLIC", node=2)
 
 
 def test_parallel_workers_have_the_clients_identity(cluster):
