@@ -103,3 +103,14 @@ def test_pipelines_and_jobs(make_cluster):
     assert last.query("TABLE kinds") == [("1",)]
     last.query(FORGET)
     process.wait_until(lambda: last.query("SELECT FROM kinds WHERE id = 7"), TIMEOUT, "the pipeline has skipped nothing")
+
+
+@pytest.mark.slow
+def test_health_before_the_worker_has_left(make_cluster, copies):
+    """The map is retired a moment before the rest of the cluster's directory. Here the first node has a finding to report meanwhile."""
+    first, last = make_cluster(3)
+    copies[1].stop()
+    findings = """SELECT status FROM orochi.health() WHERE "check" = 'cluster' AND status <> 'ok'"""
+    process.wait_until(lambda: first.query(findings), TIMEOUT, "the stopped node is reported")
+    (last.data / "orochi_cluster/map.json").rename(last.data / "orochi_cluster.former")
+    assert last.query(findings) == [("fail",)]

@@ -32,8 +32,11 @@ struct Membership {
 }
 
 impl Membership {
-    /// `None` outside the distributed database, and on a copy of a member.
+    /// `None` outside the distributed database, on a copy of a member, and on a removed node, whose identity outlasts its map by a moment.
     fn current() -> Option<Self> {
+        if super::removal::is_removed() {
+            return None;
+        }
         let identity = Directory::default().identity().ok().filter(|it| !database::is_other_than(&it.database))?;
         let mut others = Peers::read()?.members;
         let position = others.iter().position(|peer| peer.member == identity.member)?;
