@@ -254,6 +254,12 @@ def test_node_local_locks(cluster, connect):
     assert is_free(elsewhere, 3) and not cluster.query("TABLE pg_prepared_xacts", node=2)
 
 
+@pytest.mark.parametrize("key", ["12340078987004321", "hashtext('pg_backup')"], ids=["pgBackRest", "WAL-G"])
+def test_backup_tools_lock_one_server(connect, key):
+    sessions = [connect(node) for node in (1, 2, 3, 2)]
+    assert [ok(session, f"SELECT pg_try_advisory_lock({key})")[0][0] for session in sessions] == ["t", "t", "t", "f"]
+
+
 def await_end(cluster, node, pid):
     process.wait_until(lambda: not cluster.query(f"SELECT FROM pg_stat_activity WHERE pid = {pid}", node=node), TIMEOUT, "the session ends")
 

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first keys of the two-key locks that Orochi itself takes through SQL: the DDL lock with its relatives, and the write locks of reference tables.
 const RESERVED_CLASSES: [i32; 2] = [1_869_770_344, 0x4F52_4F43];
+/// The keys with which pgBackRest and WAL-G exclude a second backup of the same server. WAL-G's is `hashtext('pg_backup')`.
+const BACKUP_KEYS: [i64; 2] = [12_340_078_987_004_321, -1_010_065_801];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
@@ -28,7 +30,10 @@ pub struct Lock {
 impl Lock {
     /// Such locks always stay on their node.
     pub fn is_reserved(self) -> bool {
-        matches!(self.key, Key::Pair(class, _) if RESERVED_CLASSES.contains(&class))
+        match self.key {
+            Key::Single(key) => BACKUP_KEYS.contains(&key),
+            Key::Pair(class, _) => RESERVED_CLASSES.contains(&class),
+        }
     }
 
     /// As in utils/adt/lockfuncs.c.
