@@ -62,6 +62,8 @@ def write(nodes, twin, first_turn):
 def switch_over(nodes, node, standby):
     """Returns the old primary, which has exited."""
     old, nodes[node - 1] = nodes[node - 1], standby
+    # Each server learns of a new standby through heartbeats of its own.
+    wait_for_standby(nodes[-1], node)
     nodes[-1].query("SELECT orochi.switchover(%s)", (node,))
     old.postmaster.wait(60)
     return old
