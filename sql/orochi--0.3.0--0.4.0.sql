@@ -459,3 +459,18 @@ COMMENT ON FUNCTION orochi.move_job(int, int) IS 'moves a job to another node, a
 CREATE FUNCTION orochi.move_pipeline(pipeline_id bigint, node int) RETURNS bigint
     LANGUAGE c AS 'MODULE_PATHNAME', 'move_pipeline_wrapper';
 COMMENT ON FUNCTION orochi.move_pipeline(bigint, int) IS 'moves a pipeline with its checkpoints and dead letters to another node, and returns its ID there';
+
+-- Single-shard tables as ordinary tables.
+CREATE OR REPLACE VIEW orochi.distributed_tables AS
+    SELECT c.oid::regclass AS table_name, a.attname AS distribution_column, substring(l.label FROM '^shards=(\d+)')::int AS shard_count,
+        substring(l.label FROM ', group=(.*)') AS colocation_group, pg_catalog.pg_get_userbyid(c.relowner) AS owner
+    FROM pg_catalog.pg_class c
+    JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
+    LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid AND l.label NOT LIKE 'shards=1, rows=%'
+    LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'h' THEN p.partattrs[0]
+        ELSE (SELECT max(k.objsubid) FROM pg_catalog.pg_seclabel k WHERE k.objoid = c.oid AND k.classoid = l.classoid AND k.provider = l.provider) END;
+CREATE FUNCTION orochi_internal.single_shard_request(table_name regclass, request text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'single_shard_request_wrapper';
+CREATE FUNCTION orochi.upgrade_single_shard_table(table_name regclass) RETURNS boolean
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'upgrade_single_shard_table_wrapper';
+COMMENT ON FUNCTION orochi.upgrade_single_shard_table(regclass) IS 'converts a single-shard table of version 0.3.0 to an ordinary table; false if it already is one';

@@ -1,11 +1,15 @@
 //! Distribution metadata: whether a table is distributed, and in which co-location group, or is a reference table.
 //!
 //! It is a security label of the provider `orochi_cluster`, because pg_dump keeps those: `shards=32, group=integer_ops:32` or `reference`. The column
-//! is that of the partition key, which is a constant for a single-shard table.
+//! is that of the partition key.
+//!
+//! A single-shard table is [unsharded](crate::pg::catalog::unsharded), and has a label of that form. Hypertables and the tables of version 0.3.0
+//! are instead hash-partitioned by a constant into one shard.
 //!
 //! A range- or list-partitioned table has the same label as all its partitions, and its distribution column has the label `key`.
 
 use crate::pg::catalog::label;
+use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::{OpenRel, pg_sys, server};
@@ -43,7 +47,8 @@ impl Distribution {
         if text == REFERENCE {
             return Ok(Self::Reference);
         }
-        let parts = text.strip_prefix("shards=").and_then(|text| text.split_once(", group="));
+        let sharded = || text.strip_prefix("shards=")?.split_once(", group=");
+        let parts = Rows::parse(text).map(|(_, group)| ("1", group)).or_else(sharded);
         let found = parts.and_then(|(shards, group)| Some((shards.parse().ok().filter(|count| *count > 0)?, group)));
         match found {
             Some((shards, group)) if !group.is_empty() => Ok(Self::Hash { shards, group: group.into() }),
@@ -62,10 +67,23 @@ impl Distribution {
 
     /// Makes it that of a table. The caller has checked permissions and holds an exclusive lock.
     pub fn set(&self, table: pg_sys::Oid) {
-        label::set(table, 0, PROVIDER, Some(&self.to_string()));
-        // Plans go by it.
-        OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
+        set_label(table, Some(&self.to_string()));
     }
+
+    pub fn group(&self) -> Option<&str> {
+        match self {
+            Self::Hash { group, .. } => Some(group),
+            Self::Reference => None,
+        }
+    }
+}
+
+/// Sets or removes a table's label, and invalidates the plans that depend on it. The caller holds an exclusive lock.
+pub fn set_label(table: pg_sys::Oid, text: Option<&str>) {
+    label::set(table, 0, PROVIDER, text);
+    OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
+    // SAFETY: the label was just written, so this is a transaction that can write.
+    unsafe { pg_sys::CommandCounterIncrement() };
 }
 
 /// Whether a distributed table's partitions are shards. Those of a range- or list-partitioned one are distributed tables themselves.
@@ -99,13 +117,14 @@ pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
             client.select(QUERY, None, &[])?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?))).collect()
         })
     });
-    let mut groups: BTreeMap<(String, u32), Vec<u32>> = BTreeMap::new();
+    let mut groups: BTreeMap<(String, u32), std::collections::BTreeSet<u32>> = BTreeMap::new();
     for (text, shard) in rows.map_err(|error| OrochiError::Internal(error.to_string()))? {
+        let shard = Rows::parse(&text).map_or(shard, |(rows, _)| (rows == Rows::Here).then_some(0));
         if let Distribution::Hash { shards, group } = Distribution::parse(&text)? {
             groups.entry((group, shards)).or_default().extend(shard.map(i32::unsigned_abs));
         }
     }
-    Ok(groups.into_iter().map(|((group, shards), held)| (group, shards, held)).collect())
+    Ok(groups.into_iter().map(|((group, shards), held)| (group, shards, Vec::from_iter(held))).collect())
 }
 
 /// Registers the label provider. Once, in `_PG_init`.
@@ -118,10 +137,17 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     if object.classId != pg_sys::RelationRelationId || is_column && text.is_some_and(|text| text != KEY) {
         OrochiError::WrongObject { what: "a distribution label can only be set on a table".into() }.raise();
     }
+    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
+    table.rel().invalidate();
     let Some(text) = text else { return };
     let distribution = (!is_column).then(|| Distribution::parse(text).or_raise());
-    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
     let fits = match distribution {
+        _ if Rows::parse(text).is_some() => {
+            [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE, pg_sys::RELKIND_MATVIEW]
+                .contains(&crate::pg::catalog::relation_kind(object.objectId))
+                && !table.rel().is_temporary()
+                && label::get(object.objectId, 0, label::HYPERTABLE).is_none()
+        }
         Some(Distribution::Reference) => !table.rel().is_partitioned(),
         Some(Distribution::Hash { shards, .. }) if has_own_shards(object.objectId) => {
             HashKey::of(table.rel()).is_some_and(|key| key.column() != 0 || shards == 1)

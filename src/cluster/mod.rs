@@ -52,6 +52,7 @@ pub fn init() {
     transaction::register();
     fence::register();
     removal::register();
+    placement::subscriptions::register();
     deadlock::register();
     definition::register();
     connection::register();

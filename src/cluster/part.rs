@@ -6,6 +6,7 @@
 //! coordinator used for routing.
 
 use super::map;
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, PlannedStmt, RangeTblEntry};
@@ -63,7 +64,9 @@ pub unsafe fn check_plan(plan: *mut PlannedStmt) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise; a range table is a list of entries, and those of tables have names.
     let asked = unsafe {
         let entries = pointers::<RangeTblEntry>((*plan).rtable).into_iter();
-        let tables = entries.filter(|entry| (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE);
+        let tables = entries.filter(|entry| {
+            (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::may_be(&**entry)
+        });
         // As the statement has written it, if it has: a table that is there for its rights alone gets another name.
         let mut names = tables.flat_map(|entry| [(*entry).alias, (*entry).eref]).filter_map(|name| name.as_ref());
         names.find_map(|name| version(CStr::from_ptr(name.aliasname).to_str().ok()?))

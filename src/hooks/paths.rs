@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
+use crate::pg::catalog::unsharded;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
@@ -19,6 +20,12 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_rel_pathlist) {
             previous(root, rel, index, entry);
+        }
+        if !cluster::map::is_absent() && unsharded::may_be(&*entry) {
+            reserve::require();
+            if cluster::read::set_unsharded_paths(root, rel) {
+                return;
+            }
         }
         if (*entry).rtekind == RTEKind::RTE_RELATION
             && (*entry).relkind as u8 != RELKIND_PARTITIONED_TABLE
@@ -191,6 +198,9 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         }
         if !cluster::map::is_absent() {
             cluster::placement::cutover::before_expanding(relation);
+            if unsharded::may_be(&**(*root).simple_rte_array.add((*rel).relid as usize)) {
+                cluster::read::describe_unsharded(relation, rel);
+            }
         }
         if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_PARTITIONED_TABLE {
             reserve::require();

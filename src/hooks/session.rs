@@ -51,6 +51,7 @@ pub unsafe extern "C-unwind" fn plan(
     // SAFETY: the planner's arguments are passed on.
     unsafe {
         if !map::is_absent() {
+            statement::rules::resume();
             reserve::hold();
             redirect::apply(query, text);
         }

@@ -2,6 +2,7 @@
 
 use super::PREVIOUS;
 use crate::cluster::connection::participant;
+use crate::cluster::tables::unsharded::materialized;
 use crate::cluster::tables::{
     adapt, alter_table, classification, drop_index, dump, indexes, is_here, only, partitions, repeated, single_shard,
     statements, write_pause,
@@ -277,6 +278,12 @@ impl Call {
                 NodeTag::T_IndexStmt if self.is_subcommand() => guard::names::translated(run),
                 NodeTag::T_IndexStmt => guard::names::translated(|| self.run_with_any_keys(statement)),
                 NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
+                NodeTag::T_RefreshMatViewStmt => {
+                    reserve::require();
+                    if !materialized::refresh(statement.raw(), self.text, &Next(&on_pointer(|plain| self.run(plain)))) {
+                        self.run_keeping_parts(statement);
+                    }
+                }
                 NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
                 NodeTag::T_VacuumStmt => {
                     self.run_keeping_parts(statement);

@@ -34,6 +34,7 @@ pub struct Conversion {
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     let (name, column) = names(table, wanted.column);
+    crate::cluster::tables::unsharded::reshape::add_shard(table, wanted.column, &AIM)?;
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
         let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");

@@ -6,6 +6,7 @@
 use super::definition::Definition;
 use super::guard::gate::Gate;
 use crate::cluster::placement;
+use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::partition::Routing;
@@ -19,7 +20,8 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     }
     let open = statement.open()?;
     let table = open.rel();
-    if table.is_partitioned() {
+    // A dump of one node's own shards has an empty COPY for the unsharded tables of the others.
+    if table.is_partitioned() || unsharded::is_remote(table.oid()) && !server::restored::has_dump_settings() {
         placement::check_copy(table.oid(), None).unwrap_or_else(|error| error.raise());
     }
     let column = Definition::of(table)?.column;

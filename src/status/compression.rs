@@ -6,6 +6,7 @@ use crate::cluster::connection::node_query;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, ClusterMap, Version};
 use crate::columnar::write::write_buffer;
+use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::storage::locks::Lock;
@@ -94,6 +95,11 @@ fn chunk_storage(relation: RegClass, all_nodes: bool) -> Option<Vec<u8>> {
     let map = map::current().or_raise();
     let leaves = reports::query(&LEAVES.replace("$table", &relation.0.to_u32().to_string()));
     let mut chunks: Vec<_> = leaves.into_iter().filter_map(measure).collect();
+    match unsharded::rows(relation.0) {
+        Some(unsharded::Rows::Here) => chunks.iter_mut().for_each(|row| row["shard"] = json!(0)),
+        Some(unsharded::Rows::Elsewhere) => chunks.clear(),
+        None => {}
+    }
     chunks.iter_mut().for_each(|row| row["node"] = json!(map.as_ref().map_or(1, |map| map.me)));
     if all_nodes && let (Some(map), Some(Distribution::Hash { group, .. })) = (&map, Distribution::of(relation.0)) {
         chunks.extend(remote_chunks(map, &group, &name).or_raise());

@@ -15,6 +15,7 @@ mod verify;
 
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
+use crate::pg::node::{field, items};
 use crate::pg::pg_sys::{self, CmdType, MergeAction, Query};
 use crate::pg::{catalog, server};
 use std::ffi::CStr;
@@ -27,7 +28,9 @@ pub unsafe fn statement(query: *mut Query) -> String {
     // SAFETY: the lists are replaced in a deep copy, which the deparser may also modify.
     unsafe {
         let original = normalize(Ref::of(query).node());
-        let query = &mut *original.copy().raw::<Query>();
+        let copy = Ref::of(original.copy().raw::<Query>());
+        copy.levels().into_iter().for_each(show_joined_entries);
+        let query = &mut *copy.raw();
         if query.commandType == CmdType::CMD_UPDATE {
             query.targetList = assignments::restore(NodeRef::members(query.targetList));
         }
@@ -61,4 +64,14 @@ fn normalize(tree: NodeRef) -> NodeRef {
         }
     });
     tree
+}
+
+/// The deparser omits entries that the user did not write in FROM, such as the source of an INSERT and the tables that a rule has added.
+fn show_joined_entries(query: Ref<Query>) {
+    let joined = field!(query.jointree).into_iter().flat_map(|from| items!(from.fromlist, RangeTblRef));
+    for entry in joined.filter(|item| item.rtindex != query.resultRelation).filter_map(|item| query.entry(item.rtindex))
+    {
+        // SAFETY: the entry belongs to a private copy of the statement.
+        unsafe { (*entry.raw()).inFromCl |= entry.rtekind != pg_sys::RTEKind::RTE_RESULT };
+    }
 }

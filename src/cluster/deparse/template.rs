@@ -2,7 +2,9 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
+use crate::pg::node::children;
 use crate::pg::node::{Ref, field, items};
+use crate::pg::pg_sys::RangeTblEntry;
 use crate::pg::pg_sys::{self, Query, RTEKind};
 use std::ffi::CString;
 
@@ -12,6 +14,17 @@ pub const DELIMITER: &str = "\0";
 /// The placeholder for an alias.
 pub fn alias(number: usize) -> String {
     format!("{DELIMITER}{number}{DELIMITER}")
+}
+
+/// The template of SQL whose part aliases have this version.
+pub fn from_sql(sql: &str, version: u64) -> String {
+    let first = part::alias(version, 0);
+    let mut pieces = sql.split(&first[..first.len() - 1]);
+    let start = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(start, |template, piece| {
+        let (number, rest) = piece.split_at(piece.bytes().take_while(u8::is_ascii_digit).count());
+        template + DELIMITER + number + DELIMITER + rest
+    })
 }
 
 pub fn render(template: &str, alias: impl Fn(usize) -> String) -> String {
@@ -49,7 +62,7 @@ pub fn of_query(query: Ref<Query>) -> String {
     }
     // SAFETY: a handle's query; the deparser locks its tables.
     let text = on_one_line(&unsafe { super::statement(query.raw()) });
-    (1..=count).rev().fold(text, |text, number| text.replace(&part::alias(version, number), &alias(number)))
+    from_sql(&text, version)
 }
 
 /// Removes the deparser's indentation. It writes no comments, dollar quotes or backslash escapes.
@@ -65,6 +78,30 @@ fn on_one_line(sql: &str) -> String {
         line.push(if quote.is_none() && letter == '\n' { ' ' } else { letter });
     }
     line
+}
+
+/// Whether the SQL of a rewritten query says all that its tree does.
+pub fn survives_deparsing(query: Ref<Query>) -> bool {
+    let has_whole_rows = query.node().contains(&mut |node| {
+        node.cast::<pg_sys::Var>().is_some_and(|row| row.varattno == 0 && row.vartype == pg_sys::RECORDOID)
+    });
+    // The deparser makes column names unique, which `to_json(row)` would show.
+    let has_duplicate_names = |entry: Ref<RangeTblEntry>| {
+        let names = field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames));
+        let is_visible =
+            entry.rtekind != RTEKind::RTE_RELATION && (entry.rtekind != RTEKind::RTE_JOIN || !entry.alias.is_null());
+        is_visible
+            && names.iter().enumerate().any(|(index, name)| names[..index].iter().any(|other| other.equals(*name)))
+    };
+    query.levels().into_iter().all(|level| {
+        level.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES
+            && items!(level.rowMarks, RowMarkClause).all(|mark| !mark.pushedDown)
+            && items!(level.rtable, RangeTblEntry).all(|entry| {
+                !entry.security_barrier
+                    && entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE
+                    && !(has_whole_rows && has_duplicate_names(entry))
+            })
+    })
 }
 
 #[cfg(test)]

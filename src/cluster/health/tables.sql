@@ -1,6 +1,6 @@
 -- The inventory of distributed and reference tables; drift.rs names the columns.
 WITH t AS (SELECT c.oid, c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, 'table ' || c.oid::regclass AS name, 'ALTER TABLE ' || c.oid::regclass AS command
-    FROM pg_class c JOIN pg_seclabel l ON l.objoid = c.oid AND l.classoid = c.tableoid AND l.objsubid = 0 AND l.provider = 'orochi_cluster' WHERE c.relkind IN ('r', 'p'))
+    FROM pg_class c JOIN pg_seclabel l ON l.objoid = c.oid AND l.classoid = c.tableoid AND l.objsubid = 0 AND l.provider = 'orochi_cluster' WHERE c.relkind IN ('r', 'p', 'm'))
 SELECT name, NULL::text, definition, true, NULL::text, command || ' ' || definition, NULL::text
     FROM t, format('OWNER TO %s, %s ROW LEVEL SECURITY, %sFORCE ROW LEVEL SECURITY', relowner::regrole,
         CASE WHEN relrowsecurity THEN 'ENABLE' ELSE 'DISABLE' END, CASE WHEN NOT relforcerowsecurity THEN 'NO ' END) definition

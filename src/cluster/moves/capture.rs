@@ -39,8 +39,10 @@ fn function() -> Oid {
     })
 }
 
+/// A materialized view needs no trigger: the lock of the move blocks REFRESH.
 pub(super) fn is_installed(relation: Rel) -> bool {
     row_trigger::exists(relation, function())
+        || crate::pg::catalog::relation_kind(relation.oid()) == pg_sys::RELKIND_MATVIEW
 }
 
 pub(super) fn install(relation: Oid) {
@@ -83,6 +85,13 @@ fn triggers() -> Vec<(u32, u32)> {
     let sql = "SELECT t.oid::bigint, t.tgrelid::bigint FROM pg_depend d JOIN pg_trigger t ON t.oid = d.objid
         WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = $1 AND d.classid = 'pg_trigger'::regclass";
     catalog::query(sql, &[function().into()])
+}
+
+/// Drops the triggers of tables that are locked exclusively.
+pub(super) fn uninstall(tables: &[Oid]) {
+    for (trigger, _) in triggers().into_iter().filter(|(_, table)| tables.contains(&(*table).into())) {
+        loaded::drop_object(pg_sys::TriggerRelationId, trigger.into());
+    }
 }
 
 fn has_log_entries() -> bool {

@@ -2,6 +2,7 @@
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::moves::Move;
+use crate::pg::catalog::unsharded;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{select, values};
@@ -47,7 +48,7 @@ pub fn shard_count(table: Oid) -> u32 {
     }
 }
 
-/// Each table that a move concerns, with its shard on this node.
+/// Each table that a move concerns, with its shard on this node. An unsharded table is its own shard.
 pub fn shards(running: &Move) -> Result<Vec<(Oid, Oid)>, OrochiError> {
     let find = |table| {
         let open = OpenRel::try_table(table, pg_sys::AccessShareLock)
@@ -63,7 +64,13 @@ pub fn shards(running: &Move) -> Result<Vec<(Oid, Oid)>, OrochiError> {
             hint: "Check orochi.health().",
         })
     };
-    tables(&running.group).into_iter().filter(|table| definition::has_own_shards(*table)).map(find).collect()
+    let sharded = tables(&running.group).into_iter().filter(|table| definition::has_own_shards(*table)).map(find);
+    sharded.chain(super::unsharded::with_storage(&running.group).map(|table| Ok((table, table)))).collect()
+}
+
+/// The relations that store a shard's rows. The children of an unsharded table are tables of the group themselves.
+pub fn leaves(shard: Oid) -> Vec<Oid> {
+    if unsharded::is(shard) { vec![shard] } else { partition::leaves(shard) }
 }
 
 /// What a shard or a chunk has that it does not get from its table.

@@ -11,6 +11,7 @@ use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
 use crate::cluster::tables::AllNodes;
 use crate::cluster::transaction::ddl_lock;
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -103,7 +104,13 @@ fn switch(running: &Move, nodes: &[NodeId], transfers: Vec<Transfer>) -> Result<
     // Only a transaction that has bypassed the gate can be in the way now, and it may be waiting for this one.
     settings::limit_lock_waits(settings::lock_timeout() / 4);
     Request::Lock { group: group(), token: running.token() }.broadcast(nodes)?;
-    transfers.into_iter().try_for_each(|transfer| transfer.switch(running.shard))
+    transfers.into_iter().try_for_each(|transfer| transfer.switch(running.shard))?;
+    if catalog::tables(&running.group).into_iter().any(unsharded::is) {
+        for node in [running.target, running.source] {
+            Request::PlaceUnsharded { group: group(), is_here: node == running.target }.run(node)?;
+        }
+    }
+    Ok(())
 }
 
 /// Prepares this node for a long transaction. Its statements must know of the move before the cutover.

@@ -4,6 +4,7 @@
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch.
 //! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
+//! - [`unsharded`]: single-shard tables that have no shard.
 
 mod audit;
 pub mod capture;
@@ -21,6 +22,7 @@ mod sql;
 mod staging;
 mod supervisor;
 mod transfer;
+mod unsharded;
 
 use super::raft::state::moves::Change;
 use super::raft::state::{Command, Outcome};

@@ -8,12 +8,13 @@ use crate::cluster::placement::cutover::has_committed;
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::state::moves::Change;
 use crate::cluster::{fence, map, tables};
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys;
 use crate::pg::server::identity::role_oid;
 use crate::pg::server::worker::{self, Failure, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
-use crate::pg::{partition, pg_sys};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
@@ -146,14 +147,16 @@ fn attempt(running: &Move) -> Duration {
         catalog::shards(running)
             .or_raise()
             .into_iter()
-            .flat_map(|(_, shard)| partition::leaves(shard))
+            .flat_map(|(_, shard)| catalog::leaves(shard))
             .collect::<Vec<_>>()
     };
     for leaf in server::transaction(leaves) {
         server::transaction(|| {
             capture::prepare_to_lock(leaf);
             // Refuses what cannot be moved before anything is copied.
-            catalog::Definition::of(leaf).or_raise();
+            if !unsharded::is(leaf) {
+                catalog::Definition::of(leaf).or_raise();
+            }
             capture::install(leaf);
         });
     }

@@ -1,12 +1,16 @@
-//! Applies captured changes to the new shard, which has no triggers or foreign keys yet.
+//! Applies captured changes to the new shard, or to an unsharded table, without firing triggers or foreign key actions.
 
 use super::capture::Change;
-use super::{catalog, staging};
+use super::catalog;
 use crate::cluster::codec::Decoder;
+use crate::cluster::part;
 use crate::cluster::tables::relocation::{self, Loader};
+use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::server::owner_code;
+use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{OpenRel, Rel, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
@@ -60,12 +64,28 @@ pub fn apply(relation: Oid, changes: &[Change]) -> Result<(), OrochiError> {
 /// Deletes the given number of copies of each row in an array.
 fn remove(table: Rel, rows: DatumWithOid, copies: Vec<i64>) -> Result<(), OrochiError> {
     let (name, expected) = (table.sql_name(), copies.iter().sum::<i64>() as usize);
+    // The alias keeps the query on this node.
+    let source = match unsharded::is(table.oid()) {
+        true => format!("(SELECT ctid, * FROM ONLY {name} {})", part::HERE.to_string_lossy()),
+        false => name.clone(),
+    };
     let sql = format!(
-        "WITH c AS MATERIALIZED (SELECT unnest($1) AS image, unnest($2) AS copies) DELETE FROM {name} WHERE ctid = ANY (ARRAY({}))",
-        find_rows(table, &name)
+        "WITH c AS MATERIALIZED (SELECT unnest($1) AS image, unnest($2) AS copies) {}",
+        find_rows(table, &source)
     );
-    let run = || Spi::connect_mut(|client| Ok(client.update(&sql, None, &[rows, copies.into()])?.len()));
-    let found = done(staging::as_loader(table, || server::with_setting(c"enable_seqscan", Some(c"off"), run)));
+    let find = || {
+        Spi::connect_mut(|client| {
+            client.update(&sql, None, &[rows, copies.into()])?.filter_map(|row| row.get(1).transpose()).collect()
+        })
+    };
+    // No policy applies to the superuser, and functions in indexes run as the owner.
+    let confined = || owner_code::confine(table.owner(), || owner_code::restricted_statement(find));
+    let tids: Vec<pg_sys::ItemPointerData> = done(server::with_setting(c"enable_seqscan", Some(c"off"), confined));
+    let (found, snapshot) = (tids.len(), LatestMvcc::take());
+    for mut tid in tids {
+        // SAFETY: the table is locked for writing, and the rows are this transaction's own, so nobody else can have changed them.
+        unsafe { pg_sys::simple_table_tuple_delete(table.raw(), &mut tid, snapshot.snap().raw()) };
+    }
     if found == expected {
         return Ok(());
     }

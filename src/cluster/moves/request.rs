@@ -2,11 +2,13 @@
 
 use super::capture::Change;
 use super::catalog::Definition;
+use super::unsharded;
 use super::{cold, cutover, mover, progress, rebalance, replay, staging};
 use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::tables::here;
 use crate::columnar::mover::handover::{self, ColdStripe};
+use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{OpenRel, pg_sys, server};
@@ -52,6 +54,14 @@ pub enum Request {
         table: String,
         shard: Option<u32>,
         definition: Box<Definition>,
+    },
+    /// Prepares an unsharded table for its rows. Returns the same.
+    OpenUnsharded {
+        table: String,
+    },
+    PlaceUnsharded {
+        group: String,
+        is_here: bool,
     },
     CanImport {
         relation: u32,
@@ -147,6 +157,8 @@ impl Request {
             Self::Create { table, shard, definition } => {
                 return Ok(json!(staging::create(table, shard.map(Into::into), definition)?));
             }
+            Self::OpenUnsharded { table } => return Ok(json!(unsharded::open_target(table)?)),
+            Self::PlaceUnsharded { group, is_here } => unsharded::place(group, Rows::here_if(*is_here))?,
             Self::CanImport { relation, layout, object } => {
                 return Ok(json!(cold::can_import((*relation).into(), layout.as_deref(), object)?));
             }

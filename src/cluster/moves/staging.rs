@@ -4,6 +4,7 @@ use super::catalog::{self, Definition};
 use crate::columnar::am;
 use crate::partitioning::convert::partition_table;
 use crate::partitioning::{part, parts::identity};
+use crate::pg::catalog::unsharded;
 use crate::pg::catalog::{constraints, label, privileges};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
@@ -22,7 +23,7 @@ fn open(relation: Oid) -> OpenRel {
     OpenRel::table(relation, pg_sys::AccessShareLock)
 }
 
-fn find(table: &str) -> Oid {
+pub fn find(table: &str) -> Oid {
     catalog::oids("SELECT $1::regclass::oid::bigint", &[table.into()]).pop().unwrap_or_default()
 }
 
@@ -51,7 +52,7 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
         );
     }
     inherit_not_valid(table.oid(), new);
-    // The owner replays deletions, because indexes run user code. `attach` restores the privileges.
+    // An older source loads the rows as the owner, because indexes run user code. `attach` restores the privileges.
     ddl::execute(&format!("ALTER TABLE {name} DISABLE ROW LEVEL SECURITY"));
     ddl::execute(&format!("GRANT ALL ON {name} TO {}", quote_identifier(role_name(table.owner()).unwrap_or_default())));
     if let Some(parameters) = &definition.storage_parameters {
@@ -90,11 +91,13 @@ pub fn as_loader<R>(leaf: Rel, statement: impl FnOnce() -> R) -> R {
 
 pub fn build_indexes(table: &str, shard: Oid) {
     let table = find(table);
-    server::with_setting(c"search_path", None, || {
-        owner_code::confine_table(table, || loaded::build_indexes(table, shard))
-    });
+    if !unsharded::is(table) {
+        server::with_setting(c"search_path", None, || {
+            owner_code::confine_table(table, || loaded::build_indexes(table, shard))
+        });
+    }
     // Stripes have their own statistics.
-    for leaf in partition::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel().raw())) {
+    for leaf in catalog::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel().raw())) {
         ddl::execute(&format!("ANALYZE {}", catalog::name(leaf)));
     }
 }

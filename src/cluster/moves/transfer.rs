@@ -7,6 +7,7 @@ use super::{capture, cold, restart, staging};
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::tables::relocation;
+use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
@@ -42,9 +43,11 @@ impl Transfer {
     pub fn begin(table: Oid, shard: Oid, target: NodeId) -> Result<Self, OrochiError> {
         progress::enter(Phase::Copying);
         let table = catalog::name(table);
-        let new_shard =
-            Request::Create { table: table.clone(), shard: None, definition: Definition::of(shard)?.into() }
-                .ask(target)?;
+        let new_shard = match unsharded::is(shard) {
+            true => Request::OpenUnsharded { table: table.clone() },
+            false => Request::Create { table: table.clone(), shard: None, definition: Definition::of(shard)?.into() },
+        }
+        .ask(target)?;
         let mut transfer = Self { target, table: table.clone(), shard, new_shard, leaves: BTreeMap::new() };
         transfer.catch_up()?;
         progress::enter(Phase::Indexing);
@@ -54,7 +57,7 @@ impl Transfer {
 
     /// Replays what has committed, and copies new chunks.
     pub fn catch_up(&mut self) -> Result<(), OrochiError> {
-        let current = partition::leaves(self.shard);
+        let current = catalog::leaves(self.shard);
         for oid in &current {
             let _scratch = ScratchContext::enter();
             // Keeps out rewrites, which the trigger would not see, and autovacuum, which the cutover would have to wait for.
@@ -130,6 +133,9 @@ impl Transfer {
         for (oid, leaf) in self.leaves.iter().filter(|(_, leaf)| leaf.shares_objects) {
             Request::AdoptObjects { relation: leaf.on_target, groups: cold::release((*oid).into()) }
                 .run(self.target)?;
+        }
+        if unsharded::is(self.shard) {
+            return Ok(());
         }
         Request::Attach { table: self.table, shard: self.new_shard.0, number }.run(self.target)?;
         let derived_keys = "SELECT oid::bigint FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";

@@ -2,6 +2,7 @@
 
 use crate::cluster::definition::{self, Distribution, PROVIDER};
 use crate::pg::access::{heap, row_scan};
+use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::transaction::horizon::precedes;
 use crate::pg::transaction::snapshot::Snap;
@@ -9,13 +10,12 @@ use crate::pg::{OpenRel, partition, server};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Once;
 
 /// A distributed or reference table.
 pub struct Table {
     pub oid: Oid,
     pub distribution: Distribution,
-    /// By shard number. Empty for a table without shards of its own.
+    /// By shard number. An unsharded table counts as its own shard. Empty for other tables without shards.
     pub attached: Vec<bool>,
     /// The token of a move whose cutover is known not to have committed. The cutover invalidates this entry.
     pub precedes_cutover: Cell<Option<i64>>,
@@ -27,12 +27,11 @@ pub struct Table {
 thread_local! {
     static TABLES: RefCell<BTreeMap<u32, Option<Rc<Table>>>> = const { RefCell::new(BTreeMap::new()) };
     static SHARDS: RefCell<BTreeMap<u32, Option<Oid>>> = const { RefCell::new(BTreeMap::new()) };
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+
 }
 
-/// Not guarded: it raises nothing.
-unsafe extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
-    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+/// Raises nothing.
+fn invalidate(relation: Oid) {
     // An entry depends on all ancestors of its partition.
     SHARDS.take();
     TABLES.with_borrow_mut(|tables| match relation {
@@ -49,12 +48,10 @@ pub fn get(relation: Oid) -> Option<Rc<Table>> {
     if let Some(known) = TABLES.with_borrow(|tables| tables.get(&relation.to_u32()).cloned()) {
         return known;
     }
-    static REGISTERED: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(invalidate), 0.into()) });
-    let before = INVALIDATIONS.get();
+    unsharded::on_invalidation(invalidate);
+    let before = unsharded::invalidations();
     let table = Table::load(relation).map(Rc::new);
-    if INVALIDATIONS.get() == before {
+    if unsharded::invalidations() == before {
         TABLES.with_borrow_mut(|tables| tables.insert(relation.to_u32(), table.clone()));
     }
     table
@@ -79,7 +76,7 @@ impl Table {
             Distribution::Hash { shards, .. } if definition::has_own_shards(oid) => {
                 (attached(oid, shards as usize), row_scan::attached_by(oid))
             }
-            _ => Default::default(),
+            _ => (Vec::from_iter(unsharded::rows(oid).map(|rows| rows == Rows::Here)), Vec::new()),
         };
         let (labeled_by, next) = (row_scan::labeled_by(oid, PROVIDER), server::next_transaction_id());
         let unfrozen = attached_by.into_iter().chain(labeled_by).filter(|xid| *xid >= pg_sys::FirstNormalTransactionId);
@@ -89,10 +86,7 @@ impl Table {
     }
 
     pub fn group(&self) -> Option<&str> {
-        match &self.distribution {
-            Distribution::Hash { group, .. } => Some(group),
-            Distribution::Reference => None,
-        }
+        self.distribution.group()
     }
 
     pub fn is_being_created(&self) -> bool {
@@ -103,14 +97,15 @@ impl Table {
         let is_seen = |xid: &u64| precedes((*xid as u32).into(), snapshot.oldest()) || !snapshot.misses(*xid);
         snapshot.kind() != crate::pg::transaction::snapshot::Kind::Mvcc
             || self.filled_by.iter().all(is_seen)
-            || self.is_new_empty_partition()
+            || unsharded::is_remote(self.oid)
+            || self.is_new_empty_partition(snapshot)
     }
 
     /// Adding a range or list partition must not fail the running transactions that read its parent.
-    fn is_new_empty_partition(&self) -> bool {
+    fn is_new_empty_partition(&self, snapshot: Snap) -> bool {
         let is_empty = |shard| OpenRel::table(shard, pg_sys::AccessShareLock).rel().physical_blocks() == 0;
         self.filled_by.iter().all(|xid| Some((*xid as u32).into()) == self.labeled_by)
-            && partition::topmost(self.oid).is_some()
+            && partition::topmost(self.oid).and_then(get).is_some_and(|root| root.is_visible_to(snapshot))
             && partition::leaves(self.oid).into_iter().all(is_empty)
     }
 }

@@ -106,7 +106,7 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
 
 /// What an analyzed statement relies on. `None` if the table was dropped or undistributed.
 fn column_types(table: Oid) -> Option<Vec<(Oid, i32, Oid)>> {
-    let open = OpenRel::if_exists(table).filter(|open| open.rel().is_partitioned())?;
+    let open = OpenRel::if_exists(table).filter(|_| cache::get(table).is_some_and(|table| table.group().is_some()))?;
     // SAFETY: the descriptor is valid while the table is open.
     let columns = unsafe { values::attributes(open.rel().desc()) };
     Some(columns.iter().map(|column| (column.atttypid, column.atttypmod, column.attcollation)).collect())

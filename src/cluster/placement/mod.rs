@@ -4,15 +4,18 @@
 //! without a map, and that its snapshot sees the transactions that filled them.
 //!
 //! - [`cache`]: what the catalog says about each table. [`cutover`]: statements that meet the end of a shard move.
+//! - [`subscriptions`]: writes that bypass the planner.
 
 mod cache;
 pub mod cutover;
+pub mod subscriptions;
 
 pub use cache::shard_of;
 
 use super::definition::Distribution;
 use super::map::{self, ClusterMap};
 use super::{part, snapshot};
+use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, field, items};
 use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
@@ -34,12 +37,13 @@ pub unsafe fn may_concern(query: *mut QueryDesc, flags: i32) -> bool {
     // SAFETY: a range table is null, or a list of entries.
     unsafe {
         let Some(tables) = (*(*query).plannedstmt).rtable.as_ref() else { return false };
-        let is_partitioned = |cell: &pg_sys::ListCell| {
-            (*cell.ptr_value.cast::<RangeTblEntry>()).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+        let may_be_distributed = |cell: &pg_sys::ListCell| {
+            let entry = &*cell.ptr_value.cast::<RangeTblEntry>();
+            entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::may_be(entry)
         };
         flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
             && (!map::is_absent()
-                || std::slice::from_raw_parts(tables.elements, tables.length as usize).iter().any(is_partitioned))
+                || std::slice::from_raw_parts(tables.elements, tables.length as usize).iter().any(may_be_distributed))
     }
 }
 
@@ -80,7 +84,9 @@ pub fn is_distributed(plan: Ref<pg_sys::PlannedStmt>) -> bool {
 
 fn table_of(entry: Ref<RangeTblEntry>) -> Option<std::rc::Rc<Table>> {
     let may_be_labeled = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
-        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || !map::is_absent());
+        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+            || !map::is_absent()
+            || unsharded::is(entry.relid));
     may_be_labeled.then(|| cache::get(entry.relid)).flatten()
 }
 
@@ -88,6 +94,14 @@ fn table_of(entry: Ref<RangeTblEntry>) -> Option<std::rc::Rc<Table>> {
 pub fn check_copy(table: Oid, version: Option<u64>) -> Result<(), OrochiError> {
     cutover::pass_gate(vec![table])?;
     cache::get(table).map_or(Ok(()), |table| check_shards(&table, version))
+}
+
+/// Fails if an unsharded table has left this node while a statement waited for its lock.
+pub fn require_rows_here(table: Oid) -> Result<(), OrochiError> {
+    match cache::get(table) {
+        Some(table) if unsharded::is_remote(table.oid) => Err(retry(&table, "It has moved to another node.".into())),
+        found => found.map_or(Ok(()), |table| check_shards(&table, None)),
+    }
 }
 
 /// EXECUTE, COPY and functions take their snapshot before they wait for locks. At READ COMMITTED they can have a newer one.

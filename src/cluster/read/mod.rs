@@ -14,6 +14,7 @@ pub use planner::row_locks::add_lock_nodes;
 pub use planner::statistics::describe_key;
 
 use crate::cluster::map;
+use crate::pg::catalog::unsharded;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, PlannerInfo, RelOptInfo};
 use pgrx::pg_guard;
@@ -63,6 +64,29 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(root: *mut PlannerInfo, rel: *m
         entry if entry.rtekind == pg_sys::RTEKind::RTE_RELATION => planner::table_scan::set_paths(root, rel),
         entry if entry.inh => planner::union_all::restore_members(root, rel),
         _ => query_pushdown::placeholder::set_paths(root, rel),
+    }
+}
+
+/// Replaces the paths of an unsharded table if its rows are on another node, and returns whether they are.
+///
+/// # Safety
+/// Arguments as core passes them to `set_rel_pathlist_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn set_unsharded_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo) -> bool {
+    // SAFETY: both belong to the query that is being planned.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    let Some(rows) = unsharded::rows_of(&root.entry(rel)) else { return false };
+    planner::table_scan::set_paths(root, rel);
+    rows == unsharded::Rows::Elsewhere
+}
+
+/// # Safety
+/// Arguments as core passes them to `get_relation_info_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn describe_unsharded(table: pg_sys::Oid, rel: *mut RelOptInfo) {
+    if unsharded::is_remote(table) {
+        // SAFETY: core has just filled in the relation.
+        planner::unsharded_scan::describe(unsafe { Ref::of(rel) });
     }
 }
 

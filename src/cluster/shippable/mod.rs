@@ -45,7 +45,7 @@ pub fn has_default_output_styles() -> bool {
     }
 }
 
-/// The class of one node of a query, without regard to its children. Whether its tables and parameters are available on the other node is
+/// The class of one node of a query, without regard to its children. Whether its tables, system columns and parameters are available on the other node is
 /// for the caller to decide.
 pub fn of_node(node: NodeRef) -> Shippability {
     use NodeTag::*;
@@ -57,7 +57,13 @@ pub fn of_node(node: NodeRef) -> Shippability {
             return CoordinatorOnly;
         }
         T_SQLValueFunction => NodeDependent,
-        T_Var if node.cast::<Var>().is_some_and(|column| column.varattno < 0) => NodeDependent,
+        T_Var
+            if node
+                .cast::<Var>()
+                .is_some_and(|column| i32::from(column.varattno) == pg_sys::TableOidAttributeNumber) =>
+        {
+            NodeDependent
+        }
         T_Const if types::is_builtin_search_configuration(node) => return Portable,
         T_Const if !types::has_literal(node) => CoordinatorOnly,
         T_Var | T_Const | T_Param | T_Aggref | T_GroupingFunc | T_WindowFunc | T_SubscriptingRef | T_FuncExpr

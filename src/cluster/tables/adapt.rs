@@ -148,7 +148,9 @@ unsafe fn adapt(node: *mut Node) {
             NodeTag::T_DropStmt => {
                 let drop = &mut *node.cast::<pg_sys::DropStmt>();
                 drop.missing_ok = true;
-                if [OBJECT_TABLE, OBJECT_INDEX, OBJECT_VIEW, OBJECT_SEQUENCE].contains(&drop.removeType) {
+                if [OBJECT_TABLE, OBJECT_INDEX, pg_sys::ObjectType::OBJECT_MATVIEW, OBJECT_VIEW, OBJECT_SEQUENCE]
+                    .contains(&drop.removeType)
+                {
                     drop.objects = shared(drop.objects, |name: *mut List| pg_sys::makeRangeVarFromNameList(name));
                 } else if drop.removeType == OBJECT_STATISTIC_EXT {
                     drop.objects = shared(drop.objects, |name| named::table_of_statistics(name));

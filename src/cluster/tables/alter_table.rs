@@ -5,6 +5,7 @@
 
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
+use super::unsharded;
 use super::{alter_index, foreign_keys, named};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
@@ -51,7 +52,7 @@ fn step(command: &AlterTableCmd) -> Step {
     }
 }
 
-/// Executes the statement if it is for a distributed or reference table and needs any of this; true if it is done.
+/// Executes the statement if it is for a distributed or reference table; true if it is done.
 ///
 /// # Safety
 /// `statement` and `text` must be the utility hook's, for an ALTER TABLE statement.
@@ -73,13 +74,12 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
             let part = with_commands(statement, commands);
             while_set(&IS_ON_ALL_NODES, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part)));
         };
-        if distribution == Distribution::Reference || commands.iter().all(|command| step(&**command) == Step::Table) {
-            // These create sequences or check foreign keys, and need to know that the other nodes do the same.
-            let needs_flag = commands.iter().any(|command| {
-                [AlterTableType::AT_AddColumn, AlterTableType::AT_AddIdentity, AlterTableType::AT_DetachPartition]
-                    .contains(&(**command).subtype)
-            });
-            return needs_flag.then(|| run(&commands)).is_some();
+        if distribution == Distribution::Reference
+            || unsharded::is(table)
+            || commands.iter().all(|command| step(&**command) == Step::Table)
+        {
+            run(&commands);
+            return true;
         }
         drop(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32));
         let [for_table, using_index, added, validated] =
@@ -119,7 +119,7 @@ unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char,
         let commands = pointers::<AlterTableCmd>((*(*statement).utilityStmt.cast::<AlterTableStmt>()).cmds);
         let table = pg_sys::IndexGetRelation(index, true);
         let known = [AlterTableType::AT_SetRelOptions, AlterTableType::AT_ResetRelOptions];
-        let is_ours = Distribution::of(table).is_some() || parts::has_parts(table);
+        let is_ours = Distribution::of(table).is_some() && !unsharded::is(table) || parts::has_parts(table);
         if !is_ours || !commands.iter().all(|command| known.contains(&(**command).subtype)) {
             return false;
         }

@@ -43,11 +43,11 @@ fn rule(tag: NodeTag) -> Rule {
 
         // Collation versions are those of the node's operating system. orochi.set_cluster_setting() is the cluster's ALTER SYSTEM.
         T_AlterCollationStmt | T_AlterDatabaseRefreshCollStmt | T_AlterSystemStmt | T_AlterTableMoveAllStmt | T_CheckPointStmt
-        | T_ClusterStmt | T_CreatedbStmt | T_DropdbStmt => Always(Scope::Node),
+        | T_CreatedbStmt | T_DropdbStmt => Always(Scope::Node),
 
         T_AlterPolicyStmt | T_AlterSeqStmt | T_AlterStatsStmt | T_CopyStmt | T_CreatePolicyStmt | T_CreateSeqStmt
         | T_CreateStatsStmt | T_CreateStmt | T_CreateTableAsStmt | T_CreateTrigStmt | T_DeclareCursorStmt | T_IndexStmt
-        | T_LockStmt | T_ReindexStmt | T_RuleStmt | T_SecLabelStmt | T_TruncateStmt | T_VacuumStmt => Always(Scope::Relation),
+        | T_ClusterStmt | T_LockStmt | T_ReindexStmt | T_RuleStmt | T_SecLabelStmt | T_TruncateStmt | T_VacuumStmt => Always(Scope::Relation),
 
         // A view stays local if it reads a local relation.
         T_ViewStmt => Always(Scope::Cluster),
@@ -101,10 +101,10 @@ fn of_kind(kind: ObjectType::Type) -> Scope {
         | OBJECT_TSDICTIONARY | OBJECT_TSPARSER | OBJECT_TSTEMPLATE => Scope::Repeatable,
 
         OBJECT_COLUMN | OBJECT_INDEX | OBJECT_POLICY | OBJECT_RULE | OBJECT_SEQUENCE | OBJECT_STATISTIC_EXT
-        | OBJECT_TABCONSTRAINT | OBJECT_TABLE | OBJECT_TRIGGER | OBJECT_VIEW => Scope::Relation,
+        | OBJECT_MATVIEW | OBJECT_TABCONSTRAINT | OBJECT_TABLE | OBJECT_TRIGGER | OBJECT_VIEW => Scope::Relation,
 
         // An event trigger on every node would fire once per node for propagated DDL.
-        OBJECT_EVENT_TRIGGER | OBJECT_FOREIGN_SERVER | OBJECT_FOREIGN_TABLE | OBJECT_LARGEOBJECT | OBJECT_MATVIEW
+        OBJECT_EVENT_TRIGGER | OBJECT_FOREIGN_SERVER | OBJECT_FOREIGN_TABLE | OBJECT_LARGEOBJECT
         | OBJECT_PUBLICATION | OBJECT_SUBSCRIPTION | OBJECT_TABLESPACE | OBJECT_USER_MAPPING => Scope::Node,
 
         _ => Scope::Refused,

@@ -3,6 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::group::GroupRequest;
+use super::unsharded::{self, Rows};
 use super::{
     AIM, SYSTEM, attachments, dependents, grantors, here, hypertable, key, pending_keys, sequences, shard, storage,
     waiting,
@@ -32,6 +33,7 @@ pub struct Layout<'a> {
     pub column: Option<&'a str>,
     pub shards: u32,
     pub group: String,
+    pub is_unsharded: bool,
     /// `None` on a single server.
     pub nodes: Option<&'a AllNodes>,
 }
@@ -44,6 +46,11 @@ impl Layout<'_> {
 
     pub fn distribution(&self) -> Distribution {
         Distribution::Hash { shards: self.shards, group: self.group.clone() }
+    }
+
+    /// The label on a node that has the rows of an unsharded table, or on another.
+    pub fn label(&self, rows: Rows) -> String {
+        if self.is_unsharded { rows.label(&self.group) } else { self.distribution().to_string() }
     }
 }
 
@@ -92,8 +99,14 @@ pub fn distribute(
     lock_local(table);
     let family = column.map(|name| key::family(OpenRel::table(table, pg_sys::NoLock).rel(), name)).transpose()?;
     let (shards, group) = request.group(table, family)?;
-    obstacles::check_all([&NOT_STANDALONE], table, 0, &AIM)?;
-    let layout = Layout { column, shards, group, nodes };
+    let is_unsharded = column.is_none()
+        && unsharded::are_supported()
+        && !hypertable::is(table)
+        && request.table.filter(|_| request.is_partition).is_none_or(unsharded::is);
+    if !is_unsharded || partition::topmost(table).is_some() {
+        obstacles::check_all([&NOT_STANDALONE], table, 0, &AIM)?;
+    }
+    let layout = Layout { column, shards, group, is_unsharded, nodes };
     with_hook(table, || convert(table, &layout))
 }
 
@@ -120,6 +133,8 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     let (mut members, is_hypertable) = (partition::family(table, pg_sys::AccessExclusiveLock), hypertable::is(table));
     if is_hypertable {
         members.truncate(1);
+    } else if layout.is_unsharded {
+        members = unsharded::hierarchy(table)?;
     }
     // Partitions may have different owners.
     let prepare = |member: &Oid| owner_code::confine_table(*member, || prepare(*member, layout));
@@ -127,6 +142,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     pending_keys::around(&members, layout.nodes, true, |member| {
         let _scratch = ScratchContext::enter();
         owner_code::confine_table(member, || match is_partitioned(member) {
+            _ if layout.is_unsharded => unsharded::distribute(member, layout),
             true if is_hypertable => hypertable::convert(member, layout),
             true => convert_parent(member, layout),
             false => convert_leaf(member, layout),
@@ -159,6 +175,9 @@ fn is_partitioned(table: Oid) -> bool {
 
 /// Checks a table before any rows move. Returns the result of [`set_aside`].
 fn prepare(table: Oid, layout: &Layout) -> Result<Option<String>, spi::Error> {
+    if layout.is_unsharded {
+        return unsharded::prepare(table).map(|()| None);
+    }
     lock_local(table);
     waiting::release(table)?;
     drop_default_parameter(table)?;

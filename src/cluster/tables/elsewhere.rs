@@ -1,18 +1,19 @@
 //! Creates a local table's definition on the other nodes.
 
 use super::convert::Layout;
+use super::ddl_propagation::run_on;
 use super::ddl_propagation::{AllNodes, ask};
 use super::table_ddl::{self, TableDdl};
+use super::unsharded::{self, Rows};
 use super::{AIM, SYSTEM, grantors, obstacles, relocation, sequences};
 use crate::cluster::connection::Link;
-use crate::cluster::definition::Distribution;
+use crate::cluster::definition;
 use crate::cluster::map::NodeId;
 use crate::cluster::raft;
-use crate::partitioning::convert::one;
+use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
 use pgrx::spi;
 use std::ffi::CString;
 use std::rc::Rc;
@@ -37,9 +38,7 @@ impl<'a> Elsewhere<'a> {
     pub fn create(table: Oid, layout: &Layout<'a>) -> Result<Self, spi::Error> {
         // With the label, the table's sequences would count as shared already.
         let sequences = layout.nodes.map_or_else(Vec::new, |nodes| sequences::export(nodes, table));
-        layout.distribution().set(table);
-        // SAFETY: within a function that is not read-only.
-        unsafe { pg_sys::CommandCounterIncrement() };
+        definition::set_label(table, Some(&layout.label(Rows::Here)));
         let Some(nodes) = layout.nodes else { return Ok(Self::default()) };
         let column = layout.column_in(table);
         obstacles::check(table, column, &AIM)?;
@@ -49,9 +48,11 @@ impl<'a> Elsewhere<'a> {
         let places =
             places.ok_or_else(|| OrochiError::Internal(format!("group {} has no nodes", layout.group))).or_raise();
         let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
-        let key = server::with_portable_settings(|| one("SELECT pg_get_partkeydef($1)", &[table.into()]))?;
-        let ddl = TableDdl::of(table, &format!(" PARTITION BY {}", key.unwrap_or_default()))?;
-        nodes.run(&format!("{}{}{}", ddl.table, label(&name, &layout.distribution()), ddl.links), SYSTEM).or_raise();
+        let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
+        for link in nodes.others() {
+            let label = label(table, &layout.label(Rows::here_if(places.contains(&link.node().id))));
+            run_on(link, &format!("{}{label}{}", ddl.table, ddl.links), SYSTEM).or_raise();
+        }
         Ok(Self { nodes: Some(nodes), table, name, restrictions: ddl.restrictions, sequences, places })
     }
 
@@ -95,7 +96,7 @@ pub fn hand_over(part: Oid, to: &str, link: &Rc<Link>) {
 }
 
 /// The statement that says how a table is distributed.
-pub fn label(table: &str, distribution: &Distribution) -> String {
-    let text = distribution.to_string().replace('\'', "''");
-    format!("SECURITY LABEL FOR orochi_cluster ON TABLE {table} IS '{text}';\n")
+pub fn label(table: Oid, text: &str) -> String {
+    let (kind, name) = (unsharded::keyword(table), crate::pg::catalog::relations::sql_name(table));
+    format!("SECURITY LABEL FOR orochi_cluster ON {kind} {name} IS {};\n", spi::quote_literal(text))
 }

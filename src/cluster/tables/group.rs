@@ -25,6 +25,8 @@ pub struct GroupRequest<'a> {
     pub with: &'a str,
     /// That table, by the names that the user sees.
     pub table: Option<Oid>,
+    /// The new table is about to become a partition of that one.
+    pub is_partition: bool,
 }
 
 impl<'a> GroupRequest<'a> {
@@ -50,7 +52,7 @@ impl<'a> GroupRequest<'a> {
             let hint = format!("shard_count must be between {least} and {most}.");
             OrochiError::InvalidOption { what: format!("invalid number of shards: {count}"), hint }.raise();
         }
-        Ok(Self { shards, with, table })
+        Ok(Self { shards, with, table, is_partition: false })
     }
 
     /// The number of shards and the group of a table whose key is of this operator family; `None` for a single-shard table.

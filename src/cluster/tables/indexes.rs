@@ -5,6 +5,7 @@
 
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
+use super::unsharded;
 use super::{AIM, SYSTEM, named, obstacles, table_ddl};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::{connection, map};
@@ -40,12 +41,11 @@ pub unsafe extern "C-unwind" fn create(
         let table = named::relation(asked.relation);
         let distribution = Distribution::of(table);
         let is_hypertable = label::get(table, 0, label::HYPERTABLE).is_some();
+        let is_whole = distribution == Some(Distribution::Reference) || unsharded::is(table);
         let is_ours = match distribution {
-            Some(Distribution::Reference) => !maintenance::is_for_one(text) && map::current().or_raise().is_some(),
+            _ if is_whole => !maintenance::is_for_one(text) && map::current().or_raise().is_some(),
             // Shards and chunks that have partitions of their own would need indexes in between.
-            Some(Distribution::Hash { .. }) => {
-                (*asked.relation).inh && !is_hypertable && definition::has_own_shards(table)
-            }
+            Some(_) => (*asked.relation).inh && !is_hypertable && definition::has_own_shards(table),
             None => (*asked.relation).inh && is_hypertable && partition::below(table) == partition::leaves(table),
         };
         if !is_ours || ddl_propagation::is_here() {
@@ -55,7 +55,7 @@ pub unsafe extern "C-unwind" fn create(
         pg_sys::PreventInTransactionBlock(context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL, COMMAND.as_ptr());
         server::require_owner_of(table);
         match distribution {
-            Some(Distribution::Reference) => create_whole(statement, text, table).or_raise(),
+            _ if is_whole => create_whole(statement, text, table).or_raise(),
             _ if maintenance::is_for_one(text) && !asked.idxname.is_null() => {
                 partition_index::build(pg_sys::get_relname_relid(asked.idxname, pg_sys::get_rel_namespace(table)));
             }
@@ -65,14 +65,14 @@ pub unsafe extern "C-unwind" fn create(
     })
 }
 
-/// On a reference table, whose rows are the same everywhere: PostgreSQL's own statement, here and then on the others.
+/// On a reference or unsharded table: PostgreSQL's own statement, here and then on the others.
 ///
 /// # Safety
 /// As for [`create`], outside of a transaction block.
 unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: Oid) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        if !(*(*statement).utilityStmt.cast::<IndexStmt>()).tableSpace.is_null() {
+        if !(*(*statement).utilityStmt.cast::<IndexStmt>()).tableSpace.is_null() && !unsharded::is(table) {
             let what =
                 "cannot specify a tablespace for an index of a reference table, because other nodes may not have it"
                     .into();
@@ -83,8 +83,28 @@ unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: 
         let Some(index) = define(statement, text, table, pg_sys::ShareUpdateExclusiveLock) else { return Ok(()) };
         let elsewhere = building(index);
         pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
+        // Without the rows, this node cannot tell whether the index is valid.
+        let set_valid = |is_valid| {
+            if unsharded::is_remote(table) {
+                server::with_snapshot(|| {
+                    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+                    if open.rel().index_oids().contains(&index) {
+                        let cache = pg_sys::SysCacheIdentifier::INDEXRELID;
+                        partition::stand_in::change_row(
+                            pg_sys::IndexRelationId,
+                            cache,
+                            index,
+                            |form: &mut pg_sys::FormData_pg_index| form.indisvalid = is_valid,
+                        );
+                        open.rel().invalidate();
+                    }
+                })
+            }
+        };
+        pg_sys::CommandCounterIncrement();
+        set_valid(false);
         partition_index::commit_and_go_on();
-        elsewhere.execute()
+        elsewhere.execute().map(|()| set_valid(true))
     }
 }
 

@@ -17,8 +17,7 @@ use crate::pg::server;
 use std::ffi::{CStr, CString};
 use std::ptr::{null, null_mut};
 
-const DISTRIBUTED_TABLES: &str =
-    "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference'";
+const DISTRIBUTED_TABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference' AND label NOT LIKE 'shards=1, rows=%'";
 
 const HYPERTABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable'";
 

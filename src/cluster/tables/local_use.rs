@@ -1,6 +1,7 @@
 //! Refuses DDL that would let an object of one node use that node's part of a table as if it were the whole table.
 
 use super::named::{self, Kind};
+use super::unsharded;
 use super::{partitions, sequences};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
@@ -28,6 +29,7 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
             _ => Ok(()),
         }
         };
+        let is_unsharded = |name| unsharded::is(named::relation(name));
         let published = |objects| {
             let tables = pointers::<pg_sys::PublicationObjSpec>(objects)
                 .into_iter()
@@ -38,17 +40,31 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
         match (*node).type_ {
             NodeTag::T_CreateStmt if partitions::parent_of_new(node).is_some() => Ok(()),
             NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
-                let parents = pointers((*node.cast::<pg_sys::CreateStmt>()).inhRelations);
+                let create = &*node.cast::<pg_sys::CreateStmt>();
+                let parents = pointers(create.inhRelations);
+                if (*node).type_ == NodeTag::T_CreateStmt
+                    && parents.iter().copied().all(is_unsharded)
+                    && (parents.is_empty()
+                        || !pg_sys::isTempNamespace(pg_sys::RangeVarGetCreationNamespace(create.relation)))
+                {
+                    return Ok(());
+                }
                 parents.into_iter().try_for_each(|parent| refuse(parent, "create a partition or child of"))
             }
             NodeTag::T_AlterTableStmt => {
                 let alter = &*node.cast::<pg_sys::AlterTableStmt>();
                 let commands = pointers::<pg_sys::AlterTableCmd>(alter.cmds);
                 commands.into_iter().try_for_each(|command| match (*command).subtype {
-                    AlterTableType::AT_AttachPartition if partitions::parent_named(alter.relation).is_none() => {
+                    AlterTableType::AT_AttachPartition
+                        if partitions::parent_named(alter.relation).is_none() && !is_unsharded(alter.relation) =>
+                    {
                         refuse((*(*command).def.cast::<pg_sys::PartitionCmd>()).name, "attach partition")
                     }
-                    AlterTableType::AT_AddInherit => refuse((*command).def.cast(), "inherit from"),
+                    AlterTableType::AT_AddInherit
+                        if !(is_unsharded(alter.relation) && is_unsharded((*command).def.cast())) =>
+                    {
+                        refuse((*command).def.cast(), "inherit from")
+                    }
                     _ => Ok(()),
                 })
             }

@@ -1,4 +1,4 @@
-//! Propagates VACUUM, ANALYZE, REINDEX and DROP INDEX CONCURRENTLY. They manage their own transactions, so each node
+//! Propagates VACUUM, ANALYZE, CLUSTER, REINDEX and DROP INDEX CONCURRENTLY. They manage their own transactions, so each node
 //! runs them independently, after the coordinator.
 
 use super::named::{self, Kind};
@@ -17,7 +17,7 @@ use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::{CStr, c_char};
 
 /// What a statement begins with that is for the node that gets it. No function could run it.
-const FOR_ONE: &str = "/* orochi_part */ ";
+pub const FOR_ONE: &str = "/* orochi_part */ ";
 
 /// A statement for each of the other nodes.
 pub struct Maintenance {
@@ -52,7 +52,7 @@ impl Maintenance {
         unsafe {
             match (*node).type_ {
                 NodeTag::T_DropStmt => (*node.cast::<pg_sys::DropStmt>()).concurrent,
-                tag => matches!(tag, NodeTag::T_VacuumStmt | NodeTag::T_ReindexStmt),
+                tag => matches!(tag, NodeTag::T_VacuumStmt | NodeTag::T_ReindexStmt | NodeTag::T_ClusterStmt),
             }
         }
     }
@@ -74,6 +74,7 @@ impl Maintenance {
                 }
                 _ if !settings::ddl_propagation() => return None,
                 NodeTag::T_VacuumStmt => vacuum(&*node.cast())?,
+                NodeTag::T_ClusterStmt => cluster(&*node.cast())?,
                 _ => reindex(&*node.cast())?,
             };
             let is_in_transaction = !is_top_level || pg_sys::IsTransactionBlock();
@@ -131,6 +132,19 @@ unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<String> {
         };
         let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
         (!tables.is_empty()).then(|| format!("{command}{options} {}", tables.join(", ")))
+    }
+}
+
+/// # Safety
+/// As above.
+unsafe fn cluster(statement: &pg_sys::ClusterStmt) -> Option<String> {
+    // SAFETY: the names in a valid statement are null or terminated, and its options are `DefElem`s.
+    unsafe {
+        let table = if statement.relation.is_null() { String::new() } else { shared(statement.relation)? };
+        let index = statement.indexname.as_ref().map(|name| quote_identifier(CStr::from_ptr(name).to_string_lossy()));
+        // Before PostgreSQL 17, options in parentheses need a table.
+        let options = if table.is_empty() { String::new() } else { options(statement.params) };
+        Some(format!("CLUSTER{options} {table}{}", index.map(|name| format!(" USING {name}")).unwrap_or_default()))
     }
 }
 

@@ -3,7 +3,7 @@
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
 //! - [`convert`]: in-place distribution. [`shard`]: shard creation. [`obstacles`], [`column_types`]: unsupported features.
 //!   [`undistribute`]: conversion to a local table.
-//! - [`reference`], [`single_shard`], [`partitions`], [`hypertable`]: the other kinds of table. [`new_tables`]:
+//! - [`reference`], [`single_shard`], [`unsharded`], [`partitions`], [`hypertable`]: the other kinds of table. [`new_tables`]:
 //!   distribution at CREATE TABLE.
 //! - [`pending_keys`], [`dependents`]: foreign keys, views and functions of a converted table. [`waiting`]: local
 //!   tables that reference distributed ones.
@@ -78,6 +78,7 @@ mod status;
 pub mod storage;
 mod table_ddl;
 mod undistribute;
+pub mod unsharded;
 mod value;
 mod views;
 mod waiting;

@@ -42,7 +42,9 @@ impl Named {
                     let drop = &*node.cast::<pg_sys::DropStmt>();
                     for name in pointers::<pg_sys::Node>(drop.objects) {
                         match drop.removeType {
-                            OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW | OBJECT_SEQUENCE => one(of_list(name)),
+                            OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
+                                one(of_list(name))
+                            }
                             OBJECT_STATISTIC_EXT => one(table_of_statistics(name)),
                             OBJECT_POLICY | OBJECT_TRIGGER | OBJECT_RULE => one(without_last(name)),
                             _ => {}
@@ -96,9 +98,11 @@ impl Named {
                 NodeTag::T_CommentStmt => {
                     let comment = &*node.cast::<pg_sys::CommentStmt>();
                     match comment.objtype {
-                        OBJECT_TABLE | OBJECT_INDEX | OBJECT_VIEW | OBJECT_SEQUENCE => one(of_list(comment.object)),
+                        OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
+                            one(of_list(comment.object))
+                        }
                         OBJECT_STATISTIC_EXT => one(table_of_statistics(comment.object)),
-                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_POLICY | OBJECT_TRIGGER => {
+                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_RULE | OBJECT_POLICY | OBJECT_TRIGGER => {
                             one(without_last(comment.object))
                         }
                         _ => {}
@@ -107,7 +111,7 @@ impl Named {
                 NodeTag::T_SecLabelStmt => {
                     let label = &*node.cast::<pg_sys::SecLabelStmt>();
                     match label.objtype {
-                        OBJECT_TABLE => one(of_list(label.object)),
+                        OBJECT_TABLE | OBJECT_MATVIEW => one(of_list(label.object)),
                         OBJECT_COLUMN => one(without_last(label.object)),
                         _ => {}
                     }

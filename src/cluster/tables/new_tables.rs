@@ -1,12 +1,15 @@
-//! Tables that are distributed as they are created: partitions of a distributed table, and others by `orochi.default_table_type`.
+//! Tables and materialized views that are distributed as they are created: children of a distributed table, and others by `orochi.default_table_type`.
 
 use super::convert::{self, Layout};
 use super::ddl_propagation::AllNodes;
 use super::group::{self, GroupRequest};
+use super::unsharded;
+use super::views::Reads;
 use super::{key, partitions, pending_keys};
 use crate::cluster::definition::Distribution;
+use crate::pg::catalog;
 use crate::pg::error::OrRaise;
-use crate::pg::partition;
+use crate::pg::node::{Ref, items, parse_tree};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, database};
@@ -50,6 +53,8 @@ fn is_single_shard_default() -> bool {
 pub struct NewTable {
     schema: Oid,
     name: CString,
+    /// The distributed table of which it is a partition or child.
+    parent: Option<Oid>,
 }
 
 impl NewTable {
@@ -58,25 +63,33 @@ impl NewTable {
     /// # Safety
     /// `node` must be a valid utility statement.
     pub unsafe fn of(node: *mut Node) -> Option<Self> {
+        if server::binary_upgrade() {
+            return None;
+        }
         // SAFETY: the tag proves each cast, and both statements name their table.
         unsafe {
+            let mut parent = None;
             let name = match (*node).type_ {
                 NodeTag::T_CreateStmt => {
-                    let create = &*node.cast::<pg_sys::CreateStmt>();
-                    let is_wanted = partitions::parent_of_new(node).is_some()
-                        || create.partbound.is_null() && is_single_shard_default();
+                    let create = Ref::of(node.cast::<pg_sys::CreateStmt>());
+                    let mut parents =
+                        items!(create.inhRelations, RangeVar).filter_map(|name| parse_tree::relation(Some(name)));
+                    parent = partitions::parent_of_new(node).or_else(|| parents.find(|parent| unsharded::is(*parent)));
+                    let is_wanted = parent.is_some() || create.inhRelations.is_null() && is_single_shard_default();
                     is_wanted.then_some(create.relation)?
                 }
                 NodeTag::T_CreateTableAsStmt => {
                     let create = &*node.cast::<pg_sys::CreateTableAsStmt>();
-                    (create.objtype == pg_sys::ObjectType::OBJECT_TABLE && is_single_shard_default())
-                        .then_some((*create.into).rel)?
+                    ((create.objtype == pg_sys::ObjectType::OBJECT_TABLE || unsharded::are_supported())
+                        && is_single_shard_default())
+                    .then_some((*create.into).rel)?
                 }
                 _ => return None,
             };
             let table = Self {
                 schema: pg_sys::RangeVarGetCreationNamespace(name),
                 name: CStr::from_ptr((*name).relname).into(),
+                parent,
             };
             if pg_sys::isTempNamespace(table.schema) || table.oid() != pg_sys::InvalidOid {
                 return None;
@@ -95,12 +108,27 @@ impl NewTable {
 
     pub fn distribute(&self) -> Result<(), spi::Error> {
         let (table, nodes) = (self.oid(), AllNodes::connect().or_raise());
-        let (parent, nodes) = (partition::ancestors(table).next(), nodes.as_ref());
+        let (parent, nodes) = (self.parent, nodes.as_ref());
+        if catalog::relation_kind(table) == pg_sys::RELKIND_MATVIEW
+            && let Some(local) = Reads::of(table).own
+        {
+            pgrx::notice!(
+                "materialized view {:?} is not propagated to other nodes, because it depends on local relation {local}",
+                self.name
+            );
+            return Ok(());
+        }
         server::with_system_names(|| {
             if let Some(Distribution::Hash { shards, group }) = parent.and_then(Distribution::of) {
                 convert::convert(
                     table,
-                    &Layout { column: parent.and_then(key::name).as_deref(), shards, group, nodes },
+                    &Layout {
+                        column: parent.and_then(key::name).as_deref(),
+                        shards,
+                        group,
+                        is_unsharded: parent.is_some_and(unsharded::is),
+                        nodes,
+                    },
                 )?;
             } else {
                 convert::distribute(table, None, &GroupRequest::new(None, group::DEFAULT)?, nodes)?;

@@ -1,5 +1,6 @@
 //! Table features that a cluster does not support. Each raises an error instead of being dropped silently.
 
+use super::unsharded;
 use crate::partitioning::obstacles::{Aim, KINDS, Obstacle, check_all};
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{self, Oid};
@@ -25,6 +26,22 @@ const OBSTACLES: [Obstacle; 3] = [
     },
 ];
 
+/// An unsharded table can have ordinary rules, and tablespaces that all nodes have.
+const UNSHARDED: [Obstacle; 2] = [
+    Obstacle {
+        query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 AND ev_enabled IN ('A', 'R') ORDER BY 1",
+        problem: "is an ALWAYS or REPLICA rule, which two nodes would apply",
+        hint: "Use ALTER TABLE ... ENABLE RULE.",
+    },
+    Obstacle {
+        query: "SELECT inhparent::regclass::text FROM pg_catalog.pg_inherits WHERE inhrelid = $1 AND $2 >= 0 AND NOT EXISTS (
+            SELECT FROM pg_catalog.pg_seclabel o, pg_catalog.pg_seclabel p WHERE o.objoid = $1 AND p.objoid = inhparent AND o.provider = 'orochi_cluster'
+                AND p.provider = o.provider AND substring(p.label FROM ', group=.*') = substring(o.label FROM ', group=.*'))",
+        problem: "is a parent table that is not co-located with it",
+        hint: "Make both single-shard tables of one co-location group.",
+    },
+];
+
 /// Finds an index, constraint, trigger or trigger state that a partition does not inherit from its table.
 pub const OBJECT_OF_PARTITION: &str = "SELECT name::text FROM pg_inherits i, LATERAL (
         SELECT c.relname FROM pg_index x JOIN pg_class c ON c.oid = x.indexrelid WHERE x.indrelid = i.inhrelid AND NOT c.relispartition
@@ -41,8 +58,8 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
         AND NOT (k.confrelid = $1 AND ($2 = 0 OR EXISTS (SELECT FROM generate_subscripts(k.conkey, 1) i WHERE k.conkey[i] = $2 AND k.confkey[i] = $2)))
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel l WHERE l.objoid = k.confrelid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
             AND l.provider = 'orochi_cluster' AND (l.label = 'reference' OR EXISTS (
-                SELECT FROM pg_catalog.pg_seclabel o, pg_catalog.pg_partitioned_table p, generate_subscripts(k.conkey, 1) i
-                WHERE o.objoid = $1 AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider AND o.label = l.label AND p.partrelid = k.confrelid
+                SELECT FROM pg_catalog.pg_seclabel o LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = k.confrelid, generate_subscripts(k.conkey, 1) i
+                WHERE o.objoid = $1 AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider AND substring(o.label FROM ', group=.*') = substring(l.label FROM ', group=.*')
                     AND ($2 = 0 OR k.conkey[i] = $2 AND k.confkey[i] = CASE p.partstrat WHEN 'h' THEN p.partattrs[0] ELSE (SELECT max(c.objsubid)
                         FROM pg_catalog.pg_seclabel c WHERE c.objoid = l.objoid AND c.classoid = l.classoid AND c.provider = l.provider) END)))) ORDER BY 1",
     problem: "is a foreign key to rows that may be on other nodes",
@@ -52,7 +69,12 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
 /// Raises an error if a table has something that other nodes could not have.
 pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
     super::column_types::check(table).or_raise();
-    check_all(&OBSTACLES, table, column, aim)
+    let [.., published] = &OBSTACLES;
+    if unsharded::is(table) {
+        check_all(UNSHARDED.iter().chain([published]), table, column, aim)
+    } else {
+        check_all(&OBSTACLES, table, column, aim)
+    }
 }
 
 /// Raises an error unless a table is an ordinary one, of its own, whose changes are kept.

@@ -14,7 +14,7 @@ use std::ffi::{CStr, CString};
 
 /// Writes the statements that give a table and its columns the labels of a provider that they have here.
 const LABELS: &str = "SELECT string_agg(format('SECURITY LABEL FOR %I ON %s IS %L;', $2, o.name, l.label), '' ORDER BY l.label IS NOT NULL, o.number)
-    FROM (SELECT 0, 'TABLE ' || $1::regclass UNION ALL
+    FROM (SELECT 0, CASE relkind WHEN 'm' THEN 'MATERIALIZED VIEW ' ELSE 'TABLE ' END || $1::regclass FROM pg_class WHERE oid = $1 UNION ALL
         SELECT attnum, format('COLUMN %s.%I', $1::regclass, attname) FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped) o (number, name)
     LEFT JOIN pg_seclabel l ON l.objoid = $1 AND l.classoid = 'pg_class'::regclass AND l.objsubid = o.number AND l.provider = $2";
 

@@ -3,6 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::group::{self, GroupRequest};
 use super::{convert, hypertable, key, named, pending_keys};
+use super::{single_shard, unsharded};
 use crate::cluster::definition::{self, Distribution};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -12,9 +13,11 @@ use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use crate::pg::{OpenRel, server};
 use std::ffi::CStr;
 
-/// Whether a relation is a distributed table that is partitioned by range or list.
+/// Whether a relation is a distributed table that the user has partitioned.
 pub fn is_parent(table: Oid) -> bool {
-    matches!(Distribution::of(table), Some(Distribution::Hash { .. })) && !definition::has_own_shards(table)
+    matches!(Distribution::of(table), Some(Distribution::Hash { .. }))
+        && !definition::has_own_shards(table)
+        && crate::pg::catalog::relation_kind(table) == pg_sys::RELKIND_PARTITIONED_TABLE
 }
 
 /// The table with this name or index name, if it is one.
@@ -53,6 +56,16 @@ pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiE
     unsafe {
         if let Some(parent) = parent_of_new(node).filter(|_| is_subcommand || (*node).type_ != NodeTag::T_CreateStmt) {
             return refuse("create this partition", parent, "Use a separate CREATE TABLE statement.");
+        }
+        if is_subcommand
+            && (*node).type_ == NodeTag::T_CreateStmt
+            && !server::binary_upgrade()
+            && let Some(parent) = pointers((*node.cast::<pg_sys::CreateStmt>()).inhRelations)
+                .into_iter()
+                .map(|name| named::relation(name))
+                .find(|parent| unsharded::is(*parent))
+        {
+            return refuse("create this child", parent, "Use a separate CREATE TABLE statement.");
         }
         if (*node).type_ != NodeTag::T_AlterTableStmt || is_subcommand {
             return Ok(());
@@ -119,13 +132,19 @@ fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(
         return Ok(());
     }
     let (name, column) = (OpenRel::owned(table, pg_sys::AccessExclusiveLock).rel().sql_name(), key::name(parent));
+    // With single-shard tables as the default, a new partition is one until it is attached.
+    let fits =
+        |table| Distribution::of(table) == Distribution::of(parent) && unsharded::is(table) == unsharded::is(parent);
+    if unsharded::is(table) && !fits(table) {
+        done(server::with_system_names(|| single_shard::make_local(table, nodes)));
+    }
     if Distribution::of(table).is_none() && !hypertable::is(table) {
-        let request = GroupRequest { shards: None, with: group::DEFAULT, table: Some(parent) };
+        let request = GroupRequest { shards: None, with: group::DEFAULT, table: Some(parent), is_partition: true };
         done(server::with_system_names(|| {
             convert::distribute(table, column.as_deref(), &request, nodes).and_then(|()| pending_keys::forbid(table))
         }));
     }
-    if hypertable::is(table) || Distribution::of(table) != Distribution::of(parent) || key::name(table) != column {
+    if hypertable::is(table) || !fits(table) || key::name(table) != column {
         return Err(OrochiError::NotDone {
             what: format!("cannot attach table {name} to a distributed table"),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,

@@ -8,7 +8,6 @@ use super::{
 };
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
-use crate::columnar::am;
 use crate::partitioning::obstacles::Aim;
 use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
@@ -36,12 +35,12 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     obstacles::check_foreign_keys(table, 0, &AIM)?;
     let sequences = sequences::export(nodes, table);
     let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
-    let ddl = TableDdl::of(table, clauses(table))?;
+    let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
     let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
     nodes.run(&ddl.table, SYSTEM).or_raise();
     relocation::send_table(table, &name, &links).or_raise();
     // With the label, rows would be for all nodes.
-    let label = label(&name, &Distribution::Reference);
+    let label = label(table, &Distribution::Reference.to_string());
     nodes
         .run(&format!("{}{}{}{label}", ddl.links, ddl.restrictions, attachments::statements(&[table])?), SYSTEM)
         .or_raise();
@@ -50,10 +49,4 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     grantors::restore_on_others([sequences::used_by(table), vec![table]].concat());
     table_ddl::compare(nodes, table).or_raise();
     Ok(())
-}
-
-/// What CREATE TABLE has to say of a table that is stored like this one.
-pub fn clauses(table: Oid) -> &'static str {
-    let is_columnar = am::is_columnar(OpenRel::table(table, pg_sys::NoLock).rel().raw());
-    if is_columnar { " USING columnar" } else { " USING heap" }
 }

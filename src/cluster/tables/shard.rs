@@ -29,7 +29,8 @@ pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) -> Result<(), sp
 /// The number of shards of a table that its owner is about to change.
 fn owned(table: Oid) -> u32 {
     drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
-    let Some(Distribution::Hash { shards, .. }) = Distribution::of(table) else {
+    let Some(Distribution::Hash { shards, .. }) = Distribution::of(table).filter(|_| !super::unsharded::is(table))
+    else {
         OrochiError::WrongObject { what: "the table is not hash-distributed".into() }.raise()
     };
     shards

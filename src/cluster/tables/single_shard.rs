@@ -1,9 +1,11 @@
 //! Single-shard tables: distributed tables without a distribution column.
 //!
-//! They are hash-partitioned by a constant into one shard, so they are read, written and moved like any distributed table.
+//! Most are [`unsharded`]. Hypertables and the tables of version 0.3.0 are hash-partitioned by a constant into one shard.
 
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
+use super::unsharded;
+use super::views::Reads;
 use super::{convert, key, named, pending_keys, undistribute};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::oids;
@@ -37,7 +39,7 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
             Some(distribution) => matches!(distribution, Distribution::Hash { shards: 1, .. }),
             None => partition::is_by_hash(table),
         };
-        if !may_be_one || server::in_recovery() || !server::owns(table) {
+        if !may_be_one || unsharded::is(table) || server::in_recovery() || !server::owns(table) {
             return false;
         }
         pg_sys::LockRelationOid(table, lock as pg_sys::LOCKMODE);
@@ -95,6 +97,11 @@ pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<Oid, spi::Erro
     Ok(oids("SELECT $1::regclass::oid", &[name.into()])?.pop().unwrap_or(table))
 }
 
+const TABLES: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind IN ('r', 'p') AND NOT relispartition AND oid >= 16384
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e') ORDER BY oid";
+const MATERIALIZED_VIEWS: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind = 'm'
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e') ORDER BY oid";
+
 /// Makes all local tables of a schema co-located single-shard tables, and returns them.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.distribute_schema(schema_name regnamespace, colocate_with text DEFAULT 'default') RETURNS SETOF regclass
@@ -106,31 +113,40 @@ fn distribute_schema(schema_name: Option<Oid>, colocate_with: NotNull<&str>) -> 
     let schema = schema_name.ok_or_else(|| OrochiError::NullArgument { argument: "schema_name".into() }).or_raise();
     let mut request = done(GroupRequest::new(None, colocate_with.0));
     let tables = done(server::with_system_names(|| {
-        let tables = local_tables(schema)?;
+        let mut tables = oids(TABLES, &[schema.into()])?; tables.retain(|table| Distribution::of(*table).is_none());
         tables.iter().for_each(|table| server::require_owner_of(*table));
         let nodes = if tables.is_empty() { None } else { AllNodes::begin().or_raise() };
-        tables.iter().for_each(|table| convert::lock_local(*table));
+        tables.iter().for_each(|table| convert::lock_local(*table)); let mut tables = in_dependency_order(tables)?;
         // A hypertable takes the parts of its continuous aggregates along.
         for table in tables.iter().filter(|table| Distribution::of(**table).is_none()) {
             convert::distribute(*table, None, &request, nodes.as_ref())?;
             request.table = Some(*table);
         }
-        tables.iter().try_for_each(|table| pending_keys::forbid(*table)).map(|()| tables)
+        tables.iter().try_for_each(|table| pending_keys::forbid(*table))?;
+        for view in oids(MATERIALIZED_VIEWS, &[schema.into()])? {
+            if unsharded::are_supported()
+                && Distribution::of(view).is_none()
+                && server::owns(view)
+                && Reads::of(view).own.is_none()
+            {
+                convert::distribute(view, None, &request, AllNodes::begin().or_raise().as_ref())?;
+                tables.push(view);
+            }
+        }
+        Ok(tables)
     }));
     SetOfIterator::new(tables.into_iter().map(RegClass))
 }
 
-/// Each comes after the tables that its policies read and, cycles apart, after those that it references.
-fn local_tables(schema: Oid) -> Result<Vec<Oid>, spi::Error> {
-    const TABLES: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind IN ('r', 'p') AND NOT relispartition AND oid >= 16384
-        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e') ORDER BY oid";
+/// Each comes after the tables that its policies and rules use and, cycles apart, after those that it references.
+fn in_dependency_order(tables: Vec<Oid>) -> Result<Vec<Oid>, spi::Error> {
     const READ: &str =
-        "SELECT refobjid FROM pg_policy p JOIN pg_depend ON classid = 'pg_policy'::regclass AND objid = p.oid
-        WHERE polrelid = $1 AND refclassid = 'pg_class'::regclass AND refobjid <> $1";
+        "SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid <> ALL ($1) AND (classid, objid) IN (
+        SELECT tableoid, oid FROM pg_policy WHERE polrelid = ANY ($1) UNION ALL SELECT tableoid, oid FROM pg_rewrite WHERE ev_class = ANY ($1))";
     const REFERENCED: &str = "SELECT confrelid FROM pg_constraint WHERE conrelid = $1 AND confrelid NOT IN (0, $1)";
     let (mut waiting, mut ordered) = (Vec::new(), Vec::new());
-    for table in oids(TABLES, &[schema.into()])?.into_iter().filter(|table| Distribution::of(*table).is_none()) {
-        waiting.push((table, [oids(READ, &[table.into()])?, oids(REFERENCED, &[table.into()])?]));
+    for table in tables {
+        waiting.push((table, [oids(READ, &[unsharded::hierarchy(table)?.into()])?, oids(REFERENCED, &[table.into()])?]));
     }
     let mut remaining: std::collections::HashSet<_> = waiting.iter().map(|(table, _)| *table).collect();
     while !waiting.is_empty() {

@@ -9,6 +9,7 @@ use super::named::{self, Named};
 use super::new_tables::NewTable;
 use super::objects::{self, Definition};
 use super::sequence_statements::{self, Effect};
+use super::unsharded;
 use super::{
     adapt, added, cascade, database, generated_names, key, local_use, obstacles, partitions, pending_keys, retyped,
     sequences, table_ddl, waiting,
@@ -192,12 +193,15 @@ unsafe fn task(
             return None;
         }
         let tables = named.tables(adapt::has_list(node));
-        let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node) };
+        let are_unsharded = tables.iter().all(|(table, _)| unsharded::is(*table));
+        let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node, are_unsharded) };
         // Whoever waits for the turn must not hold a table that another one needs for his.
         if (*node).type_ != NodeTag::T_LockStmt {
             drop(AllNodes::begin().or_raise());
         }
-        if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..]) {
+        if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..])
+            && !are_unsharded
+        {
             retyped::check(node.cast(), *table).or_raise();
         }
         let text = own_text(&*statement, text);
@@ -299,7 +303,7 @@ unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> Stri
 ///
 /// # Safety
 /// `node` must be a valid utility statement that names tables of the cluster.
-unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
+unsafe fn check(node: *mut pg_sys::Node, are_unsharded: bool) -> (Vec<String>, bool) {
     use pg_sys::AlterTableType::*;
     let refuse = |what: &str, hint| -> ! {
         OrochiError::Unsupported { what: format!("{what} is not supported on distributed or reference tables"), hint }
@@ -313,8 +317,10 @@ unsafe fn check(node: *mut pg_sys::Node) -> (Vec<String>, bool) {
             NodeTag::T_DropStmt => {
                 use pg_sys::ObjectType::*;
                 let drop = &*node.cast::<pg_sys::DropStmt>();
-                return (added, drop.removeType != OBJECT_TABLE);
+                return (added, ![OBJECT_TABLE, pg_sys::ObjectType::OBJECT_MATVIEW].contains(&drop.removeType));
             }
+            // Only one node has rows, so the nodes cannot come to different results.
+            NodeTag::T_RuleStmt | NodeTag::T_AlterTableStmt if are_unsharded => {}
             NodeTag::T_RuleStmt => refuse("CREATE RULE", None),
             NodeTag::T_SecLabelStmt => {
                 refuse("SECURITY LABEL", Some("Use orochi.create_distributed_table() to set a table's distribution."))

@@ -22,7 +22,10 @@ type Size = (i64, i64);
 /// Finds the shards of a table that are on a node.
 const SHARDS: &str = "SELECT s.shard, pg_catalog.sum(s.rows)::bigint, pg_catalog.sum(s.bytes)::bigint
     FROM pg_catalog.pg_partition_tree(pg_catalog.to_regclass($1)) t JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = t.relid AND p.partstrat = 'h',
-        orochi_internal.local_shards(p.partrelid) s GROUP BY s.shard";
+        orochi_internal.local_shards(p.partrelid) s
+    WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel WHERE objoid = t.relid AND provider = 'orochi_cluster' AND label LIKE 'shards=1, rows=%') GROUP BY s.shard
+    UNION ALL SELECT 0, orochi.approximate_row_count(objoid::regclass), orochi.hypertable_size(objoid::regclass) FROM pg_catalog.pg_seclabel
+    WHERE objoid = pg_catalog.to_regclass($1) AND provider = 'orochi_cluster' AND label LIKE 'shards=1, rows=here%'";
 
 /// The nodes of a group's shards, as the map has them.
 fn places(group: &str, shards: u32) -> Vec<NodeId> {

@@ -57,6 +57,14 @@ impl TableDdl {
     }
 }
 
+/// The partition key or access method of a table, as it follows the columns in CREATE TABLE.
+pub fn clauses(table: Oid) -> Result<String, spi::Error> {
+    const QUERY: &str =
+        "SELECT coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), ' USING ' || quote_ident(a.amname))
+        FROM pg_class c LEFT JOIN pg_am a ON a.oid = c.relam WHERE c.oid = $1";
+    server::with_portable_settings(|| select::one(QUERY, &[table.into()])).map(Option::unwrap_or_default)
+}
+
 /// The statements that make a table: those before it has its rows, and those after.
 pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::Error> {
     let (first, rest): (Vec<_>, Vec<_>) =

@@ -3,6 +3,7 @@
 use super::convert;
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
+use super::unsharded;
 use super::{attachments, dependents, key, obstacles, others, partitions, relocation, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::{oids, one};
@@ -89,6 +90,9 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         let what = "orochi.undistribute_table() is not supported at this isolation level".into();
         OrochiError::Unsupported { what, hint: Some("Call it at isolation level READ COMMITTED.") }.raise();
     }
+    if unsharded::is(table) {
+        return make_unsharded_local(table, nodes);
+    }
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     // LOCK requires privileges that the owner may have revoked from itself.
     let lock = || Spi::run(&format!("LOCK TABLE {name} IN ACCESS EXCLUSIVE MODE"));
@@ -98,9 +102,7 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         lock()?
     }
     check_all(&OBSTACLES, table, if nodes.is_some() { 1 } else { 0 }, &AIM)?;
-    let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
-    let numbers: String =
-        sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect();
+    let numbers = unshared_sequences(table, nodes);
     let mut members = partition::family(table, pg_sys::NoLock);
     members.retain(|member| matches!(Distribution::of(*member), Some(Distribution::Hash { .. })));
     let attachments = attachments::statements(&members)?;
@@ -111,6 +113,27 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         _ => relocation::with_exact_text(|| gather(table, &name))?,
     }
     here(|| server::with_portable_text(|| Spi::run(&(numbers + &attachments))))
+}
+
+/// The statements that make a table's sequences local.
+fn unshared_sequences(table: Oid, nodes: Option<&AllNodes>) -> String {
+    let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
+    sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect()
+}
+
+/// Such a table is not recreated, so it keeps everything that belongs to it.
+fn make_unsharded_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    let [partition, pending_key, _, foreign_key, ..] = &OBSTACLES;
+    check_all([partition], table, 0, &AIM)?;
+    let tables = unsharded::hierarchy(table)?;
+    unsharded::lock_everywhere(&tables, nodes);
+    for table in &tables {
+        check_all([pending_key, foreign_key], *table, nodes.is_some().into(), &AIM)?;
+    }
+    let numbers: String = tables.iter().map(|table| unshared_sequences(*table, nodes)).collect();
+    dependents::Dependents::of(&tables)?.withdraw();
+    unsharded::make_local(&tables, nodes).or_raise();
+    here(|| server::with_portable_text(|| Spi::run(&numbers)))
 }
 
 /// For a table of which the other nodes have no rows of their own.

@@ -4,6 +4,7 @@ use super::tree::{self, set};
 use super::{pushdown, target};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{deparse, part};
+use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, children, field};
 use crate::pg::pg_sys::{self, Query, RTEKind, RangeTblEntry};
@@ -50,7 +51,7 @@ pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
 
 pub fn is_distributed(entry: Ref<RangeTblEntry>) -> bool {
     entry.rtekind == RTEKind::RTE_RELATION
-        && entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::rows_of(&entry).is_some())
         && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }))
 }
 
@@ -61,25 +62,42 @@ pub fn is_part(entry: Ref<RangeTblEntry>) -> bool {
 
 /// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type.
 pub fn insert_sql(table: Rel, statement: Ref<Query>, supplied: &[i16], version: u64) -> Result<String, OrochiError> {
-    let name = table.sql_name();
-    let whole = sql(statement, version);
-    let parts = whole
-        .trim_start()
-        .strip_prefix(&format!("INSERT INTO {name} AS "))
-        .and_then(|rest| rest.split_once(" DEFAULT VALUES"));
-    let (alias, clauses) = parts.ok_or_else(|| OrochiError::Internal(format!("unexpected form of INSERT: {whole}")))?;
     let columns =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
-    let columns = columns.map(|column| table.sql_column(column.attnum)).collect::<Vec<_>>().join(", ");
-    let comment = supplied_columns::comment(table, supplied);
+    let columns = Vec::from_iter(columns.map(|column| column.attnum));
     // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
+    let rows = format!(
+        "SELECT {} FROM pg_catalog.unnest($1::pg_catalog.text::{}[])",
+        column_list(table, &columns),
+        table.sql_name()
+    );
+    insert_from(table, statement, (&columns, &rows), supplied, version)
+}
+
+fn column_list(table: Rel, columns: &[i16]) -> String {
+    Vec::from_iter(columns.iter().map(|column| table.sql_column(*column))).join(", ")
+}
+
+/// The same with a query that returns these columns of the rows.
+pub fn insert_from(
+    table: Rel,
+    statement: Ref<Query>,
+    (columns, rows): (&[i16], &str),
+    supplied: &[i16],
+    version: u64,
+) -> Result<String, OrochiError> {
+    let (start, whole) = (format!("INSERT INTO {} AS ", table.sql_name()), sql(statement, version));
+    let parts = whole.trim_start().strip_prefix(&start).and_then(|rest| rest.split_once(" DEFAULT VALUES"));
+    let (alias, clauses) = parts.ok_or_else(|| OrochiError::Internal(format!("unexpected form of INSERT: {whole}")))?;
+    let columns = if columns.is_empty() { String::new() } else { format!(" ({})", column_list(table, columns)) };
     Ok(format!(
-        "INSERT INTO {name} AS {alias} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM pg_catalog.unnest($1::pg_catalog.text::{name}[]){clauses}{comment}"
+        "{start}{alias}{columns} OVERRIDING SYSTEM VALUE {rows}{clauses}{}",
+        supplied_columns::comment(table, supplied)
     ))
 }
 
-/// The [`deparse::template`] of a fragment for one table. `sql` gets a random version, so that no literal can be mistaken for the alias.
+/// The [`deparse::template`] of a fragment. `sql` gets a random version, so that no literal can be mistaken for the alias.
 pub fn template(sql: impl FnOnce(u64) -> Result<String, OrochiError>) -> Result<String, OrochiError> {
     let version = RandomState::new().hash_one(0);
-    Ok(sql(version)?.replace(&part::alias(version, 0), &deparse::template::alias(0)))
+    Ok(deparse::template::from_sql(&sql(version)?, version))
 }

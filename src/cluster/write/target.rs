@@ -3,6 +3,7 @@
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::shard_pruning::Shards;
+use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Datum, Oid, Trigger};
@@ -28,7 +29,8 @@ pub fn is_alone() -> bool {
 /// A table's distribution, if it involves other nodes.
 pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
     // An unreadable map must not affect local tables.
-    let Some(found) = (!is_alone()).then(|| Distribution::of(table)).flatten() else { return Ok(None) };
+    let is_local = is_alone() || unsharded::rows(table) == Some(unsharded::Rows::Here);
+    let Some(found) = (!is_local).then(|| Distribution::of(table)).flatten() else { return Ok(None) };
     Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found))
 }
 
@@ -141,12 +143,14 @@ fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
     found
 }
 
-/// The range or list partitions directly below a distributed table.
+/// The partitions directly below a distributed table, other than shards, or the descendants of an inheritance parent.
 pub fn user_partitions(table: Rel) -> impl Iterator<Item = OpenRel> {
     let has_any =
         table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some();
+    let is_parent = table.has_children() && unsharded::is(table.oid());
     has_any
         .then(|| partition::own(table))
+        .or_else(|| is_parent.then(|| partition::below(table.oid())))
         .into_iter()
         .flatten()
         .map(|member| OpenRel::table(member, pg_sys::AccessShareLock))

@@ -23,9 +23,10 @@ pub struct RawInsert {
 }
 
 impl RawInsert {
-    /// `table` must be an ordinary table that is locked for writing.
+    /// `table` must be an ordinary table or materialized view that is locked for writing.
     pub fn begin(table: OpenRel) -> Self {
-        assert!(crate::pg::catalog::relation_kind(table.rel().oid()) == pg_sys::RELKIND_RELATION, "not a plain table");
+        let kind = crate::pg::catalog::relation_kind(table.rel().oid());
+        assert!([pg_sys::RELKIND_RELATION, pg_sys::RELKIND_MATVIEW].contains(&kind), "not a plain table");
         // SAFETY: the table is open and has storage. A result relation needs no range table entry for index inserts.
         unsafe {
             pg_sys::CommandCounterIncrement();

@@ -112,6 +112,11 @@ impl Rel {
         self.form().relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
     }
 
+    /// False if it has no storage, or has never had a row since its file was created.
+    pub fn has_blocks(self) -> bool {
+        !self.is_partitioned() && self.physical_blocks() > 0
+    }
+
     /// True of a table whose rows are elsewhere.
     pub fn is_foreign(self) -> bool {
         self.form().relkind as u8 == pg_sys::RELKIND_FOREIGN_TABLE

@@ -13,6 +13,7 @@ pub mod privileges;
 pub mod relations;
 pub mod statistic;
 pub mod timescale_alias;
+pub mod unsharded;
 
 use super::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};

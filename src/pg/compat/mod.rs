@@ -791,3 +791,26 @@ pub unsafe fn define_partition_index(partition: pg_sys::Oid, statement: *mut pg_
         pg_sys::DefineIndex(partition, statement, none, parent, none, -1, false, false, true, false, true);
     }
 }
+
+/// Gives a relation a new, empty file. The old one is removed at commit.
+///
+/// # Safety
+/// The relation must have storage, be locked exclusively, and not be in use.
+pub unsafe fn set_new_file(relation: super::Rel) {
+    #[cfg(feature = "pg15")]
+    use pg_sys::RelationSetNewRelfilenode as set;
+    #[cfg(not(feature = "pg15"))]
+    use pg_sys::RelationSetNewRelfilenumber as set;
+    // SAFETY: the relation is open, and nobody reads its old file.
+    unsafe { set(relation.raw(), relation.persistence()) }
+}
+
+/// A number that no file in a relation's tablespace has.
+pub fn unused_file_number(class: &pg_sys::FormData_pg_class) -> pg_sys::Oid {
+    #[cfg(feature = "pg15")]
+    use pg_sys::GetNewRelFileNode as get;
+    #[cfg(not(feature = "pg15"))]
+    use pg_sys::GetNewRelFileNumber as get;
+    // SAFETY: the catalog argument is optional.
+    unsafe { get(class.reltablespace, std::ptr::null_mut(), class.relpersistence) }
+}

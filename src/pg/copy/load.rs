@@ -167,7 +167,7 @@ impl Load {
         self.store_in(unsafe { routing.partition(self.root, self.slot) }, input);
     }
 
-    /// The same for a table that is neither partitioned nor a partition.
+    /// The same for a table that is not partitioned.
     pub fn store_unrouted(&mut self, input: &mut CopyInput) {
         self.store_in(self.root, input);
     }
@@ -212,7 +212,7 @@ impl Load {
                     pg_sys::ExecConstraints(partition, row, self.estate);
                 }
             }
-            if triggered && is_routed {
+            if (*(*relation).rd_rel).relispartition && (triggered || !is_routed) {
                 pg_sys::ExecPartitionCheck(partition, row, self.estate, true);
             }
             pg_sys::ExecMaterializeSlot(row);

@@ -165,6 +165,32 @@ impl Statement {
         ParseState(unsafe { compat::copy::parse_state(table, columns, lock, self.text, self.environment) })
     }
 
+    /// The same statement without FREEZE, and whether that option is on.
+    pub fn without_freeze(&self) -> (Self, bool) {
+        // SAFETY: the options are a list of `DefElem` with names. The copy shares the statement's other fields.
+        unsafe {
+            let options = compat::pointers::<pg_sys::DefElem>(self.get().options).into_iter();
+            let (freeze, rest): (Vec<_>, Vec<_>) =
+                options.partition(|option| CStr::from_ptr((**option).defname) == c"freeze");
+            let [freeze] = freeze[..] else { return (*self, false) };
+            let raw =
+                crate::pg::node::Ref::alloc(pg_sys::CopyStmt { options: compat::list(rest), ..*self.get() }).raw();
+            (Self { raw, ..*self }, pg_sys::defGetBoolean(freeze))
+        }
+    }
+
+    /// Has PostgreSQL execute it, and returns the number of rows.
+    pub fn execute(&self) -> u64 {
+        let mut rows = 0;
+        // SAFETY: these are the arguments that ProcessUtility would pass on.
+        unsafe {
+            let state = pg_sys::make_parsestate(std::ptr::null_mut());
+            ((*state).p_sourcetext, (*state).p_queryEnv) = (self.text, self.environment);
+            pg_sys::DoCopy(state, self.raw, -1, 0, &mut rows);
+        }
+        rows
+    }
+
     /// The current command, from now on one that writes.
     pub fn command(&self) -> pg_sys::CommandId {
         // SAFETY: within a transaction, not in a parallel worker.

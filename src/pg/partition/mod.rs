@@ -13,6 +13,7 @@ use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
+use crate::pg::catalog::unsharded;
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
 
@@ -89,7 +90,7 @@ pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
     std::iter::successors(above(&relation), above)
 }
 
-/// Whether a relation is hash-partitioned. It need not be locked.
+/// Whether a relation is hash-partitioned, and not an unsharded table, whose partitions are the user's. It need not be locked.
 pub fn is_by_hash(table: pg_sys::Oid) -> bool {
     /// Anum_pg_partitioned_table_partstrat
     const STRATEGY: i16 = 2;
@@ -102,7 +103,7 @@ pub fn is_by_hash(table: pg_sys::Oid) -> bool {
         }
         let strategy = pg_sys::SysCacheGetAttr(cache, row, STRATEGY, &mut false).value() as u8;
         pg_sys::ReleaseSysCache(row);
-        strategy == b'h'
+        strategy == b'h' && !unsharded::is(table)
     }
 }
 
@@ -233,6 +234,9 @@ impl HashKey<'_> {
     pub fn of(table: Rel) -> Option<Self> {
         /// PARTITION_STRATEGY_HASH
         const HASH: u8 = b'h';
+        if unsharded::is(table.oid()) {
+            return Self::for_type(0, pg_sys::BOOLOID, pg_sys::InvalidOid);
+        }
         if !table.is_partitioned() {
             return None;
         }
@@ -264,6 +268,13 @@ impl HashKey<'_> {
                 Some(column) => (column, table.column_type(column), table.column_collation(column)),
                 None => (0, pg_sys::BOOLOID, pg_sys::InvalidOid),
             };
+            Self::for_type(column, kind, collation)
+        }
+    }
+
+    fn for_type(column: pg_sys::AttrNumber, kind: pg_sys::Oid, collation: pg_sys::Oid) -> Option<Self> {
+        // SAFETY: type cache entries are never freed.
+        unsafe {
             let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as std::ffi::c_int;
             let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(kind), flags);
             ((*entry).hash_extended_proc != pg_sys::InvalidOid).then(|| Self {

@@ -4,6 +4,7 @@
 //! its indexes have storage. The conversion is transactional.
 
 pub mod cached_key;
+pub mod storage;
 
 use super::CONSTANT_KEY;
 use super::stand_in::{address, change_class, change_row, entry};

@@ -8,6 +8,7 @@
 //! the first function is called, and user functions get the client's `search_path`.
 
 use super::privileges::{self, CheckAs};
+use super::rules;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
@@ -86,9 +87,9 @@ pub(super) fn begin(text: *const c_char, check_as: CheckAs) {
     }
 }
 
-/// Whether a deparsed statement is being analyzed. Raises nothing.
+/// Whether a deparsed statement is being analyzed or rewritten. Raises nothing.
 pub fn is_active() -> bool {
-    ACTIVE.is_used() && ACTIVE.with_borrow(|active| !active.is_empty())
+    ACTIVE.is_used() && (ACTIVE.with_borrow(|active| !active.is_empty()) || rules::are_suspended())
 }
 
 /// Leaves the environment, unless `query` is a statement of user code that the analysis has called.
@@ -104,12 +105,14 @@ pub unsafe extern "C-unwind" fn end(text: *const c_char, query: *mut Query) {
         pg_sys::AtEOXact_GUC(true, analysis.settings_level);
         privileges::mark(query, analysis.check_as);
         privileges::restrict_to_supplied(query, CStr::from_ptr(text));
+        rules::suspend_for(crate::pg::node::Ref::of(query));
     }
 }
 
 /// Forgets the analyses of the (sub)transaction that aborts. PostgreSQL restores the user and the settings.
 #[pg_guard]
 pub extern "C-unwind" fn abort() {
+    rules::resume();
     let level = server::transaction_level();
     ACTIVE.with_borrow_mut(|active| active.retain(|analysis| analysis.transaction_level < level));
     remove_hook();

@@ -24,6 +24,7 @@ pub fn plan_source(statement: Deparsed, types: &[Oid]) -> Result<*mut CachedPlan
         analysis::begin(text.as_ptr(), statement.check_as);
         let queries =
             pg_sys::pg_analyze_and_rewrite_varparams(raw, text.as_ptr(), &mut inferred, &mut count, null_mut());
+        super::rules::resume();
         let setup = pg_sys::MemoryContextAlloc((*source).context, size_of::<Setup>());
         let options = pg_sys::CURSOR_OPT_PARALLEL_OK as c_int;
         let callback: pg_sys::ParserSetupHook = Some(analysis::parser_setup);

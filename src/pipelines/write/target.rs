@@ -2,6 +2,7 @@
 
 use crate::cluster::placement;
 use crate::pg::catalog::columns::{self, Column};
+use crate::pg::catalog::unsharded;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
@@ -19,7 +20,9 @@ pub struct Target {
 impl Target {
     pub fn open(table: pg_sys::Oid, lock: u32) -> Self {
         // Waiting for the cutover of a shard move releases the lock, which is possible only while the table is not open.
-        if OpenRel::table(table, lock).rel().is_partitioned() && lock == pg_sys::RowExclusiveLock {
+        if (OpenRel::table(table, lock).rel().is_partitioned() || unsharded::is(table))
+            && lock == pg_sys::RowExclusiveLock
+        {
             placement::check_copy(table, None).or_raise();
         }
         let table = OpenRel::table(table, pg_sys::NoLock);

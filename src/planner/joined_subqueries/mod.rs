@@ -17,6 +17,7 @@ pub use safety::{compares, is_exact};
 
 use crate::columnar::am;
 use crate::pg::catalog::label;
+use crate::pg::catalog::unsharded;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};
 use crate::pg::transaction::subtransaction::attempt;
@@ -126,7 +127,9 @@ pub unsafe fn is_cheaper(a: *mut PlannedStmt, b: *mut PlannedStmt) -> bool {
 
 /// Whether a relation, on which a lock has to be held, is a columnar table, or one that may lie on several nodes: to look into those again for each row takes long.
 fn is_read_as_whole(relation: pg_sys::Oid) -> bool {
-    let distributed =
-        |open: &OpenRel| open.rel().is_partitioned() && label::get(relation, 0, label::DISTRIBUTED).is_some();
+    let distributed = |open: &OpenRel| {
+        open.rel().is_partitioned() && label::get(relation, 0, label::DISTRIBUTED).is_some()
+            || unsharded::is_remote(relation)
+    };
     OpenRel::locked(relation).is_some_and(|open| am::is_columnar(open.rel().raw()) || distributed(&open))
 }

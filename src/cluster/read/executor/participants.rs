@@ -40,6 +40,11 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
             }
             pending.extend(plans_below(plan));
         }
+        // A cursor must not see what its transaction writes before the first FETCH.
+        let is_cursor = pg_sys::ActivePortal
+            .as_ref()
+            .is_some_and(|portal| portal.cursorOptions & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0);
+        reads.repeats |= is_cursor && reads.scans > 0;
     }
     Ok(reads)
 }

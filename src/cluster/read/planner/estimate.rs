@@ -5,9 +5,9 @@ use crate::pg::node::{Planner, PlannerRel, Ref};
 use crate::pg::pg_sys::{self, Cost, Path};
 
 /// Rows of a table that has no shard here and was never analysed.
-const UNKNOWN_ROWS: f64 = 1000.0;
+pub const UNKNOWN_ROWS: f64 = 1000.0;
 /// PostgreSQL assumes this size for a smaller heap that was never vacuumed or analysed, and autovacuum never visits shards of a few rows.
-const ASSUMED_PAGES: pg_sys::BlockNumber = 10;
+pub const ASSUMED_PAGES: pg_sys::BlockNumber = 10;
 
 /// A cached query on one node.
 pub fn lookup_cost() -> Cost {

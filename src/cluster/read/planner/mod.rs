@@ -28,3 +28,4 @@ pub mod statistics;
 pub mod table_scan;
 pub mod table_scope;
 pub mod union_all;
+pub mod unsharded_scan;

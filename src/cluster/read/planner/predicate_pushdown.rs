@@ -24,6 +24,8 @@ pub struct Deparser {
     /// The outer side of a nested loop, whose columns become parameters.
     outer: Relids,
     runs_per_outer_row: OnceCell<bool>,
+    /// Whether system columns can be used, as in the scan of an unsharded table.
+    pub has_system_columns: bool,
     /// The values of `$1` and the following.
     pub parameters: Vec<NodeRef>,
     /// The columns used so far, as range table index and attribute number.
@@ -37,6 +39,7 @@ impl Deparser {
             relations,
             outer: Relids::default(),
             runs_per_outer_row: OnceCell::new(),
+            has_system_columns: false,
             parameters: Vec::new(),
             columns: BTreeSet::new(),
         }
@@ -55,7 +58,12 @@ impl Deparser {
         let pays_per_row = || self.root.only_reads() && !(1.0..FEW_PAGES).contains(&estimate::local_pages(self.root));
         match (leaf.cast::<Var>().filter(|column| column.varlevelsup == 0), leaf.cast::<Param>()) {
             (Some(column), _) if self.outer.contains(column.varno) => Origin::Given,
-            (Some(column), _) if self.relations.contains(column.varno) && column.varattno > 0 => Origin::Remote,
+            (Some(column), _)
+                if self.relations.contains(column.varno)
+                    && (column.varattno > 0 || column.varattno < 0 && self.has_system_columns) =>
+            {
+                Origin::Remote
+            }
             (_, Some(parameter)) => match parameter.paramkind {
                 ParamKind::PARAM_EXTERN => Origin::Given,
                 ParamKind::PARAM_EXEC if self.root.is_subquery_result(parameter.paramid) => Origin::Subquery,

@@ -59,7 +59,7 @@ impl<'a> Select<'a> {
         let conditions =
             deparser.deparse_all(&table.rel.restrictions().into_iter().map(Ref::condition).collect::<Vec<_>>())?;
         self.deparser.parameters = deparser.parameters;
-        let name = OpenRel::table(self.root.entry(table.rel).relid, pg_sys::NoLock).rel().sql_name();
+        let name = super::unsharded_scan::name(self.root.entry(table.rel));
         let alias = if table.is_replicated() { String::new() } else { format!(" AS {}", template::alias(1)) };
         Some(format!("{name}{alias}{}", conjunction("WHERE", &conditions)))
     }

@@ -4,12 +4,14 @@ use super::path::{Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
 use super::sorted_scan::{self, Order};
+use super::unsharded_scan;
 use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::{map, part, snapshot};
+use crate::pg::catalog::unsharded;
 use crate::pg::catalog::{self, Function};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
@@ -43,7 +45,7 @@ struct Table {
     key: DistributionKey,
 }
 
-/// Replaces PostgreSQL's paths for the local shards of a partitioned table, unless the query asks for this node's part.
+/// Replaces PostgreSQL's paths for the local shards of a distributed table, unless the query asks for this node's part.
 pub fn set_paths(root: Planner, rel: PlannerRel) {
     let (map, entry) = (map::current(), root.entry(rel));
     if matches!(map, Ok(None)) || is_expanded_partition(root, rel) {
@@ -59,6 +61,10 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     if root.query().resultRelation == rel.index() || table_scope::is_local(entry) || is_excluded(root, rel) {
         return;
     }
+    match unsharded::rows(entry.relid) {
+        Some(rows) if rows == unsharded::Rows::Here || rel.is_dummy() => return,
+        _ => {}
+    }
     let placements = map.groups.get(&group).map_or(&[][..], Vec::as_slice);
     let table = Table { root, rel, group, key };
     table.check().or_raise();
@@ -70,8 +76,17 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     IS_IN_USE.set(true);
     let local_shards = placements.iter().filter(|node| **node == map.me).count() as f64;
     let scale = if local_shards > 0.0 { placements.len() as f64 / local_shards } else { map.nodes.len() as f64 };
+    let local_paths = rel.paths();
+    let scale = if table.is_unsharded() {
+        unsharded_scan::discard_local_paths(root, rel);
+        1.0
+    } else {
+        scale
+    };
     let scans = table.scan_paths(key_filter, placements.len() as f64, local_shards, scale);
-    let lookups = rel.paths().into_iter().filter_map(|local| table.lookup_path(local, local_shards, scale));
+    let lookups = if table.is_unsharded() { local_paths } else { rel.paths() }
+        .into_iter()
+        .filter_map(|local| table.lookup_path(local, local_shards, scale));
     rel.set_paths(scans.into_iter().chain(lookups), []);
     rel.forbid_parallelism();
     hide_partitioning(root, rel);
@@ -104,7 +119,13 @@ pub fn used_columns<'a>(rel: PlannerRel, expressions: impl IntoIterator<Item = &
 impl Table {
     fn deparser(&self) -> Deparser {
         let rel = self.rel;
-        Deparser::new(self.root, relids!(rel.relids))
+        let mut deparser = Deparser::new(self.root, relids!(rel.relids));
+        deparser.has_system_columns = self.is_unsharded();
+        deparser
+    }
+
+    fn is_unsharded(&self) -> bool {
+        unsharded::is(self.root.entry(self.rel).relid)
     }
 
     fn open(&self) -> OpenRel {
@@ -165,6 +186,7 @@ impl Table {
         // Each batch would draw another sample. A scan that is repeated for outer rows has its lookup cache instead.
         if rel.reloptkind != RelOptKind::RELOPT_BASEREL
             || !root.entry(rel).tablesample.is_null()
+            || !self.system_columns().is_empty()
             || conditions(rel.restrictions()).into_iter().any(is_lookup)
         {
             return Vec::new();
@@ -201,7 +223,7 @@ impl Table {
             startup_cost,
             total_cost,
             parameterization,
-            ..ScanPath::new(rel, Some(local))
+            ..ScanPath::new(rel, Some(local).filter(|_| !self.is_unsharded()))
         };
         let (table, locking) = (self.clone(), row_locks::in_join(root, rel));
         Some(path.build(move |chosen| table.plan(chosen, locking, None)))
@@ -235,7 +257,8 @@ impl Table {
             }
             _ => Default::default(),
         };
-        let may_switch = tail.is_empty() && sample.is_empty() && locking.is_none();
+        let fetches_system_columns = self.fetches_system_columns(locking).or_raise();
+        let may_switch = tail.is_empty() && sample.is_empty() && locking.is_none() && !fetches_system_columns;
         let lookup_keys = bulk_fetch::keys(rel, if may_switch { &per_row } else { &[] }, &deparser.parameters);
         if !lookup_keys.is_empty() {
             // First, because the other conditions may have side effects.
@@ -248,6 +271,12 @@ impl Table {
             .filter(|column| !column.attisdropped && (used.contains(&0) || used.contains(&column.attnum)))
             .collect();
         let mut names: Vec<_> = columns.iter().map(|column| table.rel().sql_column(column.attnum)).collect();
+        let mut numbers = Vec::from_iter(columns.iter().map(|column| column.attnum));
+        let scan_columns = fetches_system_columns.then(|| {
+            let (scanned, sql) = unsharded_scan::columns(rel, table.rel(), outputs.iter().chain(&filter));
+            (names, numbers) = (sql, Vec::from_iter(1..=scanned.len() as i16));
+            scanned
+        });
         if locking.is_some_and(Locking::needs_row_ids) {
             names.extend(["tableoid".into(), "ctid".into()]);
         }
@@ -261,7 +290,7 @@ impl Table {
         let is_cached = key_filter.is_some_and(|filter| !filter.is_array) || deparser.is_repeated();
         let is_plain =
             root.only_reads() && filter.is_empty() && sample.is_empty() && !limit_pushdown::may_stop_early(root);
-        if is_plain && !is_cached && tail.is_empty() {
+        if is_plain && !is_cached && tail.is_empty() && !fetches_system_columns {
             // SAFETY: makeVar takes numbers only, and returns a new node.
             let columns = columns.iter().map(|column| unsafe {
                 Ref::of(pg_sys::makeVar(
@@ -277,7 +306,7 @@ impl Table {
             tail = deduplication::clause(root, rel, &columns.collect::<Vec<_>>()).unwrap_or_default();
         }
         let is_search = !is_cached && !shipped.is_empty() && rel.rows < MAX_BUFFERED_ROWS;
-        let from = format!("{} AS {}{sample}", table.rel().sql_name(), template::alias(1));
+        let from = format!("{} AS {}{sample}", unsharded_scan::name(root.entry(rel)), template::alias(1));
         let select =
             |conditions| format!("SELECT {} FROM {from}{}", names.join(", "), select::conjunction("WHERE", conditions));
         let bulk = (!lookup_keys.is_empty()).then(|| {
@@ -291,7 +320,7 @@ impl Table {
         let query = RemoteQuery {
             template: select(&shipped) + &tail,
             bulk: bulk.flatten(),
-            columns: columns.iter().map(|column| (column.attnum, ColumnFormat::Value)).collect(),
+            columns: numbers.into_iter().map(|number| (number, ColumnFormat::Value)).collect(),
             table: table.rel().oid(),
             group: self.group.clone(),
             reader: root.reader(rel),
@@ -306,7 +335,7 @@ impl Table {
             order,
             ..RemoteQuery::default()
         };
-        Scan { query, columns: None, filter }
+        Scan { query, columns: scan_columns, filter }
     }
 
     /// The TABLESAMPLE clause, which may be empty; `None` if it is not shippable.
@@ -338,6 +367,32 @@ impl Table {
                 "Use TABLESAMPLE SYSTEM or BERNOULLI, with arguments that do not depend on other rows.",
             );
         }
+        if !self.is_unsharded() && !self.system_columns().is_empty() {
+            return refuse("system columns", "Rows on different nodes may have the same ctid. Use the table's key.");
+        }
+        Ok(())
+    }
+
+    /// Whether the scan needs a row type of its own for system columns. Rows that are locked later have the table's, and carry only their ctid.
+    fn fetches_system_columns(&self, locking: Option<Locking>) -> Result<bool, OrochiError> {
+        let used = self.system_columns();
+        if !locking.is_some_and(Locking::needs_row_ids) {
+            return Ok(!used.is_empty());
+        }
+        if used.iter().all(|column| i32::from(*column) == pg_sys::SelfItemPointerAttributeNumber) {
+            return Ok(false);
+        }
+        Err(OrochiError::Unsupported {
+            what: format!(
+                "cannot read system columns of table \"{}\" while the coordinator locks its rows",
+                self.open().rel().name()
+            ),
+            hint: Some("Lock the rows first, and read the columns in a separate query."),
+        })
+    }
+
+    /// The system columns that the query uses.
+    fn system_columns(&self) -> Vec<i16> {
         let mut expressions = conditions(self.rel.restrictions());
         let query = self.root.query();
         // A row mark adds ctid and tableoid to the relation's target, for the local shards.
@@ -345,12 +400,7 @@ impl Table {
             Some(_) => expressions.extend(query.outputs().map(Ref::value).chain(child!(query.returningList))),
             None => expressions.extend(self.rel.target().expressions()),
         }
-        match used_columns(self.rel, &expressions).first() {
-            Some(..0) => {
-                refuse("system columns", "Rows on different nodes may have the same ctid. Use the table's key.")
-            }
-            _ => Ok(()),
-        }
+        used_columns(self.rel, &expressions).into_iter().filter(|column| *column < 0).collect()
     }
 }
 

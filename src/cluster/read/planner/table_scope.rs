@@ -9,6 +9,7 @@ use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::tables::alter_table;
 use crate::pg::OpenRel;
+use crate::pg::catalog::unsharded;
 use crate::pg::node::{NodeRef, Ref, child, field, items};
 use crate::pg::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
 use std::ffi::{CStr, CString};
@@ -34,10 +35,11 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
     // SAFETY: reads the security context of this process.
     let is_integrity_check = unsafe { pg_sys::InNoForceRLSOperation() };
     let text = text.unwrap_or_default().to_bytes();
-    // DETACH PARTITION looks for rows that reference the partition.
+    // DETACH PARTITION looks for rows that reference the partition. The validation of an unsharded table's foreign key begins likewise.
     let checks_all_rows = alter_table::is_on_all_nodes()
         && text.starts_with(b"SELECT fk.\"")
-        && String::from_utf8_lossy(text).contains("\" fk JOIN \"");
+        && (String::from_utf8_lossy(text).contains("\" fk JOIN \"")
+            || statement.entry(1).is_some_and(|entry| unsharded::is(entry.relid)));
     if checks_all_rows
         || is_integrity_check && text.starts_with(b"SELECT 1 FROM ") && text.ends_with(b" FOR KEY SHARE OF x")
     {
@@ -49,9 +51,15 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
         for entry in joins.filter_map(|join| joined_with_shard(query, join)) {
             rename(entry, &CString::new(part::alias(map.version, 0)).unwrap_or_default());
         }
-        for (entry, index) in items!(query.rtable, RangeTblEntry).zip(1..).filter(|(entry, _)| is_partitioned(entry)) {
+        for (entry, index) in items!(query.rtable, RangeTblEntry).zip(1..) {
+            let rows = unsharded::rows_of(&entry);
+            if rows.is_none() && !is_partitioned(&entry) {
+                continue;
+            }
             if is_local(entry) {
                 has_part = true;
+            } else if let Some(rows) = rows {
+                has_whole |= rows == unsharded::Rows::Elsewhere && index != query.resultRelation;
             } else if index != query.resultRelation {
                 has_whole = true;
                 if !entry.inh && Distribution::of(entry.relid).is_some() {

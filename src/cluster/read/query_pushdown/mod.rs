@@ -19,8 +19,9 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
+use crate::pg::catalog::unsharded;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::node::{NodeRef, Planner, Ref, child, field, items};
 use crate::pg::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
 use crate::pg::{OpenRel, compat, server};
 use locality::{Analysis, Scope};
@@ -41,7 +42,7 @@ pub fn apply(
 
 /// The path planner ships these as well, and reads local shards without a nested query.
 fn is_table_scan(query: Ref<Query>) -> bool {
-    matches!(items!(query.rtable, RangeTblEntry).collect::<Vec<_>>()[..], [entry] if entry.rtekind == RTEKind::RTE_RELATION)
+    matches!(items!(query.rtable, RangeTblEntry).collect::<Vec<_>>()[..], [entry] if entry.rtekind == RTEKind::RTE_RELATION && !unsharded::is(entry.relid))
         && !query.hasSubLinks
         && !condenses_rows(query)
         && (query.rowMarks.is_null() || !query.has_limit())
@@ -63,6 +64,7 @@ fn tables(query: Ref<Query>) -> impl Iterator<Item = (Ref<Query>, Ref<RangeTblEn
 fn reads_distributed_table(query: Ref<Query>) -> bool {
     tables(query).any(|(_, entry)| {
         entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && Distribution::of(entry.relid).is_some()
+            || unsharded::is_remote(entry.relid)
     })
 }
 
@@ -189,7 +191,8 @@ fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top:
     let class = hoisting.classify(shipped.node(), &|_| true);
     if class > accepted
         || !shipped.outputs().all(|output| shippable::is_transferable(output.value().result_type()))
-        || !survives_deparsing(shipped)
+        || !template::survives_deparsing(shipped)
+        || uses_system_columns(shipped) && !tables(shipped).all(|(_, entry)| unsharded::is(entry.relid))
     {
         return None;
     }
@@ -199,26 +202,6 @@ fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top:
     Some(())
 }
 
-/// Whether the SQL of a rewritten query says all that its tree does.
-fn survives_deparsing(query: Ref<Query>) -> bool {
-    let has_whole_rows = query.node().contains(&mut |node| {
-        node.cast::<pg_sys::Var>().is_some_and(|row| row.varattno == 0 && row.vartype == pg_sys::RECORDOID)
-    });
-    // The deparser makes column names unique, which `to_json(row)` would show.
-    let has_duplicate_names = |entry: Ref<RangeTblEntry>| {
-        let names = field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames));
-        let is_visible =
-            entry.rtekind != RTEKind::RTE_RELATION && (entry.rtekind != RTEKind::RTE_JOIN || !entry.alias.is_null());
-        is_visible
-            && names.iter().enumerate().any(|(index, name)| names[..index].iter().any(|other| other.equals(*name)))
-    };
-    query.levels().into_iter().all(|level| {
-        level.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES
-            && items!(level.rowMarks, RowMarkClause).all(|mark| !mark.pushedDown)
-            && items!(level.rtable, RangeTblEntry).all(|entry| {
-                !entry.security_barrier
-                    && entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE
-                    && !(has_whole_rows && has_duplicate_names(entry))
-            })
-    })
+fn uses_system_columns(query: Ref<Query>) -> bool {
+    query.node().contains(&mut |node| node.cast::<pg_sys::Var>().is_some_and(|column| column.varattno < 0))
 }

@@ -21,7 +21,7 @@ use std::ptr::{null, null_mut};
 /// The tables whose partitions are shards.
 pub(super) const SHARDED: &str =
     "SELECT l.objoid FROM pg_seclabel l JOIN pg_partitioned_table p ON p.partrelid = l.objoid AND p.partstrat = 'h'
-    WHERE l.provider = 'orochi_cluster' AND l.objsubid = 0";
+    WHERE l.provider = 'orochi_cluster' AND l.objsubid = 0 AND l.label NOT LIKE 'shards=1, rows=%'";
 
 /// The label that distributes table `q.objoid` when it is restored.
 const TABLE_LABEL: &str = include_str!("table_label.sql");

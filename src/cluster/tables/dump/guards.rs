@@ -8,6 +8,7 @@ use crate::cluster::settings;
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, is_here};
 use crate::cluster::tables::{maintenance::name_of, named};
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
@@ -107,8 +108,12 @@ pub unsafe fn check_statement(node: *mut Node, text: &CStr) -> Result<(), Orochi
 
 fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
     let Some(Distribution::Hash { shards, .. }) = Distribution::of(table) else { return Ok(()) };
-    let here = partition::own(OpenRel::table(table, pg_sys::AccessShareLock).rel()).len();
-    if here >= shards as usize || !definition::has_own_shards(table) {
+    let here = match definition::has_own_shards(table) {
+        true => partition::own(OpenRel::table(table, pg_sys::AccessShareLock).rel()).len(),
+        false if unsharded::is_remote(table) => 0,
+        false => return Ok(()),
+    };
+    if here >= shards as usize {
         return Ok(());
     }
     Err(unsupported(

@@ -5,6 +5,7 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, here};
 use crate::cluster::tables::{maintenance::name_of, others, sequences};
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
+use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
@@ -20,7 +21,7 @@ const ORIGIN: &CStr = c"orochi_restored";
 const COLOCATED: &str = "SELECT c.oid::regclass::text FROM pg_class c
     JOIN pg_seclabel l ON l.objoid = c.oid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
     LEFT JOIN pg_seclabel o ON o.objoid = c.reltype AND o.provider = 'orochi_restored'
-    WHERE $1 IN (l.label, o.label) AND has_schema_privilege(c.relnamespace, 'USAGE') ORDER BY o.label IS DISTINCT FROM $1, c.oid DESC";
+    WHERE $1 IN (regexp_replace(l.label, '^shards=1, rows=[a-z]+', 'shards=1'), o.label) AND has_schema_privilege(c.relnamespace, 'USAGE') ORDER BY o.label IS DISTINCT FROM $1, c.oid DESC";
 
 #[derive(Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
@@ -72,14 +73,16 @@ pub fn is_restored(table: Oid) -> bool {
 /// # Safety
 /// `statement` must come from the parser.
 pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
-    let is_relation = [ObjectType::OBJECT_TABLE, ObjectType::OBJECT_SEQUENCE].contains(&statement.objtype);
+    let is_relation = [ObjectType::OBJECT_TABLE, ObjectType::OBJECT_MATVIEW, ObjectType::OBJECT_SEQUENCE]
+        .contains(&statement.objtype);
     if !is_relation || statement.provider.is_null() || statement.label.is_null() {
         return false;
     }
     // SAFETY: both strings are terminated, and the name of a relation is a list of strings.
     let (text, relation) = unsafe {
         let text = CStr::from_ptr(statement.label).to_bytes();
-        if CStr::from_ptr(statement.provider) != PROVIDER || !text.starts_with(b"{") {
+        if CStr::from_ptr(statement.provider) != PROVIDER || !text.starts_with(b"{") && of_single_server(text).is_none()
+        {
             return false;
         }
         let name = pg_sys::makeRangeVarFromNameList(statement.object.cast());
@@ -91,9 +94,18 @@ pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
         what: format!("invalid distribution of {}: {error}", name_of(relation).unwrap_or_default()),
         hint: "Restore with the version of Orochi that wrote the dump, or a later one.".into(),
     };
-    let dumped = serde_json::from_slice(text).map_err(invalid).or_raise();
+    let dumped = of_single_server(text).unwrap_or_else(|| serde_json::from_slice(text).map_err(invalid).or_raise());
     done(server::with_system_names(|| restore(relation, dumped)));
     true
+}
+
+/// A single server dumps the label of an unsharded table as it is, but on a cluster the table has to reach the other nodes.
+fn of_single_server(label: &[u8]) -> Option<Dumped> {
+    let (_, group) = Rows::parse(str::from_utf8(label).ok()?).filter(|(rows, _)| *rows == Rows::Here)?;
+    let is_for_cluster = !crate::cluster::tables::is_here()
+        && !server::binary_upgrade()
+        && matches!(crate::cluster::map::current(), Ok(Some(_)));
+    is_for_cluster.then(|| Dumped::Distributed { column: None, shard_count: 1, group: group.into(), hypertable: None })
 }
 
 fn restore(relation: Oid, dumped: Dumped) -> Result<(), spi::Error> {
@@ -104,6 +116,8 @@ fn restore(relation: Oid, dumped: Dumped) -> Result<(), spi::Error> {
             Ok(())
         }
         Dumped::Reference => Spi::run_with_args("SELECT orochi.create_reference_table($1)", &[relation.into()]),
+        // A child table is distributed when it is created.
+        Dumped::Distributed { column: None, hypertable: None, .. } if unsharded::is(relation) => Ok(()),
         Dumped::Distributed { column, shard_count, group, hypertable } => {
             distribute(relation, column, shard_count, group)?;
             hypertable.map_or(Ok(()), |labels| partition_by_time(relation, &labels))
@@ -128,6 +142,12 @@ fn distribute(table: Oid, column: Option<String>, shard_count: u16, group: Strin
 fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::Error> {
     const PARTITION: &str = "SELECT orochi_internal.partition_shards($1, false)";
     let name = name_of(table).unwrap_or_default();
+    let time = labels
+        .iter()
+        .find_map(|label| label.column.as_deref().filter(|_| matches!(label.provider, Provider::Hypertable)));
+    let time =
+        time.map_or(1, |name| crate::pg::OpenRel::table(table, pg_sys::AccessShareLock).rel().column_number(name));
+    crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::AIM)?;
     for HypertableLabel { provider, column, label } in labels {
         let object = column
             .as_ref()

@@ -3,10 +3,12 @@
 //! The rows are not new input. One may predate a NOT VALID constraint, or a change to a function in a check or a generated column, so
 //! its stored values are written as they are. [`send`] streams them, [`receive`] reads the stream, and [`loader`] stores them.
 
+mod fetch;
 mod loader;
 mod receive;
 mod send;
 
+pub use fetch::fetch_table;
 pub use loader::{Loader, copy_locally};
 pub use receive::receive;
 pub use send::{is_verbatim, send_rows, send_table};

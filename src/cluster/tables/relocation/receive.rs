@@ -2,6 +2,7 @@
 
 use super::{COPY_OPTION, Loader};
 use crate::cluster::connection::participant;
+use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Statement};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::{compat, server};
@@ -22,7 +23,9 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     let names: Vec<String> = serde_json::from_str(names)
         .map_err(|error| OrochiError::Internal(format!("invalid COPY option \"{COPY_OPTION}\": {error}")))?;
     // SAFETY: the table is open.
-    let open = statement.open().filter(|open| unsafe { compat::is_new_in_transaction(open.rel().raw()) });
+    let open = statement
+        .open()
+        .filter(|open| unsafe { compat::is_new_in_transaction(open.rel().raw()) } || is_move_target(open.rel().oid()));
     let open = open.ok_or_else(|| OrochiError::Internal("the target of a relocation is not a new table".into()))?;
     let table = open.rel();
     server::require_owner(table);
@@ -40,4 +43,8 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     input.end();
     loader.finish();
     Ok(())
+}
+
+fn is_move_target(table: pgrx::pg_sys::Oid) -> bool {
+    unsharded::is_remote(table) && server::is_superuser()
 }

@@ -10,8 +10,10 @@ use super::ddl_propagation::{AllNodes, run_on};
 use super::definitions::Definitions;
 use super::elsewhere::label;
 use super::sequences::Sequence;
+use super::table_ddl;
 use super::table_ddl::TableDdl;
-use super::{SYSTEM, attachments, grantors, obstacles, reference, relocation, sequences, waiting};
+use super::unsharded::{self, Rows};
+use super::{SYSTEM, attachments, grantors, obstacles, relocation, sequences, waiting};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
@@ -161,7 +163,7 @@ fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, Strin
             connection::to(node).and_then(|link| privileges::copy_to(&link)).or_raise();
         }
         let (before, mut first_failure) = (missing.len(), None);
-        missing.retain(|(table, clauses)| match attempt(|| create_table(node, *table, clauses)) {
+        missing.retain(|(table, _)| match attempt(|| create_table(node, *table)) {
             Ok(statements) => {
                 remaining.push((*table, statements));
                 false
@@ -181,9 +183,9 @@ fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, Strin
     }
 }
 
-fn create_table(node: NodeId, table: Oid, partition_by: &str) -> String {
+fn create_table(node: NodeId, table: Oid) -> String {
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
-    let ddl = done(TableDdl::of(table, if is_reference(table) { reference::clauses(table) } else { partition_by }));
+    let ddl = done(TableDdl::of(table, &done(table_ddl::clauses(table))));
     let link = connection::to(node).or_raise();
     owner_code::confine_table(table, || {
         run_on(&link, &ddl.table, SYSTEM).or_raise();
@@ -191,7 +193,12 @@ fn create_table(node: NodeId, table: Oid, partition_by: &str) -> String {
             relocation::send_table(table, &name, &[link]).or_raise();
         }
     });
-    let label = Distribution::of(table).map(|distribution| label(&name, &distribution)).unwrap_or_default();
+    let label = Distribution::of(table)
+        .map(|distribution| match distribution.group() {
+            Some(group) if unsharded::is(table) => label(table, &Rows::Elsewhere.label(group)),
+            _ => label(table, &distribution.to_string()),
+        })
+        .unwrap_or_default();
     label + &ddl.links + &ddl.restrictions
 }
 

@@ -8,7 +8,7 @@ use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::tables::ddl_propagation::{ask_rows, here};
 use crate::cluster::tables::definitions::DEFINITIONS;
-use crate::cluster::tables::relocation::{self, Loader};
+use crate::cluster::tables::relocation::{self};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::cluster::tables::{maintenance::name_of, table_ddl};
 use crate::partitioning::convert::one;
@@ -23,8 +23,6 @@ use pgrx::{PgSqlErrorCode, Spi};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Rows of a reference table that are in memory at a time.
-const BATCH_ROWS: usize = 1000;
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Warns of schema differences, copies the reference tables from another node, and advances this node's sequences.
@@ -161,24 +159,6 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
         done(owner_code::restricted_statement(|| Spi::run(&format!("DELETE FROM {name}"))));
         enable.iter().for_each(|statements| done(Spi::run(statements)));
     });
-    relocation::with_exact_text(|| fetch_rows(source, table, name)).or_raise();
+    relocation::fetch_table(source, table).or_raise();
     Distribution::Reference.set(table);
-}
-
-fn fetch_rows(source: NodeId, table: Oid, name: &str) -> Result<(), OrochiError> {
-    let columns = relocation::column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
-    let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
-    link.execute(&format!("DECLARE orochi_reference NO SCROLL CURSOR FOR SELECT {columns} FROM {name}"), &[])?;
-    let mut fetched = BATCH_ROWS;
-    while std::mem::take(&mut fetched) == BATCH_ROWS {
-        let reply = link.query(&format!("FETCH {BATCH_ROWS} FROM orochi_reference"), &[])?;
-        while let Some(answer) = reply.next()? {
-            fetched += answer.rows();
-            for row in 0..answer.rows() {
-                loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))?;
-            }
-        }
-    }
-    loader.finish();
-    link.execute("CLOSE orochi_reference", &[]).map(drop)
 }

@@ -67,7 +67,7 @@ pub struct CopyBuffer {
 
 impl CopyBuffer {
     /// Unbatched rows are sent at once. A query that needs the connection ends the COPY, and so sees them.
-    pub fn new(target: &Target, supplied: &[i16], is_unbatched: bool) -> Self {
+    pub fn new(target: &Target, supplied: &[i16], is_unbatched: bool, freezes: bool) -> Self {
         let table = target.table;
         // SAFETY: the table is open, within a transaction.
         let outputs: Vec<_> = unsafe {
@@ -80,7 +80,9 @@ impl CopyBuffer {
         // SAFETY: within a transaction.
         let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi buffers") };
         let comment = supplied_columns::comment(table, supplied);
-        let statement = format!("COPY {name} ({columns}) FROM STDIN ({option} {}){comment}", target.map.version);
+        let freeze = if freezes { ", FREEZE" } else { "" };
+        let statement =
+            format!("COPY {name} ({columns}) FROM STDIN ({option} {}{freeze}){comment}", target.map.version);
         // A foreign key to the same table can only be checked after the last row.
         let refers_to_itself = target::triggers(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
         let (max_bytes, max_rows) =

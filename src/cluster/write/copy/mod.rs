@@ -14,6 +14,7 @@ use super::triggers::Triggers;
 use super::{fragment, tree, volatile};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{map, part, unseen};
+use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
@@ -37,7 +38,17 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     crate::cluster::placement::check_copy(oid, part.as_ref().and_then(|(_, version)| version.parse().ok()))?;
     let open = target::open(oid);
     let table = open.rel();
-    let Some(distribution) = target::distribution(table.oid())? else { return Ok(None) };
+    let distribution = if is_part { Distribution::of(oid) } else { target::distribution(oid)? };
+    let Some(distribution) = distribution.filter(|_| crate::pg::catalog::relation_kind(oid) != pg_sys::RELKIND_MATVIEW)
+    else {
+        return Ok(None);
+    };
+    let (plain, freezes) = statement.without_freeze();
+    if freezes && is_part {
+        server::forbid_if_read_only(c"COPY FROM");
+        return Ok(Some(statement.execute()));
+    }
+    let statement = &plain;
     let columns = statement.columns(table);
     let supplied =
         if is_part { supplied_columns::parse(table, statement.text()).unwrap_or_default() } else { columns.clone() };
@@ -47,14 +58,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     if !statement.may_read() || !is_part && !parse.is_permitted() || target::hides_rows(table.oid()) {
         return Ok(None);
     }
-    if !statement.reads_or_skips_rows() {
-        return Err(unsupported(
-            "copy into",
-            table.oid(),
-            "Distributed and reference tables do not support this form of COPY.",
-            "Omit FREEZE.",
-        ));
-    }
+
     // SAFETY: the condition is one on the table.
     if unsafe { uses_generated(condition, table) } {
         let detail = "The WHERE clause uses a generated column.";
@@ -90,8 +94,16 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     }
     // Triggers of users may need the links while rows are on their way.
     let runs_user_code = || checks_domains || target::has_triggers(table) || volatile::checks_observe_changes(table);
-    let is_streamed =
-        is_part || condition.is_null() && statement.reads_rows() && !target.is_reference() && !runs_user_code();
+    let is_streamed = is_part
+        || condition.is_null()
+            && statement.reads_rows()
+            && !target.is_reference()
+            && !runs_user_code()
+            && !columns.is_empty();
+    if !statement.reads_or_skips_rows() || freezes && !(is_streamed && unsharded::is(oid)) {
+        let detail = "FREEZE needs a single-shard table without triggers, and a COPY that skips no rows.";
+        return Err(unsupported("copy into", oid, detail, "Omit FREEZE."));
+    }
     // SAFETY: as above.
     let rows = input.in_context(|input| unsafe {
         match is_streamed {
@@ -100,8 +112,8 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
                 nodes.into_iter().try_for_each(|node| unseen::write(table.oid(), node))?;
                 let load =
                     Load::begin(table, &parse, statement.command(), !is_unbatched && !input.has_volatile_defaults());
-                let buffer = CopyBuffer::new(&target, &supplied, is_unbatched);
-                Ok(stream(input, router(&load), load, &target, is_part, buffer))
+                let buffer = CopyBuffer::new(&target, &supplied, is_unbatched, freezes);
+                Ok(stream(input, table.is_partitioned().then(|| router(&load)), load, &target, is_part, buffer))
             }
             false => insert_in_batches(input, condition, &target, &supplied, is_unbatched),
         }
@@ -117,7 +129,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
 /// `load` must be one of the table, into which rows are copied.
 unsafe fn stream(
     input: &mut CopyInput,
-    mut router: Box<dyn Router>,
+    mut router: Option<Box<dyn Router>>,
     mut load: Load,
     target: &Target,
     is_part: bool,
@@ -132,12 +144,15 @@ unsafe fn stream(
                 let sent = buffer.add(node, input.place().0, |column| load.value(column));
                 sent.unwrap_or_else(|fault| raise(input, fault));
             },
-            None => router.store(&mut load, input),
+            None => match &mut router {
+                Some(router) => router.store(&mut load, input),
+                None => load.store_unrouted(input),
+            },
         }
     }
     buffer.send_rest().unwrap_or_else(|fault| raise(input, fault));
     load.forget_batches(input);
-    let rows = load.end(router.end());
+    let rows = load.end(router.map(Router::end));
     rows + buffer.finish().unwrap_or_else(|fault| raise(input, fault))
 }
 
@@ -252,11 +267,15 @@ pub unsafe extern "C-unwind" fn as_query(statement: *mut PlannedStmt) -> *mut Pl
         let copy = Statement::new(copy, std::ptr::null(), nothing.cast());
         let Some(open) = copy.open_to_read() else { return nothing };
         let table = open.rel();
-        if !matches!(Distribution::of(table.oid()), Some(Distribution::Hash { .. })) {
+        // PostgreSQL refuses to copy from a partitioned table.
+        let is_left_to_postgres =
+            unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
+        if is_left_to_postgres || !matches!(Distribution::of(table.oid()), Some(Distribution::Hash { .. })) {
             return nothing;
         }
         let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();
-        let text = format!("SELECT {} FROM {}", columns.join(", "), table.sql_name());
+        let only = if table.is_partitioned() { "" } else { "ONLY " };
+        let text = format!("SELECT {} FROM {only}{}", columns.join(", "), table.sql_name());
         let text = std::ffi::CString::new(text).unwrap_or_default();
         let parsed = crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()));
         let Some(select) = parsed.first() else { return nothing };

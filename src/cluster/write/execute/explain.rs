@@ -2,6 +2,8 @@
 
 use super::{constants, modify};
 use crate::cluster::deparse::operators;
+use crate::cluster::deparse::template;
+use crate::cluster::part;
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::cluster::write::{fragment, locality, target, tree};
 use crate::pg::pg_sys::RTEKind;
@@ -11,6 +13,10 @@ pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
     match plan.strategy {
         Strategy::Insert => Vec::new(),
         Strategy::Replicate => vec![(c"Rows Are Found", "on the coordinator, and replicated to all nodes".into())],
+        Strategy::Router if plan.statement.commandType == pgrx::pg_sys::CmdType::CMD_INSERT => {
+            let sql = plan.template.iter().map(|sql| template::render(sql, |number| part::alias(0, number)));
+            sql.map(|sql| (c"Statement", sql)).collect()
+        }
         Strategy::Router => Vec::from_iter(statement(plan)),
         Strategy::Modify => {
             let folded = constants::fold_to_placeholders(plan.statement);

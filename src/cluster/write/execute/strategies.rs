@@ -136,7 +136,8 @@ fn route(
         || part::alias(map.version, 0),
         |shard| part::alias_of_shard(map.version, shard, placements.len()),
     );
-    let sql = template::render(sql, |_| alias.clone());
+    let sql =
+        template::render(sql, |number| if number == 0 { alias.clone() } else { part::alias(map.version, number) });
     let task = |node| Task { node, sql: &sql, parameters: &parameters, rows, is_prepared: true };
     dispatcher.write(&Vec::from_iter(dispatcher.target.nodes_of(&shards).into_iter().map(task)))
 }

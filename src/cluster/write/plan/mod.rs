@@ -4,6 +4,7 @@
 //! the rows of an INSERT and the CTEs. [`place`] then replaces each stub's ModifyTable with a ClusterWrite node.
 
 mod ctes;
+mod forward;
 mod normalize;
 mod placement;
 mod router;
@@ -55,6 +56,7 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> 
         }
         // User triggers can run in the same security context, but hardly spell their operators as these queries do.
         let is_cascade = pg_sys::InNoForceRLSOperation()
+            && query.commandType != CmdType::CMD_INSERT
             && !text.is_null()
             && CStr::from_ptr(text).to_string_lossy().contains(" OPERATOR(");
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
@@ -101,6 +103,15 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
         expressions: Vec::new(),
         ctes: Vec::new(),
     };
+    if !top.hasModifyingCTE && forward::plan(&mut plan, query, table)? {
+        validate::transition_tables(table)?;
+        plan.has_querying_policies = has_querying_policies(query);
+        let whole = tree::shallow_copy(query);
+        // The stub of an UPDATE computes no rows.
+        set!(query, commandType = CmdType::CMD_UPDATE, cteList = Nil, hasTargetSRFs = false);
+        reduce_to_stub(query, whole);
+        return Ok(Some(plan));
+    }
     let is_replicated = plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table);
     let writes_early =
         plan.is_unbatched || inserts_rows && volatile::storing_observes_changes(table, volatile::insert_events(query));

@@ -37,7 +37,12 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
     let mut parameters = Vec::new();
     let shipped = tree::as_query(hoisting.replace(shipped, &mut parameters));
     let template = fragment::template(|version| Ok(fragment::sql(shipped, version)))?;
-    // SAFETY: plans a copy of an expression without columns or subqueries. That resolves named and default arguments.
-    let executable = |value: NodeRef| unsafe { Ref::of(pgrx::pg_sys::expression_planner(value.copy().raw())) }.node();
-    Ok(Some((template, std::iter::once(value).chain(parameters).map(executable).collect())))
+    Ok(Some((template, executable(value, parameters))))
+}
+
+/// The expressions of a router plan.
+pub fn executable(key: NodeRef, parameters: Vec<NodeRef>) -> Vec<NodeRef> {
+    // SAFETY: the planner gets a private copy of an expression without columns or subqueries.
+    let plan = |value: NodeRef| unsafe { Ref::of(pgrx::pg_sys::expression_planner(value.copy().raw())) }.node();
+    std::iter::once(key).chain(parameters).map(plan).collect()
 }

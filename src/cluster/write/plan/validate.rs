@@ -3,6 +3,7 @@
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::{fragment, target, transition, tree};
 use crate::pg::Rel;
+use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, child, field};
 use crate::pg::pg_sys::{self, CmdType, Query};
@@ -18,7 +19,7 @@ pub fn table(table: Rel) -> Result<(), OrochiError> {
             "Use a database with encoding UTF8.",
         ));
     }
-    if !rules.is_null() {
+    if !rules.is_null() && !unsharded::is(table.oid()) {
         return Err(unsupported(
             "modify",
             table.oid(),
@@ -60,18 +61,33 @@ pub fn statement(statement: Ref<Query>) -> Result<(), OrochiError> {
     Ok(())
 }
 
-/// RETURNING may have `xmin` and `xmax` of the target, which are those of the row's node.
+/// RETURNING may have `xmin` and `xmax` of the target, which are those of the row's node. An unsharded table also has its `ctid`
+/// anywhere, and `tableoid::regclass` in RETURNING, which travels as a name.
 fn uses_system_columns(statement: Ref<Query>) -> bool {
     let numbers = [pg_sys::MinTransactionIdAttributeNumber, pg_sys::MaxTransactionIdAttributeNumber];
     let mut allowed = child!(statement.returningList).map_or_else(Vec::new, tree::columns);
     allowed.retain(|column| column.varno == statement.resultRelation && numbers.contains(&column.varattno.into()));
+    if let Some(returned) = child!(statement.returningList).filter(|_| unsharded::is(tree::target(statement).relid)) {
+        returned.walk(|node| {
+            if node.cast::<pg_sys::RelabelType>().is_some_and(|cast| cast.resulttype == pg_sys::REGCLASSOID) {
+                allowed.extend(
+                    node.without_relabeling()
+                        .cast::<pg_sys::Var>()
+                        .filter(|column| column.varno == statement.resultRelation),
+                );
+            }
+        });
+    }
     statement.levels().into_iter().any(|level| {
         let mut system =
             tree::columns(level.node()).into_iter().filter(|column| column.varattno < 0 && !allowed.contains(column));
         system.any(|column| {
-            level == statement
-                || level.is_correlated()
-                || level.entry(column.varno).is_some_and(fragment::is_distributed)
+            let Some(entry) = level.entry(column.varno) else { return true };
+            let is_joined = level == statement && column.varno != statement.resultRelation;
+            if unsharded::is(entry.relid) && !is_joined {
+                return i32::from(column.varattno) != pg_sys::SelfItemPointerAttributeNumber;
+            }
+            level == statement || level.is_correlated() || fragment::is_distributed(entry)
         })
     })
 }

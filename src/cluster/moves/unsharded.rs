@@ -1,0 +1,59 @@
+//! Moves of unsharded tables. The target has the table already, so the rows go straight into it, and stay invisible until the cutover
+//! commits. That swaps the labels and empties the source. After a failed move, VACUUM removes the copied rows.
+
+use super::{capture, catalog, staging};
+use crate::cluster::definition;
+use crate::cluster::tables::relocation;
+use crate::partitioning::moving;
+use crate::pg::OpenRel;
+use crate::pg::catalog::relation_kind;
+use crate::pg::catalog::unsharded::{self, Rows};
+use crate::pg::error::OrochiError;
+use crate::pg::partition::repartition::storage;
+use crate::pg::pg_sys::{self, Oid};
+
+/// The unsharded tables and materialized views of a group that store rows.
+pub fn with_storage(group: &str) -> impl Iterator<Item = Oid> {
+    catalog::tables(group)
+        .into_iter()
+        .filter(|table| unsharded::is(*table) && relation_kind(*table) != pg_sys::RELKIND_PARTITIONED_TABLE)
+}
+
+/// Locks the target's table against autovacuum, and returns its OID and name.
+pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
+    let table = staging::find(name);
+    if !relocation::is_verbatim(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel()) {
+        let what = format!("cannot move table {name}, because it has no columns other than generated ones");
+        return Err(OrochiError::Unsupported { what, hint: Some("Add a column, or drop the table.") });
+    }
+    if !unsharded::is_remote(table) || moving::has_rows(table) {
+        return Err(misplaced(name));
+    }
+    Ok((table.to_u32(), name.into()))
+}
+
+fn misplaced(name: &str) -> OrochiError {
+    OrochiError::NotDone {
+        what: format!("cannot move table {name}"),
+        sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        detail: "Its rows are not where the cluster map has them.".into(),
+        hint: Some("Check orochi.health()."),
+    }
+}
+
+/// Records on the source or the target where the rows are from now on. The group must be locked exclusively.
+pub fn place(group: &str, rows: Rows) -> Result<(), OrochiError> {
+    for table in catalog::tables(group).into_iter().filter(|table| unsharded::is(*table)) {
+        if unsharded::rows(table) == Some(rows) {
+            return Err(misplaced(&catalog::name(table)));
+        }
+        definition::set_label(table, Some(&rows.label(group)));
+        if rows == Rows::Elsewhere && OpenRel::table(table, pg_sys::NoLock).rel().has_blocks() {
+            storage::clear(table, c"orochi.move_shard()");
+        }
+    }
+    if rows == Rows::Elsewhere {
+        capture::uninstall(&Vec::from_iter(with_storage(group)));
+    }
+    Ok(())
+}

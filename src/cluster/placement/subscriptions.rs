@@ -1,0 +1,52 @@
+//! Logical replication writes below the planner. On a node that does not own an unsharded table, no query would ever see such rows.
+
+use crate::cluster::map;
+use crate::pg::catalog::{label, relations, unsharded};
+use crate::pg::compat::locks;
+use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::pg_sys::{self, Oid, XactEvent};
+use pgrx::{PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
+
+
+
+thread_local! {
+    /// The unsharded tables of other nodes, as of a count of invalidations.
+    static REMOTE_TABLES: Cell<Option<(u64, Vec<Oid>)>> = const { Cell::new(None) };
+}
+
+/// Once, in `_PG_init`, after the callback of distributed transactions, so that this one runs first.
+pub fn register() {
+    // SAFETY: the callback ignores its argument, and the library is never unloaded.
+    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+}
+
+unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut std::ffi::c_void) {
+    // SAFETY: reads a variable of this process.
+let is_worker = || unsafe { crate::pg::ffi::unguarded::IsLogicalWorker() };
+if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
+        && !map::is_absent() && is_worker()
+    {
+        check_writes();
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn check_writes() {
+    let count = unsharded::invalidations();
+    let list =
+        || label::relations(label::DISTRIBUTED).into_iter().filter(|table| unsharded::is_remote(*table)).collect();
+    let tables = REMOTE_TABLES.take().filter(|(then, _)| *then == count).map_or_else(list, |(_, tables)| tables);
+    let written = tables.iter().copied().find(|table| locks::holds_row_exclusive(*table));
+    REMOTE_TABLES.set(Some((count, tables)));
+    let Some(table) = written else { return };
+    error_fields::keep(|| {
+        OrochiError::NotDone {
+            what: format!("cannot replicate into single-shard table {} on this node", relations::sql_name(table)),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail: "Its rows are on another node.".into(),
+            hint: Some("Move the table to this node with orochi.move_shard()."),
+        }
+        .raise()
+    })
+}

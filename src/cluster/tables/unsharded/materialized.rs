@@ -1,0 +1,62 @@
+//! REFRESH of a single-shard materialized view. It runs on the owner; other nodes only record whether the view is populated.
+
+use super::request::Request;
+use crate::cluster::tables::ddl_propagation::AllNodes;
+use crate::cluster::tables::maintenance::{self, FOR_ONE};
+use crate::cluster::{connection, placement};
+use crate::partitioning::parts::statements::Next;
+use crate::pg::catalog::relations;
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::node::{Ref, field, parse_tree};
+use crate::pg::pg_sys::{self, Oid, PlannedStmt, RefreshMatViewStmt};
+use crate::pg::{OpenRel, server};
+use std::ffi::c_char;
+
+/// Executes the statement if it is for such a view; true if it is done.
+///
+/// # Safety
+/// The arguments must be the utility hook's, for REFRESH MATERIALIZED VIEW.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn refresh(statement: *mut PlannedStmt, text: *const c_char, next: &Next) -> bool {
+    // SAFETY: the hook has checked the tag, and its text is terminated.
+    let (refresh, is_forwarded) =
+        unsafe { (Ref::of((*statement).utilityStmt.cast::<RefreshMatViewStmt>()), maintenance::is_for_one(text)) };
+    error_fields::keep(|| {
+        let is_ours = |view: &Oid| super::is(*view) && super::keyword(*view) != "TABLE";
+        let Some(view) = parse_tree::relation(field!(refresh.relation)).filter(is_ours) else { return false };
+        server::forbid_if_read_only(c"REFRESH MATERIALIZED VIEW");
+        let changes_state =
+            || !is_forwarded && relations::class(view).is_some_and(|class| class.relispopulated == refresh.skipData);
+        // The DDL lock precedes table locks.
+        if changes_state() {
+            drop(AllNodes::begin().or_raise());
+        }
+        // On the owner, a weaker lock first would deadlock with another REFRESH.
+        let is_remote = super::is_remote(view);
+        if is_remote {
+            drop(OpenRel::table(view, pg_sys::AccessShareLock));
+        }
+        let changes_state = changes_state();
+        if is_remote && super::is_remote(view) {
+            forward(view, refresh).or_raise();
+        } else {
+            // SAFETY: `next` raises PostgreSQL's errors, so it is called behind a boundary.
+            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(statement)) };
+            placement::require_rows_here(view).or_raise();
+        }
+        if changes_state {
+            let (nodes, owner) = (AllNodes::begin().or_raise(), OpenRel::table(view, pg_sys::NoLock).rel().owner());
+            server::as_user(owner, || Request::SetPopulated(!refresh.skipData).run_everywhere(view, nodes.as_ref()));
+        }
+        true
+    })
+}
+
+fn forward(view: Oid, refresh: Ref<RefreshMatViewStmt>) -> Result<(), OrochiError> {
+    let concurrently = if refresh.concurrent { "CONCURRENTLY " } else { "" };
+    let data = if refresh.skipData { " WITH NO DATA" } else { "" };
+    let text = format!("{FOR_ONE}REFRESH MATERIALIZED VIEW {concurrently}{}{data}", relations::sql_name(view));
+    let reply = connection::to(super::owner(view)?)?.query(&text, &[])?;
+    while reply.next()?.is_some() {}
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! Changes to one node's copy of a single-shard table for which there is no statement.
+
+use super::reshape;
+use crate::cluster::connection::participant;
+use crate::cluster::tables::ddl_propagation::{AllNodes, ask, here};
+use crate::pg::catalog::{self, relations};
+use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::partition::stand_in::change_class;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server::owner_code;
+use crate::pg::types::regclass::RegClass;
+use crate::pg::{OpenRel, server};
+use pgrx::{Spi, pg_extern, spi};
+use serde::{Deserialize, Serialize};
+use std::ffi::CString;
+
+/// `table_ddl.sql` writes some of these too.
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    Lock,
+    /// ALTER TABLE ... INHERIT leaves columns and constraints local, so that they would survive the parent's.
+    MarkInherited {
+        columns: Vec<String>,
+        constraints: Vec<String>,
+    },
+    /// For a materialized view.
+    SetPopulated(bool),
+    AddShard,
+    RemoveShard {
+        is_columnar: bool,
+    },
+}
+
+const MARK_INHERITED: &str = "WITH columns AS (UPDATE pg_attribute SET attislocal = false WHERE attrelid = $1 AND attinhcount > 0 AND attname = ANY ($2))
+    UPDATE pg_constraint SET conislocal = false WHERE conrelid = $1 AND coninhcount > 0 AND conname = ANY ($3)";
+
+impl Request {
+    pub fn run_everywhere(&self, table: Oid, nodes: Option<&AllNodes>) {
+        self.run_here(table);
+        let arguments =
+            [relations::sql_name(table), serde_json::json!(self).to_string()].map(|text| CString::new(text).ok());
+        for link in nodes.into_iter().flat_map(AllNodes::others) {
+            owner_code::confine_table(table, || {
+                ask(link, "SELECT orochi_internal.single_shard_request($1, $2)", &arguments)
+            })
+            .or_raise();
+        }
+    }
+
+    fn run_here(&self, table: Oid) {
+        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        done(server::with_system_names(|| here(|| self.execute(table))));
+    }
+
+    fn execute(&self, table: Oid) -> Result<(), spi::Error> {
+        match self {
+            Self::Lock => Ok(()),
+            Self::MarkInherited { columns, constraints } => server::as_superuser(|| {
+                Spi::run_with_args(MARK_INHERITED, &[table.into(), columns.clone().into(), constraints.clone().into()])
+            }),
+            Self::SetPopulated(is_populated) => {
+                if catalog::relation_kind(table) != pg_sys::RELKIND_MATVIEW {
+                    OrochiError::WrongObject {
+                        what: format!("{} is not a materialized view", relations::sql_name(table)),
+                    }
+                    .raise();
+                }
+                // SAFETY: the view is locked exclusively.
+                unsafe {
+                    change_class(table, |form| form.relispopulated = *is_populated);
+                    pg_sys::CommandCounterIncrement();
+                }
+                Ok(())
+            }
+            Self::AddShard => owner_code::confine_table(table, || reshape::add_shard_here(table)),
+            Self::RemoveShard { is_columnar } => {
+                owner_code::confine_table(table, || reshape::remove_shard_here(table, *is_columnar))
+            }
+        }
+    }
+}
+
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi_internal.single_shard_request(table_name regclass, request text) RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+"#)]
+fn single_shard_request(table_name: RegClass, request: &str) {
+    server::forbid_if_read_only(c"orochi_internal.single_shard_request()");
+    participant::require_coordinator("function single_shard_request").or_raise();
+    let invalid = |error| OrochiError::InvalidOption {
+        what: format!("invalid request for a single-shard table: {error}"),
+        hint: "Install the same version of Orochi on all nodes.".into(),
+    };
+    let request: Request = serde_json::from_str(request).map_err(invalid).or_raise();
+    error_fields::keep(|| request.run_here(table_name.0));
+}

@@ -1,0 +1,138 @@
+//! Converts between the two forms of a single-shard table: unsharded, and hash-partitioned by a constant into one shard.
+//!
+//! Each node converts its own copy in place, so the table keeps its OID, views and foreign keys, and no row crosses the network.
+
+use super::Rows;
+use super::request::Request;
+use crate::cluster::definition::{self, Distribution};
+use crate::cluster::tables::convert::split_rows;
+use crate::cluster::tables::ddl_propagation::AllNodes;
+use crate::cluster::tables::obstacles::OBJECT_OF_PARTITION;
+use crate::cluster::tables::{
+    hypertable, key, obstacles as cluster_obstacles, others, relocation, shard, storage as parameters, table_ddl,
+};
+use crate::columnar::write::write_buffer;
+use crate::partitioning::convert::{oids, partition_table};
+use crate::partitioning::obstacles::{self, Aim, Obstacle};
+use crate::pg::catalog::relations;
+use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::partition::attach::loaded;
+use crate::pg::partition::repartition::{Strategy, storage};
+use crate::pg::partition::stand_in::StandIn;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::types::regclass::RegClass;
+use crate::pg::{OpenRel, partition, server};
+use pgrx::{Spi, pg_extern, spi};
+use std::ffi::CStr;
+
+const UPGRADE: &CStr = c"orochi.upgrade_single_shard_table()";
+const AIM: Aim = Aim { table: "an ordinary table", column: "a column" };
+const OBJECT_OF_SHARD: Obstacle = Obstacle {
+    query: OBJECT_OF_PARTITION,
+    problem: "is an index, constraint, trigger or trigger state of its shard",
+    hint: "Drop it, or apply it to the table.",
+};
+
+/// Gives an unsharded table the shard that a hypertable needs for its chunks. Does nothing to other tables.
+pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+    if !super::is(table) {
+        return Ok(());
+    }
+    let (nodes, restore) = (AllNodes::begin().or_raise(), parameters::set_aside(table)?);
+    obstacles::check(table, time_column, aim)?;
+    Request::AddShard.run_everywhere(table, nodes.as_ref());
+    if nodes.is_some() {
+        cluster_obstacles::check(table, 0, aim)?;
+    }
+    restore.as_deref().map_or(Ok(()), Spi::run)
+}
+
+pub(super) fn add_shard_here(table: Oid) -> Result<(), spi::Error> {
+    let (rows, distribution) =
+        super::rows(table).zip(Distribution::of(table)).ok_or_else(|| wrong_kind(table)).or_raise();
+    obstacles::check_all(&obstacles::KINDS, table, 1, &AIM)?;
+    let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable")?;
+    distribution.set(table);
+    if rows == Rows::Here {
+        let part = shard::create(table, if before.is_columnar { "columnar" } else { "heap" }, 0);
+        shard::attach(table, part, 1, 0)?;
+        before.rows.iter().for_each(|rows| split_rows(rows.open(), table, 0, &[part]));
+    }
+    before.rows.into_iter().for_each(StandIn::discard);
+    Ok(())
+}
+
+fn wrong_kind(table: Oid) -> OrochiError {
+    OrochiError::WrongObject {
+        what: format!("table {} is not a single-shard table, or is a hypertable", relations::sql_name(table)),
+    }
+}
+
+/// The group of a single-shard table that can do without its shard.
+fn group_of(table: Oid) -> String {
+    match Distribution::of(table) {
+        Some(Distribution::Hash { group, .. }) if key::number(table) == 0 && !hypertable::is(table) => group,
+        _ => wrong_kind(table).raise(),
+    }
+}
+
+pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi::Error> {
+    const DERIVED_KEYS: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
+    let group = group_of(table);
+    crate::cluster::placement::check_copy(table, None).or_raise();
+    let is_owner = crate::cluster::map::current().or_raise().is_none_or(|map| super::owner(table).or_raise() == map.me);
+    if definition::has_own_shards(table) {
+        obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &AIM)?;
+        let mut rows = Vec::new();
+        for shard in partition::leaves(table) {
+            write_buffer::settle(OpenRel::table(shard, pg_sys::AccessExclusiveLock).rel());
+            rows.push(StandIn::take_rows(shard, UPGRADE));
+            oids(DERIVED_KEYS, &[shard.into()])?.into_iter().for_each(loaded::drop_derived_key);
+            loaded::drop_object(pg_sys::RelationRelationId, shard);
+        }
+        let method =
+            oids("SELECT oid FROM pg_am WHERE amname = $1", &[if is_columnar { "columnar" } else { "heap" }.into()])?;
+        storage::unpartition(table, method.first().copied().unwrap_or_default(), UPGRADE);
+        for rows in rows {
+            relocation::copy_locally(rows.open().rel(), table).or_raise();
+            rows.discard();
+        }
+    }
+    definition::set_label(table, Some(&Rows::here_if(is_owner).label(&group)));
+    Ok(())
+}
+
+/// Makes a single-shard table of version 0.3.0 an unsharded one, with the table of which it is a partition and all partitions of that.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi.upgrade_single_shard_table(table_name regclass) RETURNS boolean
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+COMMENT ON FUNCTION orochi.upgrade_single_shard_table(regclass) IS 'converts a single-shard table of version 0.3.0 to an ordinary table; false if it already is one';
+"#)]
+fn upgrade_single_shard_table(table_name: RegClass) -> bool {
+    server::forbid_if_read_only(UPGRADE);
+    server::require_owner_of(table_name.0);
+    if !super::are_supported() {
+        let what = "cannot convert a single-shard table during an upgrade".into();
+        OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
+    }
+    let nodes = AllNodes::begin().or_raise();
+    drop(OpenRel::owned(table_name.0, pg_sys::AccessExclusiveLock));
+    group_of(table_name.0);
+    let is_needed = !super::is(table_name.0);
+    if is_needed {
+        done(server::with_system_names(|| upgrade(table_name.0, nodes.as_ref())));
+    }
+    is_needed
+}
+
+fn upgrade(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    let tables = super::hierarchy(table)?;
+    super::lock_everywhere(&tables, nodes);
+    for table in tables.into_iter().rev() {
+        let restore = if definition::has_own_shards(table) { parameters::set_aside(table)? } else { None };
+        Request::RemoveShard { is_columnar: others::has_columnar_shards(table) }.run_everywhere(table, nodes);
+        restore.as_deref().map_or(Ok(()), Spi::run)?;
+        nodes.map_or(Ok(()), |nodes| table_ddl::compare(nodes, table)).or_raise();
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! Forwards a whole write to the node that has its unsharded tables, with its joins, subqueries and CTEs.
+//!
+//! `DELETE FROM jobs WHERE ctid IN (SELECT ctid FROM jobs LIMIT 1 FOR UPDATE SKIP LOCKED)` then takes one round trip, and the rows of
+//! INSERT ... SELECT never leave their node.
+
+use super::{normalize, router};
+use crate::cluster::definition::Distribution;
+use crate::cluster::deparse::template;
+use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::cluster::shippable::{self, Shippability};
+use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::write::write_plan::{Strategy, WritePlan};
+use crate::cluster::write::{fragment, pushdown, views, volatile};
+use crate::pg::Rel;
+use crate::pg::catalog::unsharded;
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, children, items};
+use crate::pg::pg_sys::{self, CmdType, NodeTag, Query, RTEKind};
+
+/// Completes the plan of a statement without writable CTEs, and returns true, if the statement qualifies.
+pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool, OrochiError> {
+    let is_insert = query.commandType == CmdType::CMD_INSERT;
+    if !unsharded::is(table.oid()) || views::is_through_view(query) || is_insert && !reads_tables(query) {
+        return Ok(false);
+    }
+    let (statement, mut parameters) = (plan.statement.copy(), Vec::new());
+    normalize::for_fragments(statement, table);
+    if !is_insert {
+        let original = query.copy();
+        set!(statement, cteList = children!(original.cteList), hasRecursive = query.hasRecursive);
+    } else if tree::all_entries(statement).any(|entry| entry.rtekind == RTEKind::RTE_CTE) {
+        return Ok(false);
+    }
+    let mut ship = |query| shipped(query, &plan.distribution, &mut parameters);
+    let Some(shipped) = ship(statement) else { return Ok(false) };
+    let template = if is_insert {
+        let Some((columns, rows)) = inserted_rows(query) else { return Ok(false) };
+        let Some(rows) = ship(rows).map(template::of_query) else { return Ok(false) };
+        let supplied = fragment::supplied(statement);
+        fragment::template(|version| fragment::insert_from(table, shipped, (&columns, &rows), &supplied, version))?
+    } else {
+        fragment::template(|version| Ok(fragment::sql(shipped, version)))?
+    };
+    (plan.strategy, plan.statement, plan.template) = (Strategy::Router, statement, Some(template));
+    plan.expressions = router::executable(tree::boolean(true), parameters);
+    Ok(true)
+}
+
+fn reads_tables(query: Ref<Query>) -> bool {
+    tree::all_entries(query).any(|entry| entry != tree::target(query) && fragment::is_distributed(entry))
+}
+
+/// A copy with parameters for what the coordinator evaluates; `None` unless the node can evaluate the rest in any session.
+fn shipped(query: Ref<Query>, distribution: &Distribution, parameters: &mut Vec<NodeRef>) -> Option<Ref<Query>> {
+    let (query, hoisting) = (pushdown::shipped_part(query, &[]), Hoisting(&in_whole_query));
+    let is_accepted = |node| shippable::of_node(node) != Shippability::Formatting;
+    let is_shippable = query.levels().into_iter().all(|level| has_only_colocated_tables(level, distribution))
+        && hoisting.classify(query.node(), &is_accepted) <= Shippability::Random
+        && template::survives_deparsing(query)
+        && !volatile::observes_changes(query.node())
+        && !pushdown::returns_pseudo_type(query);
+    is_shippable.then(|| tree::as_query(hoisting.replace(query.node(), parameters)))
+}
+
+/// The node checks the current user's privileges on them, so a cached plan must not depend on who owns a view.
+fn has_only_colocated_tables(level: Ref<Query>, distribution: &Distribution) -> bool {
+    let mut tables = items!(level.rtable, RangeTblEntry).filter(|entry| entry.rtekind == RTEKind::RTE_RELATION);
+    tables.all(|entry| {
+        views::owner(level, entry).is_none()
+            && match Distribution::of(entry.relid) {
+                Some(Distribution::Reference) => level.rowMarks.is_null(),
+                found => found.as_ref() == Some(distribution) && unsharded::is(entry.relid),
+            }
+    })
+}
+
+/// The columns that an INSERT fills, and the query for their values.
+fn inserted_rows(insert: Ref<Query>) -> Option<(Vec<i16>, Ref<Query>)> {
+    let select = insert.copy();
+    // An explicit cast would truncate a string that the assignment rejects.
+    let (columns, values): (Vec<_>, Vec<_>) =
+        select.outputs().map(|entry| (entry.resno, entry.value().without_implicit_casts())).unzip();
+    let assigns_part = |value: &NodeRef| {
+        value.tag() == NodeTag::T_FieldStore
+            || value.cast::<pg_sys::SubscriptingRef>().is_some_and(|part| !part.refassgnexpr.is_null())
+    };
+    // The deparser prints nothing but the VALUES list of a query that has one.
+    if values.iter().any(assigns_part) || tree::entries(select).any(|(_, entry)| entry.rtekind == RTEKind::RTE_VALUES) {
+        return None;
+    }
+    for (index, entry) in tree::entries(select) {
+        if index == insert.resultRelation || entry.relkind as u8 == pg_sys::RELKIND_COMPOSITE_TYPE {
+            tree::replace_entry(select, index, tree::blank_entry());
+        }
+    }
+    set!(select, commandType = CmdType::CMD_SELECT, resultRelation = 0, targetList = tree::target_list(values));
+    set!(select, returningList = Nil, onConflict = Nil, withCheckOptions = Nil);
+    Some((columns, select))
+}
