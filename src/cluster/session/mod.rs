@@ -1,11 +1,14 @@
 //! Makes features that PostgreSQL scopes to one server work across the cluster.
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
+//! - [`sequences`]: sequence functions. [`request`]: their messages.
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
 mod notifications;
 pub mod redirect;
+mod request;
+pub mod sequences;
 pub mod statements;
 
 use super::connection::{callback, side};
@@ -37,15 +40,20 @@ enum Request {
 pub fn register() {
     shmem::register(&fencing::AREA);
     notifications::register();
+    sequences::copy::register();
     side::HANDLER.get_or_init(|| |request| handle(decode(request)?));
     callback::HANDLER.get_or_init(|| |request| advisory::execute_relayed(decode(request)?));
 }
 
 fn decode<T: DeserializeOwned>(request: serde_json::Value) -> Result<T, OrochiError> {
-    serde_json::from_value(request).map_err(|error| OrochiError::InvalidOption {
+    serde_json::from_value(request).map_err(invalid_message)
+}
+
+fn invalid_message(error: serde_json::Error) -> OrochiError {
+    OrochiError::InvalidOption {
         what: format!("invalid request from another node: {error}"),
         hint: "Install the same version of Orochi on all nodes.".into(),
-    })
+    }
 }
 
 fn handle(request: Request) -> Result<bool, OrochiError> {
@@ -97,8 +105,16 @@ pub fn before_event(event: XactEvent::Type) {
             before_delivery();
         }
     }
-    if (is_commit || event == XactEvent::XACT_EVENT_PRE_PREPARE) && (held::is_used() || outbox::is_pending()) {
-        before_end(!is_commit);
+    if is_commit || event == XactEvent::XACT_EVENT_PRE_PREPARE {
+        sequences::synchronize();
+        if redirect::guard::has_seen_nextval() {
+            sequences::check_parked_copies();
+        }
+        if held::is_used() || outbox::is_pending() {
+            before_end(!is_commit);
+        }
+    } else if event == XactEvent::XACT_EVENT_ABORT {
+        sequences::abandon();
     }
 }
 
@@ -152,6 +168,7 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
         }
         SubXactEvent::SUBXACT_EVENT_ABORT_SUB => {
             side::recover();
+            sequences::abandon();
             held::end_level(level);
             outbox::end_subtransaction(level, false);
         }

@@ -1,8 +1,8 @@
-//! Utility statements that change a session's locks, channels or notifications.
+//! Utility statements that change a session's locks, sequence values, channels or notifications.
 
 use super::advisory::held;
 use super::notifications::{listeners, outbox};
-use crate::cluster::map;
+use crate::cluster::{map, sequence_values};
 use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::pg_sys::{self, Node, NodeTag};
 use pgrx::pg_guard;
@@ -14,6 +14,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
     match tag {
         NodeTag::T_ListenStmt => true,
         NodeTag::T_NotifyStmt => !map::is_absent(),
+        NodeTag::T_DiscardStmt if sequence_values::is_used() => true,
         NodeTag::T_UnlistenStmt | NodeTag::T_DiscardStmt => listeners::has_listened() || held::is_used(),
         _ => false,
     }
@@ -48,6 +49,12 @@ pub unsafe extern "C-unwind" fn after(statement: *const Node) {
             {
                 listeners::unlisten(None);
                 held::forget_session_locks();
+                sequence_values::discard();
+            }
+            NodeTag::T_DiscardStmt
+                if (*statement.cast::<pg_sys::DiscardStmt>()).target == pg_sys::DiscardMode::DISCARD_SEQUENCES =>
+            {
+                sequence_values::discard()
             }
             _ => {}
         }

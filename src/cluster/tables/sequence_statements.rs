@@ -1,25 +1,27 @@
 //! Propagates the effects that statements have on shared sequences, where running the same text on every node would not do.
 
-use super::SYSTEM;
 use super::ddl_propagation::AllNodes;
 use super::maintenance::name_of;
 use super::named::{self, Kind};
 use super::sequences::{self, Change, Sequence};
-use crate::cluster::map;
+use super::{SYSTEM, new_tables, repeated, sequence_placement};
+use crate::cluster::{map, settings};
 use crate::partitioning::convert::one;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
-use crate::pg::node::Ref;
 use crate::pg::node::parse_tree::relation_to_create;
+use crate::pg::node::{Ref, field};
 use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
 use crate::pg::server;
 use std::ffi::CStr;
 
 /// An effect that is propagated after the coordinator has executed the statement.
 pub enum Effect {
-    /// CREATE SEQUENCE ... OWNED BY a distributed or reference table.
+    /// CREATE SEQUENCE ... OWNED BY a distributed or reference table, or without an owner where tables are single-shard by default.
     Created(Ref<RangeVar>, Change),
+    /// The latter on a single server, whose `add_node` will copy it.
+    CreatedAlone(Ref<RangeVar>),
     /// ALTER SEQUENCE, or its equivalent for an identity column.
     Altered { before: Sequence, change: Change, was_shared: bool },
     /// A shared sequence is dropped, moved or given away with the local table that owns it.
@@ -32,7 +34,12 @@ pub enum Effect {
 /// `node` must be a valid utility statement that outlives the effects.
 pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
     if !matches!(map::current(), Ok(Some(_))) {
-        return Vec::new();
+        // SAFETY: the tag proves the cast.
+        let create = unsafe {
+            ((*node).type_ == NodeTag::T_CreateSeqStmt).then(|| Ref::of(node.cast::<pg_sys::CreateSeqStmt>()))
+        };
+        let name = create.filter(|create| is_shared_standalone(*create)).and_then(|create| field!(create.sequence));
+        return Vec::from_iter(name.filter(|name| relation_to_create(*name).is_none()).map(Effect::CreatedAlone));
     }
     let altered = |sequence, change| {
         server::require_owner_of(sequence);
@@ -45,12 +52,17 @@ pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
         match (*node).type_ {
             NodeTag::T_CreateSeqStmt => {
                 let create = &*node.cast::<pg_sys::CreateSeqStmt>();
-                if !gets_shared_owner(create.options)
+                if !(gets_shared_owner(create.options) || is_shared_standalone(Ref::of(node.cast())))
                     || create.if_not_exists && relation_to_create(Ref::of(create.sequence)).is_some()
                 {
                     return Vec::new();
                 }
                 drop(AllNodes::begin().or_raise());
+                // Another session may have created it during the wait.
+                pg_sys::AcceptInvalidationMessages();
+                if relation_to_create(Ref::of(create.sequence)).is_some() {
+                    return Vec::new();
+                }
                 vec![Effect::Created(Ref::of(create.sequence), Change::parse(create.options))]
             }
             NodeTag::T_AlterSeqStmt => {
@@ -78,6 +90,16 @@ pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
     }
 }
 
+/// Where tables are local by default, so are sequences, and programs may create one on each node.
+fn is_shared_standalone(create: Ref<pg_sys::CreateSeqStmt>) -> bool {
+    new_tables::is_single_shard_default()
+        && settings::ddl_propagation()
+        && sequence_placement::is_supported()
+        && !repeated::is_addressed_to_node()
+        // SAFETY: the statement has sequence options and a name.
+        && unsafe { sequences::owned_by_clause(create.options).is_null() && !pg_sys::isTempNamespace(pg_sys::RangeVarGetCreationNamespace(create.sequence)) }
+}
+
 fn following(local_tables: &[Oid]) -> impl Iterator<Item = Effect> {
     let owned = local_tables.iter().flat_map(|table| sequences::owned_by(*table));
     owned.filter(|sequence| sequences::is_shared(*sequence)).filter_map(|sequence| {
@@ -96,11 +118,15 @@ fn placement(sequence: Oid, name: &str) -> Option<String> {
 
 impl Effect {
     pub fn propagate(&self) {
+        if let Self::CreatedAlone(name) = self {
+            return relation_to_create(*name).into_iter().for_each(sequence_placement::mark_for_sharing);
+        }
         let Some(nodes) = AllNodes::connect().or_raise() else { return };
         match self {
             Self::Created(name, change) => {
                 Sequence::read(relation_to_create(*name).unwrap_or_default()).propagate(&nodes, change, false)
             }
+            Self::CreatedAlone(_) => {}
             Self::Altered { before, change, was_shared } => before.propagate(&nodes, change, *was_shared),
             Self::FollowsLocalTable { sequence, name, placement: before } => {
                 let after = placement(*sequence, name);

@@ -1,15 +1,17 @@
 //! Shared sequences: those that a distributed or reference table owns or uses in a default.
 //!
-//! Every node has a copy, and the copies are interleaved so that no two nodes return the same value: a `bigint` sequence
+//! Every node has a copy. Unless the sequence has a [single counter](super::sequence_placement), the copies are interleaved so that no two nodes return the same value: a `bigint` sequence
 //! returns 1, 1025, 2049 on node 1 and 2, 1026, 2050 on node 2. A security label records the increment and start that the user declared.
 //! Version 0.2.0-dev wrote no label; its shared sequences are recognized by the table that owns them.
 
 use super::ddl_propagation::{AllNodes, ask, run_on};
 use super::maintenance::name_of;
-use super::{SYSTEM, named};
+use super::{SYSTEM, named, setval};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
+use crate::cluster::sequence_home;
+use crate::cluster::session::sequences::counter;
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
 use crate::pg::compat::{oid_list, pointers};
@@ -23,7 +25,7 @@ use crate::pg::server::owner_code;
 use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
-pub const PROVIDER: &CStr = c"orochi_sequence";
+pub use crate::cluster::sequence_home::PROVIDER;
 
 /// The statements that create sequence `$1` with its owner, privileges and comment.
 const CREATE: &str = include_str!("sequence_ddl.sql");
@@ -116,8 +118,8 @@ impl Change {
 
 /// This node's copy of a sequence.
 pub struct Sequence {
-    oid: Oid,
-    name: String,
+    pub(super) oid: Oid,
+    pub(super) name: String,
     declared: Declared,
     stride: i64,
     bounds: std::ops::RangeInclusive<i128>,
@@ -138,8 +140,9 @@ impl Sequence {
         };
         let (_, type_name, stride) =
             TYPES.into_iter().find(|(oid, ..)| i64::from(oid.to_u32()) == data_type).unwrap_or(TYPES[2]);
-        let declared =
-            label::get(oid, 0, PROVIDER).map_or(Ok(Declared { increment, start }), |label| Declared::parse(&label));
+        let declared = label::get(oid, 0, PROVIDER)
+            .filter(|label| sequence_home::parse(label).is_none())
+            .map_or(Ok(Declared { increment, start }), |label| Declared::parse(&label));
         Self {
             oid,
             name,
@@ -175,8 +178,12 @@ impl Sequence {
         (self.declared.increment, self.declared.start)
     }
 
+    pub(super) fn last_of_range(&self) -> i64 {
+        *(if self.declared.increment > 0 { self.bounds.end() } else { self.bounds.start() }) as i64
+    }
+
     /// The declared sequence's next value after a `last_value` and `is_called`.
-    fn after(&self, (last, is_called): (i64, bool)) -> i128 {
+    pub(super) fn after(&self, (last, is_called): (i64, bool)) -> i128 {
         i128::from(last) + if is_called { i128::from(self.declared.increment) } else { 0 }
     }
 
@@ -186,6 +193,9 @@ impl Sequence {
 
     /// The furthest `last_value` and `is_called` of this node and the given ones. Does not block `nextval`.
     pub fn position<'a>(&self, others: impl Iterator<Item = &'a Link>) -> (i64, bool) {
+        if sequence_home::node_of(self.oid).is_some() {
+            return counter::read(self.oid).map(|state| (state.last_value, state.is_called)).or_raise();
+        }
         let query = format!("SELECT pg_catalog.concat_ws(' ', last_value, is_called) FROM {}", self.name);
         let parse = |text: Option<String>| {
             let parts = text.as_deref().and_then(|text| text.split_once(' '));
@@ -214,19 +224,20 @@ impl Sequence {
     }
 
     /// A statement that blocks `nextval` until the transaction ends.
-    fn lock(&self) -> String {
+    pub(super) fn lock(&self) -> String {
         format!("ALTER SEQUENCE {} CACHE {}", self.name, self.cache)
     }
 
-    /// The statements that move a node's copy beyond a position, unless it is there already. `session::redirect` recognizes their wording.
+    /// The statements that move a node's copy beyond a position, unless it is there already.
     pub fn advance(&self, node: NodeId, position: (i64, bool)) -> String {
         let next = self.declared.first_of_node(self.after(position), node, self.stride);
         let within = next.clamp(*self.bounds.start(), *self.bounds.end());
         let (lock, name, literal, is_exhausted) =
             (self.lock(), &self.name, pgrx::spi::quote_literal(&self.name), within != next);
+        let setval = setval::for_one_copy();
         let before = if self.declared.increment > 0 { "<" } else { ">" };
         format!(
-            "{lock}; SELECT (SELECT moved FROM pg_catalog.setval({literal}, {within}, {is_exhausted}) moved) FROM {name} WHERE last_value {before} {next}"
+            "{lock}; SELECT (SELECT moved FROM {setval}({literal}, {within}, {is_exhausted}) moved) FROM {name} WHERE last_value {before} {next}"
         )
     }
 
@@ -243,11 +254,16 @@ impl Sequence {
         run_on(joining, &self.interleaved(node, next).join("; "), SYSTEM).or_raise();
     }
 
-    fn alter(&self, increment: i128, start: i128, next: i128) -> String {
+    pub(super) fn alter_as_declared(&self, restart: Option<i64>) -> String {
+        self.alter(self.declared.increment.into(), self.declared.start.into(), restart.map(Into::into))
+    }
+
+    fn alter(&self, increment: i128, start: i128, restart: Option<i128>) -> String {
+        let restart = restart.map(|next| format!("RESTART {next}")).unwrap_or_default();
         let Self { name, type_name, bounds, cache, .. } = self;
         let (min, max, cycle) = (bounds.start(), bounds.end(), if self.cycles { "CYCLE" } else { "NO CYCLE" });
         format!(
-            "ALTER SEQUENCE {name} AS {type_name} INCREMENT {increment} MINVALUE {min} MAXVALUE {max} START {start} RESTART {next} CACHE {cache} {cycle}"
+            "ALTER SEQUENCE {name} AS {type_name} INCREMENT {increment} MINVALUE {min} MAXVALUE {max} START {start} {restart} CACHE {cache} {cycle}"
         )
     }
 
@@ -269,7 +285,8 @@ impl Sequence {
             .raise();
         }
         let label = format!("SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS '{}'", declared.label());
-        [self.alter(i128::from(declared.increment) * i128::from(*stride), start, next), label]
+        // With the label of a single counter, the copy would be parked.
+        [label, self.alter(i128::from(declared.increment) * i128::from(*stride), start, Some(next))]
     }
 
     /// Interleaves a sequence that every node has just created for itself.
@@ -285,7 +302,7 @@ impl Sequence {
         );
     }
 
-    fn restart(&self, nodes: &AllNodes, next: i128) {
+    pub(super) fn restart(&self, nodes: &AllNodes, next: i128) {
         if owning_column(self.oid).is_none() || self.declared.increment != 1 {
             self.require_current_setval();
         }
@@ -313,8 +330,13 @@ impl Sequence {
             nodes.others().for_each(|link| changed.create_on(link, |_| false));
         }
         match change.restart {
+            _ if !was_shared => changed.place(nodes),
+            restart if sequence_home::node_of(self.oid).is_some() => {
+                changed.propagate_parameters(nodes, restart.map(|next| next.unwrap_or(start)));
+                changed.place(nodes);
+            }
             Some(next) => changed.restart(nodes, next.unwrap_or(start).into()),
-            None => changed.interleave(nodes, |_| was_shared),
+            None => changed.interleave(nodes, |_| true),
         }
         if change.owned_by {
             let column = owning_column(self.oid).unwrap_or_else(|| "NONE".into());
@@ -326,10 +348,10 @@ impl Sequence {
     pub fn unshared(&self, nodes: Option<&AllNodes>) -> String {
         let next = self.next_value(nodes.into_iter().flat_map(AllNodes::others).map(|link| &**link));
         let within = next.clamp(*self.bounds.start(), *self.bounds.end());
-        let alter = self.alter(self.declared.increment.into(), self.declared.start.into(), within);
+        let (alter, setval) = (self.alter_as_declared(Some(within as i64)), setval::for_one_copy());
         let (name, literal, is_exhausted) = (&self.name, pgrx::spi::quote_literal(&self.name), within != next);
         format!(
-            "{alter}; SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS NULL; SELECT moved FROM pg_catalog.setval({literal}, {within}, {is_exhausted}) moved;"
+            "SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS NULL; {alter}; SELECT moved FROM {setval}({literal}, {within}, {is_exhausted}) moved;"
         )
     }
 }
@@ -340,8 +362,10 @@ pub fn register() {
         if object.classId != pg_sys::RelationRelationId || !is_sequence(object.objectId) {
             OrochiError::WrongObject { what: "provider \"orochi_sequence\" labels only sequences".into() }.raise();
         }
-        text.map(Declared::parse).transpose().or_raise();
+        text.filter(|text| sequence_home::parse(text).is_none()).map(Declared::parse).transpose().or_raise();
+        crate::pg::OpenRel::table(object.objectId, pg_sys::NoLock).rel().invalidate();
     });
+    crate::monitor::health::sequences::IS_REMOTE.get_or_init(|| |oid| sequence_home::remote_node_of(oid).is_some());
 }
 
 pub fn is_sequence(relation: Oid) -> bool {
@@ -366,7 +390,7 @@ fn owner(sequence: Oid, kind: DependencyType::Type) -> Option<(Oid, i32)> {
 }
 
 /// The qualified name of the column that owns a sequence, if it is in a distributed or reference table.
-fn owning_column(sequence: Oid) -> Option<String> {
+pub fn owning_column(sequence: Oid) -> Option<String> {
     let kinds = [DependencyType::DEPENDENCY_AUTO, DependencyType::DEPENDENCY_INTERNAL];
     let (table, column) = kinds.into_iter().find_map(|kind| owner(sequence, kind))?;
     Distribution::of(table)?;
@@ -405,14 +429,18 @@ pub fn shared() -> Vec<Oid> {
 /// Shares a sequence, unless it is shared already.
 pub fn share(nodes: &AllNodes, sequence: Oid) {
     if !is_shared(sequence) {
-        export_one(nodes, sequence, None).interleave(nodes, |_| false);
+        export_one(nodes, sequence, None).place(nodes);
     }
 }
 
-/// Creates the sequences that a table needs on the other nodes, and returns those that are new there. The caller has to interleave them.
+/// Creates the sequences that a table needs on the other nodes, and returns those that the caller has to [place](Sequence::place).
 #[must_use]
 pub fn export(nodes: &AllNodes, table: Oid) -> Vec<Sequence> {
-    used_by(table).into_iter().filter(|oid| !is_shared(*oid)).map(|oid| export_one(nodes, oid, Some(table))).collect()
+    let export = |oid| match is_shared(oid) {
+        true => sequence_home::node_of(oid).map(|_| Sequence::read(oid)),
+        false => Some(export_one(nodes, oid, Some(table))),
+    };
+    used_by(table).into_iter().filter_map(export).collect()
 }
 
 fn export_one(nodes: &AllNodes, oid: Oid, table: Option<Oid>) -> Sequence {

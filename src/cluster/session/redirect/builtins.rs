@@ -8,6 +8,8 @@ use std::ffi::CStr;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Family {
+    /// The sequence functions other than `setval`.
+    Sequence,
     Setval,
     Notify,
     Advisory,
@@ -28,6 +30,11 @@ const fn setval(oid: u32, signature: &'static CStr) -> Builtin {
     Builtin { oid, signature, family: Family::Setval, replacement: c"redirected_setval", arguments }
 }
 
+const fn sequence(oid: u32, signature: &'static CStr) -> Builtin {
+    let arguments = &[pg_sys::REGCLASSOID];
+    Builtin { oid, signature, family: Family::Sequence, replacement: c"redirected_sequence", arguments }
+}
+
 const fn advisory(
     oid: u32,
     signature: &'static CStr,
@@ -42,10 +49,17 @@ const BOOL: &CStr = c"redirected_advisory_bool";
 const SINGLE: &[Oid] = &[pg_sys::INT8OID];
 const PAIR: &[Oid] = &[pg_sys::INT4OID; 2];
 
+/// Since PostgreSQL 18. Earlier versions do not use the OID.
+pub const F_PG_GET_SEQUENCE_DATA: u32 = 6427;
 pub const SETVAL: &CStr = c"setval(regclass,bigint,boolean)";
 
 #[rustfmt::skip]
 pub const BUILTINS: &[Builtin] = &[
+    sequence(pg_sys::F_NEXTVAL, c"nextval(regclass)"),
+    sequence(pg_sys::F_CURRVAL, c"currval(regclass)"),
+    sequence(pg_sys::F_PG_SEQUENCE_LAST_VALUE, c"pg_sequence_last_value(regclass)"),
+    Builtin { arguments: &[], ..sequence(pg_sys::F_LASTVAL, c"lastval()") },
+    Builtin { replacement: c"redirected_sequence_data", ..sequence(F_PG_GET_SEQUENCE_DATA, c"pg_get_sequence_data(regclass)") },
     setval(pg_sys::F_SETVAL_REGCLASS_INT8_BOOL, SETVAL),
     setval(pg_sys::F_SETVAL_REGCLASS_INT8, c"setval(regclass,bigint)"),
     Builtin {
@@ -91,7 +105,18 @@ impl Builtin {
 
     /// The function that a replacement was called for, if the current user may execute it. The signature is untrusted.
     pub fn authorize(family: Family, signature: &CStr) -> Result<&'static Self, OrochiError> {
-        let found = BUILTINS.iter().find(|builtin| builtin.signature == signature && builtin.family == family);
+        Self::authorize_if(signature, |builtin| builtin.family == family)
+    }
+
+    /// The same for one replacement, which takes this many arguments after the signature.
+    pub fn authorize_for(replacement: &CStr, arguments: usize, signature: &CStr) -> Result<&'static Self, OrochiError> {
+        Self::authorize_if(signature, |builtin| {
+            builtin.replacement == replacement && builtin.arguments.len() == arguments
+        })
+    }
+
+    fn authorize_if(signature: &CStr, is_replaced: impl Fn(&Self) -> bool) -> Result<&'static Self, OrochiError> {
+        let found = BUILTINS.iter().find(|builtin| builtin.signature == signature && is_replaced(builtin));
         let builtin = found.ok_or_else(|| OrochiError::InvalidOption {
             what: format!("this function does not replace \"{}\"", signature.to_string_lossy()),
             hint: "Call the built-in function instead.".into(),
@@ -113,6 +138,6 @@ impl Builtin {
     }
 }
 
-fn internal_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
+pub fn internal_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
     Some(Function::find(c"orochi_internal", name, arguments)).filter(|found| *found != pg_sys::InvalidOid)
 }

@@ -5,12 +5,22 @@
 
 use super::builtins::{Builtin, Family};
 use crate::cluster::connection::participant;
-use crate::cluster::session;
+use crate::cluster::{sequence_home, sequence_values, session};
 use crate::pg::catalog::object_access;
 use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::database;
 use pgrx::{PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
+
+thread_local! {
+    static HAS_SEEN_NEXTVAL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this session has ever prepared a call of `nextval` that was not redirected.
+pub fn has_seen_nextval() -> bool {
+    HAS_SEEN_NEXTVAL.get()
+}
 
 /// Starts guarding if this database belongs to a cluster. Called before each commit, the first of which ends the login.
 pub fn install() {
@@ -37,6 +47,18 @@ fn on_call(function: Oid) {
 #[pg_guard]
 extern "C-unwind" fn check(builtin: &Builtin) {
     let (concerns_others, hint) = match builtin.family {
+        // It works for a counter on this node, and fails on a parked copy.
+        Family::Sequence if builtin.oid == pg_sys::F_NEXTVAL => {
+            HAS_SEEN_NEXTVAL.set(true);
+            return sequence_values::forget_last_sequence();
+        }
+        Family::Sequence => (
+            match builtin.oid {
+                pg_sys::F_CURRVAL | pg_sys::F_LASTVAL => sequence_values::has_remote_values(),
+                _ => sequence_home::all().iter().any(|(oid, _)| sequence_home::remote_node_of(*oid).is_some()),
+            },
+            "Call it in a query or in a PL/pgSQL function.",
+        ),
         Family::Setval => (session::multi_node_map().is_some(), "Call it in a query or in a PL/pgSQL function."),
         Family::Advisory => (
             session::advisory::cluster().is_some(),

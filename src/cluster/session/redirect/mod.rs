@@ -9,29 +9,31 @@ pub mod builtins;
 pub mod guard;
 
 use crate::cluster::connection::participant;
-use crate::cluster::map;
-use crate::pg::node::{NodeRef, build};
+use crate::cluster::map::{self, Version};
+use crate::cluster::session::sequences;
+use crate::pg::node::{NodeRef, Ref, build};
 use crate::pg::pg_sys::{self, FuncExpr, NodeTag, Oid, Query};
 use crate::pg::server::function_language;
 use builtins::{BUILTINS, Builtin, Family};
 use pgrx::pg_guard;
 use std::ffi::{CStr, c_char};
 
-/// Orochi's own statements that set one copy of a sequence. Released SQL functions and older nodes send them too, so the wording is part of the protocol.
-const LOCAL_SETVAL: [&str; 3] = [
+/// The statements with which version 0.3.0 sets one copy of a sequence. From cluster version 2 on, nodes call `orochi_internal.local_setval` instead.
+const LEGACY_LOCAL_SETVAL: [&str; 3] = [
     "SELECT result FROM setval(counter, number, is_called) result",
     "SELECT FROM pg_catalog.pg_sequence s, pg_catalog.setval(s.seqrelid, ",
     "SELECT moved FROM pg_catalog.setval(",
 ];
 
 /// Parts of the names of all redirected functions.
-const NAME_PARTS: [&str; 3] = ["setval", "pg_notify", "_advisory_"];
+const NAME_PARTS: [&str; 8] =
+    ["nextval", "currval", "lastval", "pg_sequence", "pg_get_sequence_data", "setval", "pg_notify", "_advisory_"];
 
-fn is_member() -> bool {
+pub(super) fn is_member() -> bool {
     matches!(map::current(), Ok(Some(_)))
 }
 
-/// Redirects the calls in a query at any depth, or in the arguments of CALL.
+/// Redirects the calls in a query at any depth, or in the arguments of CALL. In a query, [`sequences::rewrite`] follows later.
 ///
 /// # Safety
 /// `query` must be analyzed and modifiable, and `text` must be null or its source.
@@ -43,7 +45,8 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
     // SAFETY: an analyzed query is well-formed, the cast follows the tag, and a source text is terminated.
     let (tree, text) = unsafe {
         let tree = match NodeRef::new((*query).utilityStmt) {
-            Some(call) if call.tag() == NodeTag::T_CallStmt => NodeRef::new((*call.raw::<pg_sys::CallStmt>()).funcexpr),
+            Some(call) if call.tag() == NodeTag::T_CallStmt => NodeRef::new((*call.raw::<pg_sys::CallStmt>()).funcexpr)
+                .inspect(|call| _ = sequences::rewrite::visit(*call)),
             _ => NodeRef::new(query),
         };
         (tree, if text.is_null() { c"" } else { CStr::from_ptr(text) })
@@ -56,24 +59,61 @@ fn visit(node: NodeRef, text: &CStr) -> bool {
         return false;
     }
     if let Some(builtin) = node.cast::<FuncExpr>().and_then(|call| Builtin::find(call.funcid))
+        && builtin.family != Family::Sequence
         && let Some((function, takes_signature)) = target(builtin, text)
     {
-        let signature = takes_signature.then(|| cstring_constant(builtin.signature));
-        let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| build::constant(pg_sys::BOOLOID, true));
-        let call = node.raw::<FuncExpr>();
-        // SAFETY: the node is a FuncExpr of a modifiable tree. The new function has the same result type, and takes these arguments.
-        unsafe {
-            let arguments = signature.into_iter().chain(NodeRef::members((*call).args)).chain(is_called);
-            ((*call).funcid, (*call).args) = (function, crate::pg::node::list_of(arguments));
-        }
+        // SAFETY: the node is a FuncExpr of a modifiable tree.
+        unsafe { replace_call(node.raw(), builtin, function, takes_signature) };
     }
     node.any_child(&mut |child| visit(child, text))
+}
+
+/// # Safety
+/// `call` must be a modifiable call of `builtin`, and `function` one of its replacements.
+pub(super) unsafe fn replace_call(call: *mut FuncExpr, builtin: &Builtin, function: Oid, takes_signature: bool) {
+    let signature = takes_signature.then(|| cstring_constant(builtin.signature));
+    let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| build::constant(pg_sys::BOOLOID, true));
+    // SAFETY: a replacement has the same result type, and takes these arguments.
+    unsafe {
+        let arguments = signature.into_iter().chain(Ref::of(call).positional_arguments()).chain(is_called);
+        ((*call).funcid, (*call).args) = (function, crate::pg::node::list_of(arguments));
+    }
+}
+
+/// Reads a function instead of a relation. The original entry moves to the end, where it is still locked and checked for privileges.
+///
+/// # Safety
+/// The query must be modifiable, and `call` must return the relation's `columns` columns, which are the only ones that the query uses.
+pub(super) unsafe fn replace_scan(query: Ref<Query>, index: i32, call: NodeRef, columns: i32) {
+    let Some(entry) = query.entry(index) else { return };
+    // SAFETY: both new nodes have their tags, and their children come from handles.
+    unsafe {
+        let function = NodeRef::alloc(pg_sys::RangeTblFunction {
+            type_: NodeTag::T_RangeTblFunction,
+            funcexpr: call.raw(),
+            funccolcount: columns,
+            ..Default::default()
+        });
+        (*query.raw()).rtable = pg_sys::lappend(query.rtable, entry.copy().raw().cast());
+        *entry.raw() = pg_sys::RangeTblEntry {
+            type_: NodeTag::T_RangeTblEntry,
+            rtekind: pg_sys::RTEKind::RTE_FUNCTION,
+            functions: crate::pg::node::list_of([function]),
+            alias: entry.alias,
+            eref: entry.eref,
+            inFromCl: entry.inFromCl,
+            ..Default::default()
+        };
+    }
 }
 
 /// The function to call instead, and whether it takes the signature. The alternatives are those of extension version 0.3.0.
 fn target(builtin: &Builtin, text: &CStr) -> Option<(Oid, bool)> {
     let plain = |name| builtin.counterpart(name).map(|function| (function, false));
-    if builtin.family == Family::Setval && LOCAL_SETVAL.iter().any(|own| text.to_string_lossy().contains(own)) {
+    if builtin.family == Family::Setval
+        && map::cluster_version() < Version::V2
+        && LEGACY_LOCAL_SETVAL.iter().any(|own| text.to_string_lossy().contains(own))
+    {
         return plain(c"local_setval");
     }
     builtin.replacement().map(|function| (function, true)).or_else(|| match builtin.family {
@@ -94,8 +134,11 @@ fn cstring_constant(text: &'static CStr) -> NodeRef {
 /// Whether inlining a function could hide a call from [`apply`]. Its body is then planned as a query of its own.
 #[pg_guard]
 pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
+    if !is_member() {
+        return false;
+    }
     let Some(body) = function_language::sql_body(function) else { return false };
-    let calls_builtin = match body {
+    match body {
         function_language::SqlBody::Source(text) => {
             let text = text.to_ascii_lowercase();
             NAME_PARTS.iter().any(|part| text.contains(part))
@@ -104,6 +147,5 @@ pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
             .split(":funcid ")
             .filter_map(|rest| rest.split_once(' ')?.0.parse::<u32>().ok())
             .any(|called| BUILTINS.iter().any(|builtin| builtin.oid == called)),
-    };
-    calls_builtin && is_member()
+    }
 }

@@ -1,0 +1,81 @@
+//! Single-counter sequences: every node has the definition, and one node, the *home*, has the counter.
+//!
+//! The label `node=2` names the home. It changes on all nodes in one transaction, under a lock that blocks `nextval`. The other copies are
+//! *parked* at the end of their range, so a call that was not redirected to the home fails.
+
+use super::map::{self, NodeId};
+use crate::pg::access::sequence::{self, State};
+use crate::pg::catalog::label;
+use crate::pg::pg_sys::{self, Oid};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::sync::Once;
+
+/// Labels both single-counter and interleaved sequences.
+pub const PROVIDER: &CStr = c"orochi_sequence";
+
+thread_local! {
+    static HOMES: RefCell<BTreeMap<u32, Option<NodeId>>> = const { RefCell::new(BTreeMap::new()) };
+    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+}
+
+pub fn label(home: NodeId) -> String {
+    format!("node={home}")
+}
+
+pub fn parse(label: &str) -> Option<NodeId> {
+    label.strip_prefix("node=")?.parse().ok()
+}
+
+/// Unguarded: it raises nothing.
+extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
+    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+    HOMES.with_borrow_mut(|homes| match relation {
+        pg_sys::InvalidOid => homes.clear(),
+        _ => drop(homes.remove(&relation.to_u32())),
+    });
+}
+
+/// The home of a single-counter sequence; `None` for any other relation. Cached until the sequence's next relation cache invalidation.
+pub fn node_of(sequence: Oid) -> Option<NodeId> {
+    if let Some(known) = HOMES.with_borrow(|homes| homes.get(&sequence.to_u32()).copied()) {
+        return known;
+    }
+    static REGISTER: Once = Once::new();
+    // SAFETY: the callback lives as long as the process.
+    REGISTER.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(invalidate), 0.into()) });
+    let before = INVALIDATIONS.get();
+    sequence::parameters(sequence)?;
+    let home = label::get(sequence, 0, PROVIDER).as_deref().and_then(parse);
+    if INVALIDATIONS.get() == before {
+        HOMES.with_borrow_mut(|homes| homes.insert(sequence.to_u32(), home));
+    }
+    home
+}
+
+/// The same if the home is another node of this server's cluster.
+pub fn remote_node_of(sequence: Oid) -> Option<NodeId> {
+    node_of(sequence).filter(|home| matches!(map::current(), Ok(Some(map)) if map.me != *home))
+}
+
+/// All single-counter sequences with their homes.
+pub fn all() -> Vec<(Oid, NodeId)> {
+    label::relations(PROVIDER).into_iter().filter_map(|sequence| Some((sequence, node_of(sequence)?))).collect()
+}
+
+fn parked_state(sequence: Oid) -> Option<State> {
+    sequence::parameters(sequence).map(|it| State::after(if it.increment > 0 { it.max } else { it.min }))
+}
+
+/// Parks this node's copy, which the transaction has rewritten.
+pub fn park(sequence: Oid) {
+    if let Some(state) = parked_state(sequence) {
+        sequence::initialize(sequence, state);
+    }
+}
+
+/// For a locked sequence.
+pub fn is_parked(sequence: Oid) -> bool {
+    parked_state(sequence).is_some_and(|state| state == sequence::state(sequence))
+}

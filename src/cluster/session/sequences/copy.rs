@@ -1,0 +1,50 @@
+//! Sequences in the column defaults of COPY FROM, which PostgreSQL evaluates without the planner.
+
+use super::rewrite;
+use crate::cluster::session::{self, redirect};
+use crate::cluster::{sequence_home, sequence_values};
+use crate::pg::Rel;
+use crate::pg::copy::{self, Statement};
+use crate::pg::error::error_fields;
+use crate::pg::node::{NodeRef, children};
+use crate::pg::pg_sys::{self, Const, FuncExpr, NextValueExpr, Oid};
+use pgrx::pg_guard;
+
+/// Once, in `_PG_init`.
+pub fn register() {
+    copy::REWRITE_DEFAULT.get_or_init(|| {
+        |default| (redirect::is_member() && draws(default, |_| true)).then(|| rewrite::expression(default))
+    });
+}
+
+/// Whether an expression draws from a sequence that passes a test, or that is only known at run time.
+fn draws(expression: NodeRef, test: fn(Oid) -> bool) -> bool {
+    expression.contains(&mut |node| match node.cast::<FuncExpr>() {
+        Some(call) if call.funcid == pg_sys::F_NEXTVAL.into() => children!(call.args)
+            .iter()
+            .any(|sequence| sequence.cast::<Const>().is_none_or(|it| test((it.constvalue.value() as u32).into()))),
+        _ => node.cast::<NextValueExpr>().is_some_and(|identity| test(identity.seqid)),
+    })
+}
+
+fn defaults_draw(statement: &Statement, table: Rel, test: fn(Oid) -> bool) -> bool {
+    statement.defaults(table).into_iter().any(|default| draws(default, test))
+}
+
+/// Whether a COPY needs the link to another node for its defaults.
+pub fn draws_remotely(statement: &Statement, table: Rel) -> bool {
+    defaults_draw(statement, table, |sequence| sequence_home::remote_node_of(sequence).is_some())
+}
+
+/// Executes a COPY for which PostgreSQL's own would use a parked copy, or leave `currval` stale. Returns the number of rows, or else -1.
+#[pg_guard]
+pub extern "C-unwind" fn execute(statement: Statement) -> i64 {
+    let needs_redirection: fn(Oid) -> bool =
+        |sequence| sequence_home::node_of(sequence).is_some() || sequence_values::is_used();
+    let rows = error_fields::keep(|| {
+        session::multi_node_map().filter(|_| statement.reads_into_table())?;
+        let table = statement.open().filter(|table| defaults_draw(&statement, table.rel(), needs_redirection))?;
+        statement.execute_with_rewritten_defaults(table.rel())
+    });
+    rows.map_or(-1, u64::cast_signed)
+}

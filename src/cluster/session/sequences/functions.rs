@@ -1,0 +1,136 @@
+//! The replacements for `nextval`, `currval`, `lastval` and the functions that read a sequence. `setval` is in `cluster::tables`.
+
+use super::{counter, prefetch};
+use crate::cluster::sequence_values;
+use crate::cluster::session::redirect::builtins::{Builtin, F_PG_GET_SEQUENCE_DATA, Family};
+use crate::pg::access::sequence::{self, Name};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::fmgr::call;
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::{self, ACL_SELECT, ACL_UPDATE, ACL_USAGE, Datum, Oid};
+use crate::pg::server;
+use pgrx::Internal;
+use pgrx::prelude::*;
+use std::ffi::CStr;
+
+// That step would revoke the functions that take `internal`.
+extension_sql_file!("schema.sql", name = "sequence_functions", requires = ["parts_for_nobody"]);
+
+fn require_any(oid: Oid, privileges: u32) -> Result<(), OrochiError> {
+    if sequence::has_any_privilege(oid, privileges) {
+        return Ok(());
+    }
+    let name = Name::of(oid).ok_or(OrochiError::NoSuchRelation { oid })?;
+    Err(OrochiError::Forbidden { what: format!("permission denied for sequence {}", name.unqualified()) })
+}
+
+/// Calls a built-in function that takes a sequence or nothing.
+fn call_builtin(function: u32, oid: Oid) -> Option<Datum> {
+    // SAFETY: all callers pass such a function.
+    unsafe { call::function(function.into(), &[oid.into()]) }
+}
+
+fn bigint_builtin(function: u32, oid: Oid) -> Option<i64> {
+    call_builtin(function, oid).map(|value| value.value() as i64)
+}
+
+fn nextval(oid: Oid, checks_privileges: bool) -> Result<i64, OrochiError> {
+    let is_remote = counter::lock(oid).is_some();
+    let value = if is_remote {
+        if checks_privileges {
+            require_any(oid, ACL_USAGE | ACL_UPDATE)?;
+        }
+        server::forbid_if_read_only(c"nextval()");
+        prefetch::next_value(oid)?
+    } else {
+        sequence::next_value(oid, checks_privileges)
+    };
+    sequence_values::record_nextval(oid, value, is_remote);
+    Ok(value)
+}
+
+fn currval(oid: Oid) -> Result<Option<i64>, OrochiError> {
+    match sequence_values::remote_value(oid).filter(|_| sequence::parameters(oid).is_some()) {
+        Some(value) => require_any(oid, ACL_SELECT | ACL_USAGE).map(|()| Some(value)),
+        None => Ok(bigint_builtin(pg_sys::F_CURRVAL, oid)),
+    }
+}
+
+/// Whether a function has to ask another node. Without the privileges, PostgreSQL's own fails or returns null.
+fn reads_remotely(oid: Oid, privileges: u32) -> bool {
+    counter::lock(oid).is_some() && sequence::has_any_privilege(oid, privileges)
+}
+
+/// A standby cannot ask. It returns null, as for an unlogged sequence.
+fn remote_state(oid: Oid) -> Option<sequence::State> {
+    (!server::in_recovery()).then(|| counter::read(oid).or_raise())
+}
+
+#[pg_extern(sql = false)]
+fn redirected_sequence(builtin: &CStr, counter: Oid) -> Option<i64> {
+    error_fields::keep(|| match Builtin::authorize_for(c"redirected_sequence", 1, builtin).or_raise().oid {
+        pg_sys::F_NEXTVAL => Some(nextval(counter, true).or_raise()),
+        pg_sys::F_CURRVAL => currval(counter).or_raise(),
+        _ if reads_remotely(counter, ACL_SELECT | ACL_USAGE) => {
+            remote_state(counter).filter(|state| state.is_called).map(|state| state.last_value)
+        }
+        _ => bigint_builtin(pg_sys::F_PG_SEQUENCE_LAST_VALUE, counter),
+    })
+}
+
+#[pg_extern(sql = false)]
+fn redirected_lastval(_builtin: &CStr) -> Option<i64> {
+    error_fields::keep(|| {
+        Builtin::authorize(Family::Sequence, c"lastval()").or_raise();
+        match sequence_values::last_sequence() {
+            None => bigint_builtin(pg_sys::F_LASTVAL, Oid::INVALID),
+            Some(oid) if sequence::parameters(oid).is_some() => currval(oid).or_raise(),
+            Some(_) => OrochiError::NotDone {
+                what: "lastval is not yet defined in this session".into(),
+                sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                detail: "The sequence that was used last does not exist on this node.".into(),
+                hint: None,
+            }
+            .raise(),
+        }
+    })
+}
+
+#[pg_extern(sql = false)]
+fn redirected_sequence_data(builtin: &CStr, counter: Oid, fcinfo: pg_sys::FunctionCallInfo) -> Internal {
+    Internal::from(error_fields::keep(|| {
+        Builtin::authorize_for(c"redirected_sequence_data", 1, builtin).or_raise();
+        if !reads_remotely(counter, ACL_SELECT) {
+            return call_builtin(F_PG_GET_SEQUENCE_DATA, counter);
+        }
+        let state = remote_state(counter)?;
+        // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
+        Some(unsafe { call::result_row(fcinfo, [state.last_value.into(), state.is_called.into()]) })
+    }))
+}
+
+/// The sequence in a call that [`super::rewrite`] has built.
+///
+/// # Safety
+/// `fcinfo` must be the current call's frame.
+unsafe fn planned_sequence(fcinfo: pg_sys::FunctionCallInfo) -> Oid {
+    // SAFETY: the frame outlives this function.
+    let frame = unsafe { Frame::new(fcinfo) };
+    let sequence = frame.relation(0).filter(|_| frame.given(0).r#type == pg_sys::REGCLASSOID);
+    sequence.ok_or_else(|| OrochiError::Forbidden { what: "this function is reserved for plans".into() }).or_raise()
+}
+
+#[pg_extern(sql = false)]
+fn next_identity(fcinfo: pg_sys::FunctionCallInfo) -> i64 {
+    // SAFETY: the frame is this call's.
+    error_fields::keep(|| nextval(unsafe { planned_sequence(fcinfo) }, false).or_raise())
+}
+
+#[pg_extern(sql = false)]
+fn scan_sequence(fcinfo: pg_sys::FunctionCallInfo) -> Internal {
+    // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
+    error_fields::keep(|| unsafe {
+        let state = counter::read(planned_sequence(fcinfo)).or_raise();
+        Some(call::result_row(fcinfo, [state.last_value.into(), state.log_count.into(), state.is_called.into()])).into()
+    })
+}
