@@ -8,6 +8,20 @@ CREATE FUNCTION orochi_internal.redirected_setval(builtin cstring, counter regcl
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_setval_wrapper';
 CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is_called boolean) RETURNS bigint
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'local_setval_wrapper';
+CREATE FUNCTION orochi_internal.redirected_sequence(builtin cstring, counter regclass) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_sequence_wrapper';
+CREATE FUNCTION orochi_internal.redirected_sequence(builtin cstring) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_lastval_wrapper';
+CREATE FUNCTION orochi_internal.redirected_sequence_data(builtin cstring, counter regclass, OUT last_value bigint, OUT is_called boolean)
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_sequence_data_wrapper';
+CREATE FUNCTION orochi_internal.next_identity(counter internal) RETURNS bigint
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'next_identity_wrapper';
+CREATE FUNCTION orochi_internal.scan_sequence(counter internal, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean)
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'scan_sequence_wrapper';
+CREATE FUNCTION orochi_internal.sequence_request(request text) RETURNS text
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'sequence_request_wrapper';
+CREATE FUNCTION orochi_internal.adopt_sequence(counter regclass, takes_ddl_lock boolean, is_lost boolean) RETURNS void
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'adopt_sequence_wrapper';
 CREATE FUNCTION orochi_internal.redirected_notify(builtin cstring, channel text, payload text) RETURNS void
     PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_notify_wrapper';
 CREATE FUNCTION orochi_internal.redirected_advisory_void(builtin cstring) RETURNS void

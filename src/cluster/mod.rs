@@ -15,6 +15,7 @@
 //! - [`connection`]: connections to other nodes. [`transaction`]: two-phase commit. [`snapshot`]: consistent reads
 //!   across nodes.
 //! - [`session`]: redirected built-in functions, advisory locks and notifications.
+//! - [`sequence_home`]: the node with a sequence's counter. [`sequence_values`]: `currval` and `lastval`.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
 //! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
@@ -35,6 +36,8 @@ pub mod placement;
 pub mod raft;
 pub mod read;
 pub mod removal;
+pub mod sequence_home;
+mod sequence_values;
 pub mod session;
 pub mod settings;
 mod shard_pruning;

@@ -133,6 +133,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             true => guard::names::translated(finish),
             false => finish(),
         }
+        cluster::session::sequences::synchronize();
         if analyzed::is_noting(query) {
             reserve::require();
             analyzed::end(query);

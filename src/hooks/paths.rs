@@ -201,6 +201,9 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             if unsharded::may_be(&**(*root).simple_rte_array.add((*rel).relid as usize)) {
                 cluster::read::describe_unsharded(relation, rel);
             }
+            if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_SEQUENCE {
+                cluster::session::sequences::rewrite::check_scan(relation);
+            }
         }
         if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_PARTITIONED_TABLE {
             reserve::require();

@@ -84,6 +84,7 @@ unsafe fn plan_here(
         }
         if !cluster::map::is_absent() {
             cluster::read::prepare(query, text, options, parameters);
+            cluster::session::sequences::rewrite::apply(query);
         }
         if hypertable::now::may_concern(query) {
             reserve::require();

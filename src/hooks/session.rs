@@ -77,6 +77,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if !map::is_absent() {
             reserve::hold();
             timestamps::restore();
+            crate::cluster::session::sequences::synchronize();
             let plan = (*query).plannedstmt;
             if fence::is_closed() {
                 reserve::require();

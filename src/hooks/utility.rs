@@ -2,6 +2,7 @@
 
 use super::PREVIOUS;
 use crate::cluster::connection::participant;
+use crate::cluster::tables::sequence_parking;
 use crate::cluster::tables::unsharded::materialized;
 use crate::cluster::tables::{
     adapt, alter_table, classification, drop_index, dump, indexes, is_here, only, partitions, repeated, single_shard,
@@ -84,7 +85,9 @@ pub unsafe extern "C-unwind" fn process_utility(
     // SAFETY: core passes a well-formed utility statement.
     let statement = unsafe { Ref::of(statement) };
     let is_confined = !call.is_top_level() && owner_code::is_confined();
+    cluster::session::sequences::synchronize();
     wrap_if(is_confined, &|body| owner_code::outside_statement(body), &|| call.dispatch(statement));
+    cluster::session::sequences::synchronize();
 }
 
 fn tag_of(statement: Planned) -> NodeTag {
@@ -277,12 +280,23 @@ impl Call {
                 }
                 NodeTag::T_IndexStmt if self.is_subcommand() => guard::names::translated(run),
                 NodeTag::T_IndexStmt => guard::names::translated(|| self.run_with_any_keys(statement)),
-                NodeTag::T_TruncateStmt if truncates(node.cast()) => {}
                 NodeTag::T_RefreshMatViewStmt => {
                     reserve::require();
                     if !materialized::refresh(statement.raw(), self.text, &Next(&on_pointer(|plain| self.run(plain)))) {
                         self.run_keeping_parts(statement);
                     }
+                }
+                NodeTag::T_TruncateStmt => {
+                    if !truncates(node.cast()) {
+                        self.run_keeping_parts(statement);
+                    }
+                    if (*node.cast::<TruncateStmt>()).restart_seqs && !write::is_alone() {
+                        sequence_parking::after_restart_identity();
+                    }
+                }
+                NodeTag::T_AlterSeqStmt if !write::is_alone() => {
+                    self.run_keeping_parts(Ref::of(sequence_parking::before_alter(statement.raw())));
+                    sequence_parking::after_alter(node.cast());
                 }
                 NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
                 NodeTag::T_VacuumStmt => {
@@ -312,7 +326,9 @@ impl Call {
             guard::names::translated(|| {
                 // A confined operation loads plain tables, and parallel workers would not be confined.
                 if owner_code::is_confined() || !copies(node, self.text, self.environment, self.completion) {
-                    self.run(statement);
+                    if !copies_with_sequences(Statement::new(node, self.text, self.environment), self.completion) {
+                        self.run(statement);
+                    }
                     if !write_buffer::is_empty() {
                         flush_current();
                     }
@@ -472,6 +488,20 @@ unsafe fn copies(
         report_copied(completion, rows);
         true
     }
+}
+
+/// Executes a COPY whose defaults need the cluster's sequence functions; true if it is done.
+///
+/// # Safety
+/// `completion` must be the hook's.
+unsafe fn copies_with_sequences(statement: Statement, completion: *mut QueryCompletion) -> bool {
+    if write::is_alone() || owner_code::is_confined() {
+        return false;
+    }
+    let Ok(rows) = u64::try_from(cluster::session::sequences::copy::execute(statement)) else { return false };
+    // SAFETY: the hook's completion is null or valid.
+    unsafe { report_copied(completion, rows) };
+    true
 }
 
 /// # Safety

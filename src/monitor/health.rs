@@ -3,7 +3,7 @@
 pub mod indexes;
 mod memory;
 mod postgres;
-mod sequences;
+pub mod sequences;
 pub mod settings;
 
 use crate::pg::server::{self, shmem, worker::Failure};

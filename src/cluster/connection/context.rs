@@ -138,12 +138,14 @@ impl Link {
         let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
         self.sent_session.replace(Some(state));
         self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
-        Message::Context(origin, level, timestamps, session).to_sql()
+        let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
+        Message::Context(origin, level, timestamps, session, sequences).to_sql()
     }
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.
     pub(super) fn forget_remote_state(&self) {
         self.sent_session.take();
+        self.sent_sequences.take();
         self.plans.forget();
     }
 }

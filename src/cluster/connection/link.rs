@@ -35,6 +35,8 @@ pub struct Link {
     pub(super) levels: RefCell<Levels>,
     /// The session as the participant knows it.
     pub(super) sent_session: RefCell<Option<Rc<SessionState>>>,
+    /// The version of the session's sequence values that the participant has.
+    pub(super) sent_sequences: Cell<u64>,
     /// By which of the session's snapshots the other end reads parts of tables.
     pub(in crate::cluster) point: Cell<i64>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
@@ -80,6 +82,7 @@ impl Link {
             level: Cell::new(0),
             levels: RefCell::default(),
             sent_session: RefCell::default(),
+            sent_sequences: Cell::new(0),
             point: Cell::new(0),
             unsent: RefCell::default(),
             may_have_written: Cell::new(false),

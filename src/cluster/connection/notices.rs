@@ -5,6 +5,7 @@
 use super::callback;
 use super::participant::notify;
 use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification};
+use crate::cluster::sequence_values;
 use crate::pg::client::libpq::{Answer, NoticeHandler};
 use crate::pg::error::report::Report;
 use crate::pg::server;
@@ -36,6 +37,8 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         if notice.error_field(b'F').as_deref() == Some("orochi") {
             callback::receive(&report.message);
         }
+    } else if report.sqlstate == sequence_values::SQLSTATE && notice.error_field(b'F').as_deref() == Some("orochi") {
+        sequence_values::receive(&report.message);
     } else if forwards_notices && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
     } else {
@@ -51,6 +54,7 @@ pub(super) fn count() -> u64 {
 
 /// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake. Serves callbacks.
 pub fn deliver() {
+    sequence_values::apply_received();
     for (level, report) in NOTICES.take() {
         report.emit(level);
     }
@@ -64,6 +68,7 @@ pub fn deliver() {
 /// The (sub)transaction at `level` has been rolled back.
 pub fn discard(level: i32) {
     NOTICES.take();
+    sequence_values::apply_received();
     callback::discard(level);
     RECEIVED.with_borrow_mut(|received| received.retain(|notification| notification.level < level));
 }

@@ -5,6 +5,7 @@
 //! the coordinator never puts user text there.
 
 use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::sequence_values::Changes;
 use crate::pg::server::timestamps::Timestamps;
 use orochi_raft::version::Range;
 use serde::{Deserialize, Serialize};
@@ -30,8 +31,14 @@ pub enum Message {
     Hello,
     /// Answers it. All further messages require this one.
     Proof(String),
-    /// Precedes every statement: its origin, its transaction nesting level, its timestamps, and the session if that has changed.
-    Context(Origin, i32, Timestamps, Option<Session>),
+    /// Precedes every statement: its origin, its transaction nesting level, its timestamps, and the session and its sequence values if those have changed.
+    Context(
+        Origin,
+        i32,
+        Timestamps,
+        Option<Session>,
+        #[serde(default, skip_serializing_if = "Option::is_none")] Option<Changes>,
+    ),
     /// Prepares a deparsed statement.
     Prepare { name: String, text: String, target_role: Option<String>, source_role: Option<String>, drop_others: bool },
     /// Certifies this node's part of a serializable transaction.

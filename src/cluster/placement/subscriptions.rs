@@ -8,8 +8,6 @@ use crate::pg::pg_sys::{self, Oid, XactEvent};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 
-
-
 thread_local! {
     /// The unsharded tables of other nodes, as of a count of invalidations.
     static REMOTE_TABLES: Cell<Option<(u64, Vec<Oid>)>> = const { Cell::new(None) };
@@ -23,9 +21,10 @@ pub fn register() {
 
 unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut std::ffi::c_void) {
     // SAFETY: reads a variable of this process.
-let is_worker = || unsafe { crate::pg::ffi::unguarded::IsLogicalWorker() };
-if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
-        && !map::is_absent() && is_worker()
+    let is_worker = || unsafe { crate::pg::ffi::unguarded::IsLogicalWorker() };
+    if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
+        && !map::is_absent()
+        && is_worker()
     {
         check_writes();
     }

@@ -1,7 +1,7 @@
 //! Executes on this node the ALTER TABLE commands that an ordinary table accepts and a partitioned one does not, or handles differently.
 //!
 //! Foreign keys are added and validated one by one, after the other commands.
-//! Sequences of new serial and identity columns are interleaved before they fill the existing rows.
+//! Sequences of new serial and identity columns are shared before they fill the existing rows.
 
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
@@ -23,6 +23,8 @@ use std::ptr::null_mut;
 thread_local! {
     /// Set while an ALTER TABLE runs that every node executes.
     static IS_ON_ALL_NODES: Cell<bool> = const { Cell::new(false) };
+    /// The table of that statement.
+    static ALTERED: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
 }
 
 /// Whether every node is executing the current ALTER TABLE.
@@ -72,6 +74,7 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         let commands = pointers::<AlterTableCmd>(pg_sys::copyObjectImpl(alter.cmds.cast()).cast());
         let run = |commands: &[*mut AlterTableCmd]| {
             let part = with_commands(statement, commands);
+            ALTERED.set(table);
             while_set(&IS_ON_ALL_NODES, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part)));
         };
         if distribution == Distribution::Reference
@@ -173,7 +176,7 @@ unsafe fn run_on_shard(statement: *mut PlannedStmt, text: *const c_char, shard: 
     }
 }
 
-/// Interleaves the sequence that ALTER TABLE has just created for a column, as every other node does with its own.
+/// Shares the sequence that ALTER TABLE has just created for a column, as every other node does with its own.
 ///
 /// # Safety
 /// `statement` must be valid and have been executed.
@@ -188,6 +191,6 @@ pub unsafe extern "C-unwind" fn after_create_sequence(statement: *const pg_sys::
         && is_propagated
         && let Some(map) = map::current().or_raise()
     {
-        Sequence::read(sequence).interleave_new(map.me);
+        Sequence::read(sequence).place_new(&map, ALTERED.get());
     }
 }

@@ -83,7 +83,7 @@ impl<'a> Elsewhere<'a> {
     pub fn finish(self) {
         let Some(nodes) = self.nodes else { return };
         nodes.run(&self.restrictions, SYSTEM).or_raise();
-        self.sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+        self.sequences.iter().for_each(|sequence| sequence.place(nodes));
         grantors::restore_on_others(vec![self.table]);
         table_ddl::compare(nodes, self.table).or_raise();
     }

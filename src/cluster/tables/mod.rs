@@ -9,6 +9,7 @@
 //!   tables that reference distributed ones.
 //! - [`elsewhere`], [`relocation`]: create and load a table on other nodes, with DDL from [`table_ddl`] and [`attachments`].
 //! - [`sequences`]: interleaved sequences. [`sequence_statements`], [`setval`]: changes to them.
+//!   [`sequence_placement`], [`sequence_parking`]: single-counter sequences.
 //! - [`ddl_propagation`]: transactional DDL on all nodes, for tables ([`statements`], [`named`]), [`views`] and other
 //!   [`objects`]. [`classification`] says which statements are propagated, and [`shared_object`] which objects others have.
 //!   [`repeated`]: statements that come through `run_on_nodes` too. [`grantors`]: chained privileges on a copy.
@@ -66,6 +67,8 @@ pub mod relocation;
 pub mod repeated;
 mod retyped;
 mod schema_sync;
+pub mod sequence_parking;
+pub mod sequence_placement;
 mod sequence_statements;
 mod sequences;
 mod setval;

@@ -41,7 +41,7 @@ pub fn register() {
 }
 
 /// A dump, which clears `search_path`, says itself how each table is distributed, and creates shards as ordinary tables.
-fn is_single_shard_default() -> bool {
+pub fn is_single_shard_default() -> bool {
     DEFAULT_TYPE.get() == TableType::SingleShard
         // SAFETY: reads a variable of this process.
         && !unsafe { pg_sys::creating_extension }

@@ -45,7 +45,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
         .run(&format!("{}{}{}{label}", ddl.links, ddl.restrictions, attachments::statements(&[table])?), SYSTEM)
         .or_raise();
     Distribution::Reference.set(table);
-    sequences.iter().for_each(|sequence| sequence.interleave(nodes, |_| false));
+    sequences.iter().for_each(|sequence| sequence.place(nodes));
     grantors::restore_on_others([sequences::used_by(table), vec![table]].concat());
     table_ddl::compare(nodes, table).or_raise();
     Ok(())

@@ -113,10 +113,12 @@ fn distribute_schema(schema_name: Option<Oid>, colocate_with: NotNull<&str>) -> 
     let schema = schema_name.ok_or_else(|| OrochiError::NullArgument { argument: "schema_name".into() }).or_raise();
     let mut request = done(GroupRequest::new(None, colocate_with.0));
     let tables = done(server::with_system_names(|| {
-        let mut tables = oids(TABLES, &[schema.into()])?; tables.retain(|table| Distribution::of(*table).is_none());
+        let mut tables = oids(TABLES, &[schema.into()])?;
+        tables.retain(|table| Distribution::of(*table).is_none());
         tables.iter().for_each(|table| server::require_owner_of(*table));
         let nodes = if tables.is_empty() { None } else { AllNodes::begin().or_raise() };
-        tables.iter().for_each(|table| convert::lock_local(*table)); let mut tables = in_dependency_order(tables)?;
+        tables.iter().for_each(|table| convert::lock_local(*table));
+        let mut tables = in_dependency_order(tables)?;
         // A hypertable takes the parts of its continuous aggregates along.
         for table in tables.iter().filter(|table| Distribution::of(**table).is_none()) {
             convert::distribute(*table, None, &request, nodes.as_ref())?;
@@ -146,7 +148,8 @@ fn in_dependency_order(tables: Vec<Oid>) -> Result<Vec<Oid>, spi::Error> {
     const REFERENCED: &str = "SELECT confrelid FROM pg_constraint WHERE conrelid = $1 AND confrelid NOT IN (0, $1)";
     let (mut waiting, mut ordered) = (Vec::new(), Vec::new());
     for table in tables {
-        waiting.push((table, [oids(READ, &[unsharded::hierarchy(table)?.into()])?, oids(REFERENCED, &[table.into()])?]));
+        waiting
+            .push((table, [oids(READ, &[unsharded::hierarchy(table)?.into()])?, oids(REFERENCED, &[table.into()])?]));
     }
     let mut remaining: std::collections::HashSet<_> = waiting.iter().map(|(table, _)| *table).collect();
     while !waiting.is_empty() {

@@ -265,7 +265,7 @@ fn finish(task: &Task) {
     }
     let Some(nodes) = AllNodes::connect().or_raise() else { return };
     for (table, _) in pending.tables.iter().filter(|_| pending.compares) {
-        sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.interleave(&nodes, |_| false));
+        sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.place(&nodes));
     }
     nodes.execute_with(&pending.text, &pending.search_path, &values, None).or_raise();
     if pending.compares {

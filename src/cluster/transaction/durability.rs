@@ -96,7 +96,7 @@ pub fn orphan_at_exit() {
 
 /// Makes the transaction's sequence values durable, because they may be stored on another node, whose commit flushes nothing here.
 #[pgrx::pg_guard]
-extern "C-unwind" fn flush_sequences() {
+pub extern "C-unwind" fn flush_sequences() {
     fn flush() -> Result<(), OrochiError> {
         let Some(lsn) = sequence_wal::required_lsn() else { return Ok(()) };
         // A value drawn after this node's restore point must not be committed before another node's.

@@ -71,6 +71,7 @@ pub fn register() {
     server::shmem::register(&serializable::AREA);
     server::shmem::register(&supervisor::AREA);
     crate::pg::transaction::sequence_wal::register();
+    session::sequences::counter::MAKE_DURABLE.get_or_init(|| || durability::flush_sequences());
     recovery::register();
     crate::monitor::health::register(health::check);
     crate::monitor::health::register(restore_point::check_health);

@@ -8,6 +8,9 @@ use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, server};
 use pgrx::spi::{self, SpiHeapTupleData};
 
+/// Whether a sequence has its counter on another node, which checks it.
+pub static IS_REMOTE: std::sync::OnceLock<fn(Oid) -> bool> = std::sync::OnceLock::new();
+
 const WARN_PERCENT: i128 = 90;
 const MAX_ROWS: usize = 100;
 
@@ -28,6 +31,7 @@ pub fn check(found: &mut Vec<HealthRow>) {
         found.extend(
             rows(include_str!("sequence_limits.sql"), Sequence::parse)
                 .into_iter()
+                .filter(|sequence| IS_REMOTE.get().is_none_or(|is_remote| !is_remote(sequence.oid)))
                 .filter_map(Sequence::finding)
                 .take(MAX_ROWS),
         );

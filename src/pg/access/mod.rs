@@ -12,6 +12,7 @@ pub mod raw_insert;
 pub mod relation;
 pub mod row_scan;
 pub mod sample;
+pub mod sequence;
 pub mod speculative;
 pub mod storage_index;
 pub mod tuple;

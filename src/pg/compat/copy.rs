@@ -93,6 +93,27 @@ impl CopyState {
             && !self.line_buf.data.is_null()
     }
 
+    /// The fields that hold the prepared defaults; none if the layout is not the declared one.
+    pub fn default_states(&mut self, table: Rel) -> Vec<*mut *mut pg_sys::ExprState> {
+        // SAFETY: an open relation has its pg_class row and descriptor. COPY has initialized these entries of the array.
+        unsafe {
+            if self.rel != table.raw() || self.cur_relname != (&raw const (*(*table.raw()).rd_rel).relname.data).cast()
+            {
+                return Vec::new();
+            }
+            let columns = crate::pg::executor::values::attributes(table.desc());
+            let is_set = |index: &usize| match cfg!(feature = "pg15") {
+                true => *index < self.num_defaults as usize,
+                false => !columns[*index].attisdropped,
+            };
+            (0..columns.len())
+                .filter(is_set)
+                .map(|index| self.defexprs.add(index))
+                .filter(|it| !(**it).is_null())
+                .collect()
+        }
+    }
+
     /// If ON_ERROR leaves out the row last read: how many such rows there have been, and may be.
     pub fn skip(&mut self) -> Option<(u64, u64)> {
         #[cfg(any(feature = "pg15", feature = "pg16"))]

@@ -44,7 +44,7 @@ impl<'a> Feed<'a> {
             defaults.push(needed.map_or(std::ptr::null_mut(), |default| unsafe {
                 let planned = pg_sys::expression_planner(default.raw());
                 has_volatile_defaults |= pg_sys::contain_volatile_functions_not_nextval(planned.cast());
-                pg_sys::ExecInitExpr(planned, std::ptr::null_mut())
+                pg_sys::ExecInitExpr(super::defaults::rewritten(planned).unwrap_or(planned), std::ptr::null_mut())
             }));
         }
         buffer.blame.set(Blame::Unknown);

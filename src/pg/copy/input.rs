@@ -78,18 +78,7 @@ impl CopyInput {
                     scratch,
                 };
             }
-            let raw = &*statement.raw();
-            let null = std::ptr::null_mut();
-            let state = pg_sys::BeginCopyFrom(
-                parse.raw(),
-                table.raw(),
-                null,
-                raw.filename,
-                raw.is_program,
-                None,
-                raw.attlist,
-                raw.options,
-            );
+            let state = statement.begin(table, parse, std::ptr::null_mut());
             let known = (*state.cast::<CopyState>()).is_known(table, columns);
             Self { state, feed: None, columns, known, hides_values: false, scratch }
         }

@@ -1,6 +1,7 @@
 //! COPY FROM: the statement, its input, its target table and its error context.
 
 mod convert;
+mod defaults;
 mod deferred;
 mod feed;
 mod input;
@@ -12,6 +13,7 @@ mod statement;
 mod target;
 
 pub use convert::Converter;
+pub use defaults::REWRITE_DEFAULT;
 pub use deferred::{Deferred, catch};
 pub use feed::{Feed, can_replace_insert};
 pub use input::CopyInput;

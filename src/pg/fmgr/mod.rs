@@ -1,4 +1,5 @@
 //! The function manager: call frames and aggregate states.
 
 pub mod aggregate_state;
+pub mod call;
 pub mod frame;

@@ -70,6 +70,7 @@ tagged! {
     MergeAction: T_MergeAction,
     MinMaxExpr: T_MinMaxExpr,
     NestPath: T_NestPath,
+    NextValueExpr: T_NextValueExpr,
     NullTest: T_NullTest,
     OnConflictExpr: T_OnConflictExpr,
     OpExpr: T_OpExpr | T_DistinctExpr | T_NullIfExpr,

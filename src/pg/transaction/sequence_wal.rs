@@ -4,6 +4,7 @@
 //! which identifies the sequences in use however they were called.
 
 use crate::pg::OpenRel;
+use crate::pg::access::sequence::Parameters;
 use crate::pg::compat::locks;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::replication::Lsn;
@@ -15,8 +16,8 @@ const PG_SEQUENCE: Oid = Oid::from_u32(2224);
 
 thread_local! {
     static INVALIDATIONS: Cell<u64> = const { Cell::new(1) };
-    /// All sequences of the database, as of that many invalidations.
-    static SEQUENCES: RefCell<(u64, Vec<Oid>)> = const { RefCell::new((0, Vec::new())) };
+    /// All sequences of the database and whether they cycle, as of that many invalidations.
+    static SEQUENCES: RefCell<(u64, Vec<(Oid, bool)>)> = const { RefCell::new((0, Vec::new())) };
 }
 
 /// Once, in `_PG_init`.
@@ -31,23 +32,34 @@ pub fn register() {
 
 /// The end of the last record of the sequences that this transaction has used; `None` if it has used none.
 pub fn required_lsn() -> Option<Lsn> {
+    in_use(false).into_iter().map(page_lsn).max()
+}
+
+/// The sequences with CYCLE that this transaction has used.
+pub fn cycling_in_use() -> Vec<Oid> {
+    in_use(true)
+}
+
+fn in_use(only_cycling: bool) -> Vec<Oid> {
     SEQUENCES.with_borrow_mut(|cached| {
         let invalidations = INVALIDATIONS.get();
         if cached.0 != invalidations {
             *cached = (invalidations, list());
         }
-        cached.1.iter().copied().filter(|sequence| locks::holds_row_exclusive(*sequence)).map(page_lsn).max()
+        let wanted = cached.1.iter().filter(|(_, cycles)| *cycles || !only_cycling);
+        wanted.map(|(sequence, _)| *sequence).filter(|sequence| locks::holds_row_exclusive(*sequence)).collect()
     })
 }
 
-fn list() -> Vec<Oid> {
+fn list() -> Vec<(Oid, bool)> {
     let catalog = OpenRel::table(PG_SEQUENCE, pg_sys::AccessShareLock);
-    // SAFETY: the catalog stays open during the scan, and its first column is the sequence's OID.
+    // SAFETY: the catalog stays open during the scan, and its rows have this layout.
     unsafe {
         let scan =
             pg_sys::systable_beginscan(catalog.rel().raw(), pg_sys::InvalidOid, false, null_mut(), 0, null_mut());
         let tuples = std::iter::from_fn(|| Some(pg_sys::systable_getnext(scan)).filter(|tuple| !tuple.is_null()));
-        let sequences = tuples.map(|tuple| *pg_sys::GETSTRUCT(tuple).cast::<Oid>()).collect();
+        let rows = tuples.map(|tuple| pg_sys::GETSTRUCT(tuple).cast::<Parameters>());
+        let sequences = rows.map(|row| ((*row).sequence, (*row).cycles)).collect();
         pg_sys::systable_endscan(scan);
         sequences
     }

@@ -120,7 +120,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         }
         Message::Proof(proof) => authenticate(&proof),
         _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
-        Message::Context(origin, level, timestamps, changed) => {
+        Message::Context(origin, level, timestamps, changed, sequences) => {
             ENDS.get().map_or(Ok(()), handshake::recheck)?;
             if let Some(session) = &changed {
                 CONSISTENT_READS.set(Some(session.consistent_reads));
@@ -128,6 +128,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             ORIGIN.set(Some(origin));
             notify::set_statement_level(level);
             timestamps.adopt();
+            crate::cluster::sequence_values::adopt(sequences);
             session::apply(changed, origin)
         }
         Message::Prepare { name, text, target_role, source_role, drop_others } => {

@@ -1,7 +1,8 @@
 //! Executes the labels in a dump of a cluster. Each follows the CREATE statement of its table or sequence, and distributes it.
 
 use crate::cluster::definition::{Distribution, PROVIDER};
-use crate::cluster::tables::ddl_propagation::{AllNodes, here};
+use crate::cluster::map;
+use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
 use crate::cluster::tables::{maintenance::name_of, others, sequences};
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
@@ -9,7 +10,7 @@ use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
-use crate::pg::server;
+use crate::pg::server::{self, restored};
 use pgrx::spi::{self, Spi, quote_identifier, quote_literal};
 use serde::Deserialize;
 use std::ffi::{CStr, CString};
@@ -81,10 +82,15 @@ pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
     // SAFETY: both strings are terminated, and the name of a relation is a list of strings.
     let (text, relation) = unsafe {
         let text = CStr::from_ptr(statement.label).to_bytes();
-        if CStr::from_ptr(statement.provider) != PROVIDER || !text.starts_with(b"{") && of_single_server(text).is_none()
-        {
-            return false;
-        }
+        let provider = CStr::from_ptr(statement.provider);
+        let text = match provider == sequences::PROVIDER && text.starts_with(b"node=") {
+            // A single server's dump has the label itself.
+            true if restored::has_dump_settings() && !is_here() && matches!(map::current(), Ok(Some(_))) => {
+                br#"{"kind": "sequence"}"#
+            }
+            _ if provider == PROVIDER && (text.starts_with(b"{") || of_single_server(text).is_some()) => text,
+            _ => return false,
+        };
         let name = pg_sys::makeRangeVarFromNameList(statement.object.cast());
         (text, pg_sys::RangeVarGetRelidExtended(name, pg_sys::NoLock as _, 0, None, std::ptr::null_mut()))
     };

@@ -128,6 +128,9 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     }
     run_on(&link, &attachments, SYSTEM)?;
     for (oid, sequence) in shared {
+        if sequence.place_on_joining(&nodes, node, was_alone) {
+            continue;
+        }
         if sequences::has_label(oid) && !was_alone {
             sequence.extend_to(&nodes, &link);
         } else {

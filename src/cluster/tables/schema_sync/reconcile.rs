@@ -5,10 +5,12 @@ use crate::cluster::connection::{self, Link};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
+use crate::cluster::sequence_home;
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::tables::ddl_propagation::{ask_rows, here};
 use crate::cluster::tables::definitions::DEFINITIONS;
-use crate::cluster::tables::relocation::{self};
+use crate::cluster::tables::relocation;
+use crate::cluster::tables::sequence_placement::{self, Departure};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::cluster::tables::{maintenance::name_of, table_ddl};
 use crate::partitioning::convert::one;
@@ -46,6 +48,9 @@ pub fn restored_node() -> Result<(), OrochiError> {
         warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {
             let links: Vec<_> = nodes.map.others().map(|node| connection::to(node.id).or_raise()).collect();
             let sequence = Sequence::read_shared(oid);
+            if links.first().is_some_and(|source| sequence.reconcile_counter(&nodes.map, source)) {
+                return;
+            }
             // Only the rows show which values this node returned after its backup.
             let position = sequence.position_in_columns(sequence.position(links.iter().map(|link| &**link)));
             done(here(|| Spi::run(&sequence.advance(nodes.map.me, position))));
@@ -64,7 +69,13 @@ pub fn leaving_node(node: NodeId) -> Result<(), OrochiError> {
     };
     let link = || (node != map.me).then(|| connection::to(node).or_raise());
     let is_reachable = subtransaction::attempt(link).is_ok();
-    for oid in shared {
+    match is_reachable {
+        true => sequence_placement::evacuate(&map, node, Departure::Removal)?,
+        false => warn_on_error("replace lost sequences", || {
+            sequence_placement::evacuate(&map, node, Departure::Loss).or_raise()
+        }),
+    }
+    for oid in shared.into_iter().filter(|oid| sequence_home::node_of(*oid).is_none()) {
         warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {
             let sequence = Sequence::read_shared(oid);
             let position = match is_reachable {

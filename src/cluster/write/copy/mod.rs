@@ -13,6 +13,7 @@ use super::target::{self, Target};
 use super::triggers::Triggers;
 use super::{fragment, tree, volatile};
 use crate::cluster::definition::Distribution;
+use crate::cluster::session::sequences::copy::draws_remotely;
 use crate::cluster::{map, part, unseen};
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
@@ -99,7 +100,8 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
             && statement.reads_rows()
             && !target.is_reference()
             && !runs_user_code()
-            && !columns.is_empty();
+            && !columns.is_empty()
+            && !draws_remotely(statement, table);
     if !statement.reads_or_skips_rows() || freezes && !(is_streamed && unsharded::is(oid)) {
         let detail = "FREEZE needs a single-shard table without triggers, and a COPY that skips no rows.";
         return Err(unsupported("copy into", oid, detail, "Omit FREEZE."));
