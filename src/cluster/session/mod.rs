@@ -1,10 +1,11 @@
 //! Makes features that PostgreSQL scopes to one server work across the cluster.
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
-//! - [`sequences`]: sequence functions. [`request`]: their messages.
+//! - [`sequences`]: sequence functions. [`large_objects`]: large objects. [`request`]: their messages.
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
+pub mod large_objects;
 mod notifications;
 pub mod redirect;
 mod request;

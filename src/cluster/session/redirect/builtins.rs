@@ -2,7 +2,7 @@
 
 use crate::pg::catalog::Function;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, BYTEAOID, INT4OID, INT8OID, OIDOID, Oid, TEXTOID};
 use crate::pg::server::authentication;
 use std::ffi::CStr;
 
@@ -13,6 +13,19 @@ pub enum Family {
     Setval,
     Notify,
     Advisory,
+    LargeObject,
+}
+
+impl Family {
+    /// Whether calls are replaced only in what remains for this node after pushdown.
+    pub fn is_replaced_late(self) -> bool {
+        matches!(self, Self::Sequence | Self::LargeObject)
+    }
+
+    /// Whether replacements take the signature as their first argument.
+    pub fn takes_signature(self) -> bool {
+        self != Self::LargeObject
+    }
 }
 
 pub struct Builtin {
@@ -20,9 +33,8 @@ pub struct Builtin {
     /// As `regprocedure` prints it.
     pub signature: &'static CStr,
     pub family: Family,
-    /// It takes the signature, and then `arguments`.
     replacement: &'static CStr,
-    arguments: &'static [Oid],
+    pub arguments: &'static [Oid],
 }
 
 const fn setval(oid: u32, signature: &'static CStr) -> Builtin {
@@ -42,6 +54,10 @@ const fn advisory(
     arguments: &'static [Oid],
 ) -> Builtin {
     Builtin { oid, signature, family: Family::Advisory, replacement, arguments }
+}
+
+const fn large_object(oid: u32, signature: &'static CStr, name: &'static CStr, arguments: &'static [Oid]) -> Builtin {
+    Builtin { oid, signature, family: Family::LargeObject, replacement: name, arguments }
 }
 
 const VOID: &CStr = c"redirected_advisory_void";
@@ -90,6 +106,26 @@ pub const BUILTINS: &[Builtin] = &[
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT8, c"pg_advisory_unlock_shared(bigint)", BOOL, SINGLE),
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4, c"pg_advisory_unlock_shared(integer,integer)", BOOL, PAIR),
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_ALL, c"pg_advisory_unlock_all()", VOID, &[]),
+    large_object(pg_sys::F_LO_CLOSE, c"lo_close(integer)", c"lo_close", &[INT4OID]),
+    large_object(pg_sys::F_LO_CREAT, c"lo_creat(integer)", c"lo_creat", &[INT4OID]),
+    large_object(pg_sys::F_LO_CREATE, c"lo_create(oid)", c"lo_create", &[OIDOID]),
+    large_object(pg_sys::F_LO_EXPORT, c"lo_export(oid,text)", c"lo_export", &[OIDOID, TEXTOID]),
+    large_object(pg_sys::F_LO_FROM_BYTEA, c"lo_from_bytea(oid,bytea)", c"lo_from_bytea", &[OIDOID, BYTEAOID]),
+    large_object(pg_sys::F_LO_GET_OID.to_u32(), c"lo_get(oid)", c"lo_get", &[OIDOID]),
+    large_object(pg_sys::F_LO_GET_OID_INT8_INT4, c"lo_get(oid,bigint,integer)", c"lo_get", &[OIDOID, INT8OID, INT4OID]),
+    large_object(pg_sys::F_LO_IMPORT_TEXT, c"lo_import(text)", c"lo_import", &[TEXTOID]),
+    large_object(pg_sys::F_LO_IMPORT_TEXT_OID.to_u32(), c"lo_import(text,oid)", c"lo_import", &[TEXTOID, OIDOID]),
+    large_object(pg_sys::F_LO_LSEEK, c"lo_lseek(integer,integer,integer)", c"lo_lseek", &[INT4OID, INT4OID, INT4OID]),
+    large_object(pg_sys::F_LO_LSEEK64, c"lo_lseek64(integer,bigint,integer)", c"lo_lseek64", &[INT4OID, INT8OID, INT4OID]),
+    large_object(pg_sys::F_LO_OPEN, c"lo_open(oid,integer)", c"lo_open", &[OIDOID, INT4OID]),
+    large_object(pg_sys::F_LO_PUT, c"lo_put(oid,bigint,bytea)", c"lo_put", &[OIDOID, INT8OID, BYTEAOID]),
+    large_object(pg_sys::F_LO_TELL, c"lo_tell(integer)", c"lo_tell", &[INT4OID]),
+    large_object(pg_sys::F_LO_TELL64, c"lo_tell64(integer)", c"lo_tell64", &[INT4OID]),
+    large_object(pg_sys::F_LO_TRUNCATE, c"lo_truncate(integer,integer)", c"lo_truncate", &[INT4OID, INT4OID]),
+    large_object(pg_sys::F_LO_TRUNCATE64, c"lo_truncate64(integer,bigint)", c"lo_truncate64", &[INT4OID, INT8OID]),
+    large_object(pg_sys::F_LO_UNLINK, c"lo_unlink(oid)", c"lo_unlink", &[OIDOID]),
+    large_object(pg_sys::F_LOREAD, c"loread(integer,integer)", c"loread", &[INT4OID, INT4OID]),
+    large_object(pg_sys::F_LOWRITE, c"lowrite(integer,bytea)", c"lowrite", &[INT4OID, BYTEAOID]),
 ];
 
 impl Builtin {
@@ -129,7 +165,8 @@ impl Builtin {
 
     /// `None` until ALTER EXTENSION has created it.
     pub fn replacement(&self) -> Option<Oid> {
-        internal_function(self.replacement, &[&[pg_sys::CSTRINGOID], self.arguments].concat())
+        let signature = self.family.takes_signature().then_some(pg_sys::CSTRINGOID);
+        internal_function(self.replacement, &[signature.as_slice(), self.arguments].concat())
     }
 
     /// A function of `orochi_internal` that takes the same arguments.

@@ -59,6 +59,11 @@ extern "C-unwind" fn check(builtin: &Builtin) {
             },
             "Call it in a query or in a PL/pgSQL function.",
         ),
+        // The other functions work for this node's objects, and do not find the rest.
+        Family::LargeObject => (
+            session::large_objects::functions::creates(builtin) && session::large_objects::cluster().is_some(),
+            "Call it in a query or in a PL/pgSQL function, or set orochi.large_object_scope to node. A client library may have to reconnect.",
+        ),
         Family::Setval => (session::multi_node_map().is_some(), "Call it in a query or in a PL/pgSQL function."),
         Family::Advisory => (
             session::advisory::cluster().is_some(),

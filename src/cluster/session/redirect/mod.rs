@@ -10,7 +10,7 @@ pub mod guard;
 
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, Version};
-use crate::cluster::session::sequences;
+use crate::cluster::session::{large_objects, sequences};
 use crate::pg::node::{NodeRef, Ref, build};
 use crate::pg::pg_sys::{self, FuncExpr, NodeTag, Oid, Query};
 use crate::pg::server::function_language;
@@ -24,10 +24,6 @@ const LEGACY_LOCAL_SETVAL: [&str; 3] = [
     "SELECT FROM pg_catalog.pg_sequence s, pg_catalog.setval(s.seqrelid, ",
     "SELECT moved FROM pg_catalog.setval(",
 ];
-
-/// Parts of the names of all redirected functions.
-const NAME_PARTS: [&str; 8] =
-    ["nextval", "currval", "lastval", "pg_sequence", "pg_get_sequence_data", "setval", "pg_notify", "_advisory_"];
 
 pub(super) fn is_member() -> bool {
     matches!(map::current(), Ok(Some(_)))
@@ -51,6 +47,8 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
         };
         (tree, if text.is_null() { c"" } else { CStr::from_ptr(text) })
     };
+    // SAFETY: the query is modifiable.
+    unsafe { large_objects::catalog_queries::redirect_function_lookup(Ref::of(query), text) };
     tree.map(|tree| visit(tree, text));
 }
 
@@ -59,7 +57,7 @@ fn visit(node: NodeRef, text: &CStr) -> bool {
         return false;
     }
     if let Some(builtin) = node.cast::<FuncExpr>().and_then(|call| Builtin::find(call.funcid))
-        && builtin.family != Family::Sequence
+        && !builtin.family.is_replaced_late()
         && let Some((function, takes_signature)) = target(builtin, text)
     {
         // SAFETY: the node is a FuncExpr of a modifiable tree.
@@ -141,7 +139,8 @@ pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
     match body {
         function_language::SqlBody::Source(text) => {
             let text = text.to_ascii_lowercase();
-            NAME_PARTS.iter().any(|part| text.contains(part))
+            // The view calls one of them.
+            text.contains("pg_sequences") || BUILTINS.iter().any(|builtin| text.contains(builtin.name()))
         }
         function_language::SqlBody::Tree(tree) => tree
             .split(":funcid ")

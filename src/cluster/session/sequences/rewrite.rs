@@ -1,8 +1,8 @@
-//! Redirects the uses of sequences in the part of a query that this node executes. Statements that are sent to other nodes keep the original calls.
+//! Redirects the uses of sequences, and calls of the large object functions, in the part of a query that this node executes. Statements that are sent to other nodes keep the original calls.
 
 use crate::cluster::sequence_home;
 use crate::cluster::session::redirect;
-use crate::cluster::session::redirect::builtins::{self, Builtin, Family};
+use crate::cluster::session::redirect::builtins::{self, Builtin};
 use crate::pg::error::error_fields;
 use crate::pg::node::{NodeRef, Ref, build, items};
 use crate::pg::pg_sys::{self, FuncExpr, NextValueExpr, NodeTag, Oid, Query, RTEKind, Var};
@@ -36,10 +36,9 @@ pub unsafe fn visit(node: NodeRef) -> bool {
         match node.tag() {
             NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param => return false,
             NodeTag::T_FuncExpr => {
-                let builtin =
-                    Builtin::find((*node.raw::<FuncExpr>()).funcid).filter(|it| it.family == Family::Sequence);
+                let builtin = Builtin::find((*node.raw::<FuncExpr>()).funcid).filter(|it| it.family.is_replaced_late());
                 if let Some((builtin, function)) = builtin.and_then(|it| Some((it, it.replacement()?))) {
-                    redirect::replace_call(node.raw(), builtin, function, true);
+                    redirect::replace_call(node.raw(), builtin, function, builtin.family.takes_signature());
                 }
             }
             NodeTag::T_TargetEntry => replace_identity(&raw mut (*node.raw::<pg_sys::TargetEntry>()).expr),

@@ -1,0 +1,59 @@
+//! Sends ALTER, COMMENT and GRANT for a large object to its node.
+
+use super::{cluster, locate};
+use crate::pg::catalog::large_object::Visibility;
+use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::node::{NodeRef, child, children, object_names};
+use crate::pg::pg_sys::{self, ObjectType};
+use crate::pg::server;
+use pgrx::Spi;
+
+fn objects(statement: NodeRef) -> Vec<NodeRef> {
+    if let Some(grant) = statement.cast::<pg_sys::GrantStmt>() {
+        return children!(grant.objects);
+    }
+    let altered = statement.cast::<pg_sys::AlterOwnerStmt>().and_then(|alter| child!(alter.object));
+    Vec::from_iter(
+        altered.or_else(|| statement.cast::<pg_sys::CommentStmt>().and_then(|comment| child!(comment.object))),
+    )
+}
+
+/// Whether [`forward`] has to see a statement. Raises nothing.
+pub fn may_concern(tag: pg_sys::NodeTag) -> bool {
+    use pg_sys::NodeTag::{T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt};
+    matches!(tag, T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt) && !crate::cluster::map::is_absent()
+}
+
+/// True if another node has executed the statement.
+///
+/// # Safety
+/// The arguments must be the utility hook's.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn forward(planned: *const pg_sys::PlannedStmt, text: *const std::ffi::c_char) -> bool {
+    // SAFETY: the grammar names a large object by a number, and the parser has located the statement within the terminated text.
+    error_fields::keep(|| unsafe {
+        let statement = NodeRef::new((*planned).utilityStmt);
+        let statement = statement.filter(|it| object_names::kind(*it) == Some(ObjectType::OBJECT_LARGEOBJECT));
+        let Some((statement, map)) = statement.zip(cluster()) else { return false };
+        let node_of = |object: NodeRef| locate(&map, pg_sys::oidparse(object.raw()), Visibility::Latest).or_raise();
+        let mut nodes: Vec<_> = objects(statement).into_iter().map(node_of).collect();
+        nodes.dedup();
+        let [node] = nodes[..] else {
+            let what = "cannot change large objects of several nodes in one statement".into();
+            OrochiError::Unsupported { what, hint: Some("Use one statement for each object.") }.raise()
+        };
+        if node != map.me {
+            let rest = &std::ffi::CStr::from_ptr(text).to_bytes()[(*planned).stmt_location.max(0) as usize..];
+            let own = String::from_utf8_lossy(if (*planned).stmt_len > 0 {
+                &rest[..(*planned).stmt_len as usize]
+            } else {
+                rest
+            });
+            let arguments = [(&*own).into(), node.cast_signed().into()];
+            done(server::with_system_names(|| {
+                Spi::run_with_args("SELECT orochi.run_on_nodes($1, ARRAY[$2])", &arguments)
+            }));
+        }
+        node != map.me
+    })
+}
