@@ -25,11 +25,21 @@ static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static DUMP_OWN_SHARDS: GucSetting<bool> = GucSetting::<bool>::new(false);
 /// Migration tools and job queues assume one lock space.
 static ADVISORY_LOCK_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+/// A table on all nodes can refer to a large object.
+static LARGE_OBJECT_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// A listener cannot know through which node a sender is connected.
 static NOTIFY_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    GucRegistry::define_enum_guc(
+        c"orochi.large_object_scope",
+        c"Whether a session uses the large objects of all nodes or only those of its own.",
+        c"With node, creating one needs no other node, but its OID may not be unique in the cluster.",
+        &LARGE_OBJECT_SCOPE,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
     GucRegistry::define_enum_guc(
         c"orochi.notify_scope",
         c"Whether NOTIFY reaches the listeners of all nodes or only those of the sender's node.",
@@ -125,6 +135,11 @@ pub fn max_node_connections() -> u32 {
 /// `orochi.advisory_lock_scope`.
 pub fn advisory_lock_scope() -> Scope {
     ADVISORY_LOCK_SCOPE.get()
+}
+
+/// `orochi.large_object_scope`.
+pub fn large_object_scope() -> Scope {
+    LARGE_OBJECT_SCOPE.get()
 }
 
 /// `orochi.notify_scope`.

@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::session::{redirect, statements};
+use crate::cluster::session::{large_objects, redirect, statements};
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
@@ -131,6 +131,12 @@ pub unsafe extern "C-unwind" fn process_utility(
             let set = &*node.cast::<VariableSetStmt>();
             if set.kind == VariableSetKind::VAR_SET_MULTI && CStr::from_ptr(set.name) == c"TRANSACTION SNAPSHOT" {
                 snapshot::note_import();
+            }
+        }
+        if large_objects::statements::may_concern((*node).type_) {
+            reserve::hold();
+            if large_objects::statements::forward(statement, text) {
+                return;
             }
         }
         if !participant::is_active() {

@@ -181,6 +181,7 @@ fn drain_node(node: NotNull<i32>, wait: NotNull<bool>) -> i32 {
         }
         require_no_moves(&map);
         crate::cluster::raft::membership::move_local_objects(&map, node).or_raise();
+        crate::cluster::raft::membership::large_objects::evacuate(node).or_raise();
         sequence_placement::evacuate(&map, node, Departure::Drain).or_raise();
         propose(Change::SetDrained { node, is_drained: true }).or_raise();
         execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)

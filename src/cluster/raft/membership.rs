@@ -1,6 +1,7 @@
 //! Membership changes: `add_node` and `remove_node`, on both the calling server and the remote one.
 
 mod admission;
+pub mod large_objects;
 pub mod local_objects;
 pub mod own_address;
 
@@ -422,6 +423,7 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
             && map.node(number).is_some()
             && !map.groups.values().flatten().any(|holder| *holder == number)
     }) {
+        large_objects::evacuate(number)?;
         local_objects::warn(number)?;
         (tables()?.retire)(number)?;
         // With an unreachable node, writes to reference tables fail anyway.

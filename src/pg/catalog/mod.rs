@@ -6,6 +6,7 @@ pub mod constraints;
 pub mod equality;
 pub mod expressions;
 pub mod label;
+pub mod large_object;
 pub mod object_access;
 pub mod operator_schemas;
 pub mod options;

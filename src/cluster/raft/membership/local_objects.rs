@@ -41,7 +41,8 @@ pub fn are_ignored() -> bool {
 /// The names of a node's local objects. `None` also if it does not answer.
 fn list(node: NodeId, omits_movable: bool) -> Result<Option<String>, OrochiError> {
     let Some(map) = map::current()?.filter(|_| !are_ignored()) else { return Ok(None) };
-    let arguments = ["", if omits_movable { "true" } else { "false" }];
+    let omits_large_objects = crate::cluster::session::large_objects::cluster().is_some().to_string();
+    let arguments = ["", if omits_movable { "true" } else { "false" }, &omits_large_objects];
     let ask = |node| {
         let rows =
             connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &arguments, Instant::now() + RPC_TIMEOUT);

@@ -39,6 +39,10 @@ struct Rewrite {
 /// # Safety
 /// `query` must be a rewritten query that the planner may change.
 pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
+    if layout() == Some(Layout::Logical) {
+        // SAFETY: the planner may change the query.
+        unsafe { crate::cluster::session::large_objects::catalog_queries::include_other_nodes(query) };
+    }
     // SAFETY: variables of this process. A client's own query is planned before its portal runs.
     if unsafe { !pg_sys::ActivePortal.is_null() || pg_sys::debug_query_string.is_null() } {
         return Ok(false);

@@ -128,8 +128,16 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
 
 fn check_other_nodes() -> Result<(), OrochiError> {
     let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
+    let omits_large_objects =
+        if crate::cluster::session::large_objects::cluster().is_some() { c"true" } else { c"false" };
     nodes.others().try_for_each(|link| {
-        match ask(link, local_objects::QUERY, &[Some(RESTORE_POINT_JOB.into()), Some(c"false".into())])?.pop() {
+        match ask(
+            link,
+            local_objects::QUERY,
+            &[Some(RESTORE_POINT_JOB.into()), Some(c"false".into()), Some(omits_large_objects.into())],
+        )?
+        .pop()
+        {
             None => Ok(()),
             Some(names) => Err(unsupported(
                 format!("the dump would lack the local objects of node {}", link.node().id),
