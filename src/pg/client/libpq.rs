@@ -3,7 +3,7 @@
 //! Loading `libpqwalreceiver` on first use brings in the server's own libpq. So Orochi does not link against libpq, and
 //! a standalone server does not load it.
 
-use super::row_buffer::KeptRows;
+use super::row_buffer::{KeptRows, TextResult};
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::pg_sys;
@@ -184,6 +184,11 @@ impl Connection {
             return Err(OrochiError::OutOfMemory { detail: "Failed to allocate a libpq connection.".into() });
         }
         Ok(Self { raw: Cell::new(raw), library })
+    }
+
+    /// One on which every operation fails.
+    pub fn closed() -> Result<Self, OrochiError> {
+        Ok(Self { raw: Cell::new(null_mut()), library: library()? })
     }
 
     /// Includes the SQLSTATE in messages, the only place where a failed login reports it.
@@ -413,6 +418,7 @@ pub struct Answer(Source);
 enum Source {
     Library(Raw),
     Kept(KeptRows),
+    Whole(Box<TextResult>),
 }
 
 /// A result that belongs to the library.
@@ -430,9 +436,17 @@ impl From<KeptRows> for Answer {
     }
 }
 
+impl From<TextResult> for Answer {
+    fn from(result: TextResult) -> Self {
+        Self(Source::Whole(Box::new(result)))
+    }
+}
+
 impl Answer {
     pub fn status(&self) -> Status {
-        let Source::Library(Raw { raw, library }) = &self.0 else { return Status::Rows };
+        let Source::Library(Raw { raw, library }) = &self.0 else {
+            return if self.rows() == 0 { Status::Done } else { Status::Rows };
+        };
         // SAFETY: the result is there, here and below.
         match unsafe { (library.PQresultStatus)(*raw) } {
             // PGRES_COMMAND_OK, and PGRES_TUPLES_OK: in single-row mode without rows, after the last
@@ -475,6 +489,7 @@ impl Answer {
             // SAFETY: as above.
             Source::Library(from) => usize::try_from(unsafe { (from.library.PQntuples)(from.raw) }).unwrap_or(0),
             Source::Kept(rows) => rows.rows(),
+            Source::Whole(result) => result.rows(),
         }
     }
 
@@ -483,6 +498,7 @@ impl Answer {
             // SAFETY: as above.
             Source::Library(from) => usize::try_from(unsafe { (from.library.PQnfields)(from.raw) }).unwrap_or(0),
             Source::Kept(rows) => rows.columns(),
+            Source::Whole(result) => result.columns,
         }
     }
 
@@ -492,6 +508,7 @@ impl Answer {
         let Raw { raw, library } = match &self.0 {
             Source::Library(from) => from,
             Source::Kept(rows) => return rows.value(row, column),
+            Source::Whole(result) => return result.value(row, column),
         };
         let (row, column) = (row as c_int, column as c_int);
         // SAFETY: the caller's promise; values in text format are terminated, and live as long as the result.
@@ -503,7 +520,11 @@ impl Answer {
 
     /// How many rows a statement has written or read.
     pub fn affected(&self) -> u64 {
-        let Source::Library(Raw { raw, library }) = &self.0 else { return 0 };
+        let Raw { raw, library } = match &self.0 {
+            Source::Library(from) => from,
+            Source::Kept(_) => return 0,
+            Source::Whole(result) => return result.affected,
+        };
         // SAFETY: as above.
         text(unsafe { (library.PQcmdTuples)(*raw) }).parse().unwrap_or(0)
     }

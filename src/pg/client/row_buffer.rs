@@ -1,9 +1,14 @@
 //! A compact buffer for unread remote rows. libpq needs about 2 kB per row; this needs little more than the text.
 
+use crate::pg::error::OrochiError;
+use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
 
+/// The limit of a [`TextResult`].
+const MAX_RESULT_BYTES: usize = 256 << 20;
+
 /// Values in text format, row after row.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct KeptRows {
     columns: usize,
     /// Each value with a zero byte behind it.
@@ -43,6 +48,36 @@ impl KeptRows {
     pub fn value(&self, row: usize, column: usize) -> Option<&CStr> {
         let start = (*self.starts.get(row * self.columns + column)?)?;
         CStr::from_bytes_until_nul(self.bytes.get(start..)?).ok()
+    }
+}
+
+/// The whole result of a statement.
+#[derive(Default, Serialize, Deserialize)]
+pub struct TextResult {
+    values: KeptRows,
+    rows: usize,
+    pub columns: usize,
+    pub affected: u64,
+}
+
+impl TextResult {
+    pub fn push<'a>(&mut self, row: impl ExactSizeIterator<Item = Option<&'a CStr>>) -> Result<(), OrochiError> {
+        (self.columns, self.values.columns) = (row.len(), row.len());
+        row.for_each(|value| self.values.push(value));
+        self.rows += 1;
+        if self.values.size() <= MAX_RESULT_BYTES {
+            return Ok(());
+        }
+        let what = format!("result of a nested remote query exceeds the limit of {} MB", MAX_RESULT_BYTES >> 20);
+        Err(OrochiError::TooMuch { what })
+    }
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    pub fn value(&self, row: usize, column: usize) -> Option<&CStr> {
+        self.values.value(row, column)
     }
 }
 

@@ -1,5 +1,6 @@
 //! One typed error for everything Orochi reports, and the single place that turns it into an ERROR.
 
+pub mod capture;
 pub mod error_fields;
 pub mod report;
 pub mod reraise;

@@ -7,7 +7,7 @@ use std::ptr::null_mut;
 use crate::pg::pg_sys;
 
 /// What was reported. Fields that are not there are `None`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Report {
     /// Five characters.
     pub sqlstate: String,

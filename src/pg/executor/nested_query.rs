@@ -104,13 +104,13 @@ impl Drop for NestedQuery {
 
 /// Core's part, then who gets the rows.
 #[repr(C)]
-struct Receiver<'a> {
+pub struct Receiver<'a> {
     base: DestReceiver,
     row: &'a mut dyn FnMut(*mut TupleTableSlot),
 }
 
 impl<'a> Receiver<'a> {
-    fn new(row: &'a mut dyn FnMut(*mut TupleTableSlot)) -> Self {
+    pub fn new(row: &'a mut dyn FnMut(*mut TupleTableSlot)) -> Self {
         // SAFETY: the receiver that takes nothing is constant.
         let nothing = unsafe { *pg_sys::None_Receiver };
         Self { base: DestReceiver { receiveSlot: Some(receive), ..nothing }, row }

@@ -11,6 +11,7 @@ pub mod guc;
 pub mod identity;
 pub mod locked_settings;
 pub mod lwlock;
+pub mod mailbox;
 pub mod memory_limit;
 pub mod owner_code;
 pub mod parameter;

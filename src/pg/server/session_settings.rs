@@ -84,3 +84,22 @@ pub fn set(name: &CStr, value: Option<&CStr>, is_privileged: bool) {
     // SAFETY: within a transaction; the strings are copied.
     unsafe { pg_sys::SetConfigOption(name.as_ptr(), value, context, pg_sys::GucSource::PGC_S_SESSION) };
 }
+
+/// Runs `body`, and then undoes its [`set_scoped`]. Its other changes remain if `keeps_changes`, as in a function with a SET clause.
+pub fn scoped<R>(keeps_changes: bool, body: impl FnOnce() -> R) -> R {
+    // SAFETY: within a transaction, whose abort closes the level after an ERROR.
+    let level = unsafe { pg_sys::NewGUCNestLevel() };
+    let result = body();
+    // SAFETY: opened above.
+    unsafe { pg_sys::AtEOXact_GUC(keeps_changes, level) };
+    result
+}
+
+/// [`set`] until the end of the enclosing [`scoped`].
+pub fn set_scoped(name: &CStr, value: Option<&CStr>, is_privileged: bool) {
+    let context = if is_privileged { pg_sys::GucContext::PGC_SUSET } else { pg_sys::GucContext::PGC_USERSET };
+    let (source, action) = (pg_sys::GucSource::PGC_S_SESSION, pg_sys::GucAction::GUC_ACTION_SAVE);
+    let value = value.map_or(std::ptr::null(), CStr::as_ptr);
+    // SAFETY: within a transaction; the strings are copied.
+    unsafe { pg_sys::set_config_option(name.as_ptr(), value, context, source, action, true, 0, false) };
+}

@@ -1,13 +1,15 @@
 //! Deparsed statements, and their local execution with parameters of type text.
 //!
 //! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
-//! - [`supplied_columns`]: what constraint violations may show. [`rules`]: keeps rules from being applied twice.
+//! - [`supplied_columns`]: what constraint violations may show. [`text_query`]: execution with text results.
+//! - [`rules`]: keeps rules from being applied twice.
 
 pub mod analysis;
 pub mod prepared;
 mod privileges;
 pub mod rules;
 pub mod supplied_columns;
+pub mod text_query;
 
 pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 

@@ -83,7 +83,13 @@ impl KeptSnapshot {
     pub fn of_statement() -> Self {
         // SAFETY: within a transaction; the copy stays as long as it is registered.
         unsafe {
-            pg_sys::PushCopiedSnapshot(pg_sys::GetTransactionSnapshot());
+            // Parallel mode allows no new snapshot.
+            let is_parallel = pg_sys::IsInParallelMode();
+            pg_sys::PushCopiedSnapshot(if is_parallel {
+                pg_sys::GetActiveSnapshot()
+            } else {
+                pg_sys::GetTransactionSnapshot()
+            });
             let kept =
                 pg_sys::RegisterSnapshotOnOwner(pg_sys::GetActiveSnapshot(), pg_sys::TopTransactionResourceOwner);
             pg_sys::PopActiveSnapshot();
