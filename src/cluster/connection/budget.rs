@@ -37,7 +37,7 @@ const RESERVED: i32 = 10;
 #[derive(Default)]
 struct Seat {
     session: AtomicU32,
-    /// 1 while it has connections, else 0.
+    /// 1 while it has connections, 2 with side links for nested statements, else 0.
     shares: AtomicU32,
     /// In a transaction that uses other nodes.
     is_busy: AtomicBool,
@@ -106,13 +106,13 @@ fn seat(shares: &'static Shares) -> Option<&'static Seat> {
 
 /// Takes part no more.
 fn leave() {
-    keep(0);
+    end_transaction(false);
     if let Some(seat) = MINE.take() {
         seat.session.store(0, Release);
     }
 }
 
-/// Acquires the session's share before a connection is opened. [`keep`] returns it.
+/// Acquires the session's share before a connection is opened. [`end_transaction`] returns it.
 pub fn take() -> Result<(), OrochiError> {
     let Some((shares, seat)) = AREA.get().and_then(|shares| Some((shares, seat(shares)?))) else { return Ok(()) };
     seat.is_busy.store(true, Relaxed);
@@ -132,13 +132,23 @@ pub fn begin() {
     MINE.get().into_iter().for_each(|seat| seat.is_busy.store(true, Relaxed));
 }
 
-/// Gives back all but so many. The session's transaction is over.
-pub fn keep(wanted: u32) {
+/// Counts the session's side links as a second share. It does not wait, because a participant is suspended; later sessions do.
+pub fn take_side_share() {
+    if let Some((shares, seat)) = AREA.get().zip(MINE.get()).filter(|(_, seat)| seat.shares.load(Relaxed) == 1) {
+        seat.shares.store(2, Relaxed);
+        shares.taken.fetch_add(1, AcqRel);
+    }
+}
+
+pub fn has_side_share() -> bool {
+    MINE.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
+}
+
+/// Releases the session's shares, unless it keeps its connections.
+pub fn end_transaction(keeps_connections: bool) {
     let Some((shares, seat)) = AREA.get().zip(MINE.get()) else { return };
-    let has = seat.shares.load(Relaxed);
-    if has > wanted {
-        seat.shares.store(wanted, Relaxed);
-        shares.taken.fetch_sub(has - wanted, AcqRel);
+    if !keeps_connections && seat.shares.load(Relaxed) > 0 {
+        shares.taken.fetch_sub(seat.shares.swap(0, Relaxed), AcqRel);
     }
     seat.is_busy.store(false, Relaxed);
 }

@@ -1,14 +1,17 @@
 //! Propagates SET CONSTRAINTS to all participants, including those that join the transaction later.
 
+use super::{Link, participant, relay};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
-use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
 use crate::pg::{pg_sys, qualified_name};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
+
+const COMMAND: &str = "SET CONSTRAINTS";
 
 thread_local! {
     /// The statements of the transaction that have not been rolled back, by numbers that grow.
@@ -52,15 +55,35 @@ pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetSt
             return;
         }
         let mode = if (*statement).deferred { "DEFERRED" } else { "IMMEDIATE" };
-        LAST.set(LAST.get() + 1);
-        ContextOwned::bind_to(pg_sys::CurTransactionContext, Holds(LAST.get()));
-        STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), format!("SET CONSTRAINTS {names} {mode}"))));
-        // What has waited is checked now.
-        for link in super::in_transaction().into_iter().filter(|link| link.may_have_written.get()) {
-            link.follow(pg_sys::GetCurrentTransactionNestLevel())
-                .and_then(|()| link.start_for_client(""))
-                .and_then(|()| link.end())
-                .or_raise();
-        }
+        propagate(format!("{COMMAND} {names} {mode}")).or_raise();
     });
+}
+
+fn propagate(statement: String) -> Result<(), OrochiError> {
+    if let Some([coordinator, _]) = participant::nodes().filter(|_| relay::is_upstream() && !is_received()) {
+        return super::to(coordinator)?.start_for_client(&statement);
+    }
+    let check = |link: &Link, is_pending: bool| {
+        let link = super::to(link.node().id)?;
+        if link.route.is_some() {
+            return link.start_for_client(&statement);
+        }
+        link.unsent.borrow_mut().extend((!is_pending).then(|| statement.clone()));
+        link.run_pending(None)
+    };
+    let links = || if relay::is_upstream() { Vec::new() } else { super::in_transaction() };
+    // User triggers fire first. Once the statement is pending, it would accompany their nested statements.
+    links().iter().filter(|link| link.may_have_deferred.get()).try_for_each(|link| check(link, false))?;
+    LAST.set(LAST.get() + 1);
+    // SAFETY: a statement is running, so its (sub)transaction has a memory context.
+    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, Holds(LAST.get())) };
+    STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement.clone())));
+    links().iter().filter(|link| link.may_have_written.get()).try_for_each(|link| check(link, true))
+}
+
+/// Whether the statement comes from the coordinator, rather than from a function.
+fn is_received() -> bool {
+    // SAFETY: null, or the terminated text of the running statement.
+    let text = unsafe { pg_sys::debug_query_string.as_ref().map(|text| CStr::from_ptr(text)) };
+    text.is_some_and(|text| text.to_bytes().starts_with(COMMAND.as_bytes()))
 }

@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::protocol::{Message, Origin, Session, Setting};
-use super::{notices, participant};
+use super::{notices, participant, relay};
 use crate::cluster::map::{self, Version};
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
@@ -113,6 +113,10 @@ impl SessionState {
     }
 }
 
+pub(super) fn current_session() -> Session {
+    SessionState::get().to_session()
+}
+
 /// The session at the moment when a statement is sent.
 #[derive(Clone)]
 pub(super) struct Context {
@@ -123,6 +127,12 @@ pub(super) struct Context {
 }
 
 impl Link {
+    /// The origin of a pipelined statement that may run user code.
+    pub(super) fn client_origin(&self) -> Origin {
+        let scope = self.read_scope.take();
+        if self.level.get() > 0 && relay::is_available() { Origin::Relaying(scope) } else { Origin::Client }
+    }
+
     pub(super) fn context(&self, origin: Origin) -> Context {
         Context {
             origin,
@@ -136,6 +146,7 @@ impl Link {
     pub(super) fn describe(&self, context: &Context) -> String {
         let Context { origin, level, timestamps, state } = context.clone();
         let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
+        self.relays.set(matches!(origin, Origin::Relaying(_)));
         self.sent_session.replace(Some(state));
         self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
         let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);

@@ -104,6 +104,9 @@ impl Link {
     }
 
     fn start_as(&self, origin: Origin, statements: &str) -> Result<(), OrochiError> {
+        if self.route.is_some() {
+            return self.send_as(origin, statements, &[]);
+        }
         self.make_free()?;
         let context = self.context(origin);
         self.keep_for_replay(&context, false, || Request::Script(statements.into()));
@@ -112,6 +115,9 @@ impl Link {
 
     /// Waits for the end of what was started, and returns its last rows.
     pub fn end(&self) -> Result<Option<Answer>, OrochiError> {
+        if self.route.is_some() {
+            return Ok(self.next()?.filter(|answer| answer.status() == Status::Rows));
+        }
         let outcome =
             self.first_result(|| self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?);
         notices::deliver();
@@ -124,6 +130,23 @@ impl Link {
             return Ok(());
         }
         self.wait_for(wait::receive, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+    }
+
+    /// The same, but returns true as soon as the participant has sent a step of a nested statement.
+    pub(super) fn await_answer_or_call(&self) -> Result<bool, OrochiError> {
+        if !self.connection.has_result() {
+            self.wait_for(wait::receive_or_call, Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+        }
+        Ok(self.conversation.borrow().has_input())
+    }
+
+    /// Executes the pending statements and a control message, either of which may fire triggers.
+    pub(super) fn run_pending(&self, control: Option<Message>) -> Result<(), OrochiError> {
+        self.make_free()?;
+        self.replay.take();
+        let (context, control) = (self.context(self.client_origin()), control.map(|message| message.to_sql()));
+        self.launch_pipeline(self.describe(&context), control, || self.connection.send(c"SELECT", &[]))?;
+        self.make_free()
     }
 
     /// Waits until all output has been sent.
@@ -209,6 +232,8 @@ impl Link {
         self.level.set(0);
         self.may_have_written.set(false);
         self.has_written_rows.set(false);
+        self.may_have_deferred.set(false);
+        self.conversation.borrow_mut().reset();
     }
 
     /// Whether the transaction there has not begun yet. Then it need not.

@@ -12,6 +12,12 @@ pub struct CopyIn(Rc<Statement>);
 impl Link {
     /// Begins one.
     pub fn begin_copy(&self, statement: &str) -> Result<CopyIn, OrochiError> {
+        if self.route.is_some() {
+            return Err(OrochiError::Unsupported {
+                what: format!("cannot stream rows to node {} from a remote trigger or function", self.node().id),
+                hint: Some("Run the command in the client's session."),
+            });
+        }
         // libpq does not allow COPY in a pipeline.
         self.start_for_client(statement)?;
         let begun = self.begin_statement();

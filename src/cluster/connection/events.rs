@@ -3,7 +3,7 @@
 use super::link::Link;
 use super::nesting::savepoint;
 use super::wait::Patience;
-use super::{notices, participant};
+use super::{notices, participant, relay};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -55,6 +55,11 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     }
     if event == SUBXACT_EVENT_ABORT_SUB && analysis::is_active() {
         analysis::abort();
+    }
+    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event)
+        && (participant::is_active() || !super::is_unused())
+    {
+        relay::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
     }
     if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && participant::is_active() {
         participant::notify::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);

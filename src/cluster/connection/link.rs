@@ -1,11 +1,13 @@
 //! A connection to a node, whose remote transaction mirrors the session's.
 
-use super::context::SessionState;
+use super::context::{self, SessionState};
 use super::failover::{Replay, Request};
 use super::nesting::Levels;
 use super::notices;
 use super::planned::Plans;
 use super::protocol::Origin;
+use super::relay::visibility::ScopeId;
+use super::relay::{Body, Conversation, Peer, Route};
 use super::reply::{Reply, Statement};
 use super::wait::{self, Patience, Stopped};
 use crate::cluster::map::Node;
@@ -54,6 +56,23 @@ pub struct Link {
     running: RefCell<Option<Rc<Statement>>>,
     /// The last one that `send` was told.
     sent: RefCell<Option<Rc<Statement>>>,
+    /// Set if the link has no connection of its own.
+    pub(super) route: Option<Route>,
+    /// The last statement may send nested statements.
+    pub(super) relays: Cell<bool>,
+    pub(super) conversation: RefCell<Conversation>,
+    /// The scope as of which the next deparsed query reads.
+    pub(super) read_scope: Cell<Option<ScopeId>>,
+    /// The participant may have queued deferred user triggers.
+    pub(super) may_have_deferred: Cell<bool>,
+}
+
+/// What a running statement does next.
+enum Event {
+    Answer(Answer),
+    /// It has sent a step of a nested statement.
+    Call,
+    End,
 }
 
 impl Link {
@@ -92,6 +111,11 @@ impl Link {
             plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
+            route: None,
+            relays: Cell::new(false),
+            conversation: RefCell::default(),
+            read_scope: Cell::new(None),
+            may_have_deferred: Cell::new(false),
         })
     }
 
@@ -117,9 +141,18 @@ impl Link {
     /// Sends a statement, and does not wait for what comes of it; [`next`](Self::next) reads that. What has not been read of the one before is dropped: who
     /// reads a statement while others may need the link uses [`query`](Self::query).
     pub fn send(&self, statement: &str, parameters: &[Option<CString>]) -> Result<(), OrochiError> {
-        self.sent.take();
         self.may_have_written.set(true);
-        let sent = self.launch(Origin::Internal, statement, parameters)?;
+        self.send_as(Origin::Internal, statement, parameters)
+    }
+
+    pub(super) fn send_as(
+        &self,
+        origin: Origin,
+        statement: &str,
+        parameters: &[Option<CString>],
+    ) -> Result<(), OrochiError> {
+        self.sent.take();
+        let sent = self.launch(origin, statement, parameters)?;
         self.sent.replace(Some(sent));
         Ok(())
     }
@@ -168,12 +201,15 @@ impl Link {
         Ok(affected)
     }
 
-    fn launch(
+    pub(super) fn launch(
         &self,
         origin: Origin,
         statement: &str,
         parameters: &[Option<CString>],
     ) -> Result<Rc<Statement>, OrochiError> {
+        if let Some(route) = &self.route {
+            return route.execute(self, origin, &context::current_session(), Body::Sql(statement.into()), parameters);
+        }
         let text =
             CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))?;
         self.make_free()?;
@@ -225,51 +261,73 @@ impl Link {
 
     /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
     pub(super) fn make_free(&self) -> Result<(), OrochiError> {
-        let Some(statement) = self.running.borrow().clone() else { return Ok(()) };
-        self.end_copy()?;
-        // One is held here, one by the link.
-        let is_wanted = Rc::strong_count(&statement) > 2;
-        while let Some(answer) = self.receive(&statement)? {
-            if is_wanted {
-                statement.keep(answer)?;
-            }
+        while self.buffer_until_call()? {
+            Peer::Participant(self).serve()?;
         }
         Ok(())
     }
 
+    /// The same, but returns true as soon as the participant has sent a step of a nested statement.
+    pub(super) fn buffer_until_call(&self) -> Result<bool, OrochiError> {
+        self.conversation.borrow().check()?;
+        let Some(statement) = self.running.borrow().clone() else { return Ok(false) };
+        self.end_copy()?;
+        // One is held here, one by the link.
+        let is_wanted = Rc::strong_count(&statement) > 2;
+        loop {
+            match self.receive(&statement)? {
+                Event::Answer(answer) if is_wanted => statement.keep(answer)?,
+                Event::Answer(_) => {}
+                Event::Call => return Ok(true),
+                Event::End => return Ok(false),
+            }
+        }
+    }
+
     /// The next of what comes of a statement, kept or not.
     pub(super) fn read(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
-        match statement.kept() {
-            Some(answer) => Ok(Some(answer)),
-            None if statement.has_ended() => Ok(None),
-            None => self.receive(statement),
+        loop {
+            self.conversation.borrow().check()?;
+            match statement.kept() {
+                None if !statement.has_ended() => {}
+                kept => return Ok(kept),
+            }
+            match self.receive(statement)? {
+                Event::Answer(answer) => return Ok(Some(answer)),
+                Event::Call => Peer::Participant(self).serve()?,
+                Event::End => return Ok(None),
+            }
         }
     }
 
     /// The next of what comes of the statement that runs.
-    fn receive(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
+    fn receive(&self, statement: &Rc<Statement>) -> Result<Event, OrochiError> {
         if !self.is_running(statement) {
             return Err(OrochiError::Internal(
                 "cannot fetch the result of a remote statement after its transaction has ended".into(),
             ));
         }
+        if self.conversation.borrow().is_being_served() {
+            return Err(OrochiError::Internal("cannot wait for a remote statement from within that statement".into()));
+        }
         self.first_result(|| self.receive_once(statement))
     }
 
-    fn receive_once(&self, statement: &Statement) -> Result<Option<Answer>, OrochiError> {
+    fn receive_once(&self, statement: &Statement) -> Result<Event, OrochiError> {
         loop {
             match self.result()? {
-                Some(answer) if answer.status() == Status::Failed => {
+                Event::Call => return Ok(Event::Call),
+                Event::Answer(answer) if answer.status() == Status::Failed => {
                     let error = self.failed(&answer);
                     if !self.connection.is_usable() {
                         return Err(error);
                     }
-                    while self.connection.is_usable() && self.result()?.is_some() {}
+                    while self.connection.is_usable() && matches!(self.result()?, Event::Answer(_)) {}
                     self.end_running();
                     notices::deliver();
                     return Err(error);
                 }
-                None => {
+                Event::End => {
                     self.end_running();
                     notices::deliver();
                     if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
@@ -279,21 +337,23 @@ impl Link {
                             hint: None,
                         });
                     }
-                    return Ok(None);
+                    return Ok(Event::End);
                 }
-                Some(answer) => {
+                Event::Answer(answer) => {
                     if statement.place(&answer) == 0 {
-                        return Ok(Some(answer));
+                        return Ok(Event::Answer(answer));
                     }
                 }
             }
         }
     }
 
-    /// The next result, of whichever statement; `None` after the last.
-    fn result(&self) -> Result<Option<Answer>, OrochiError> {
+    /// The next result, of whichever statement.
+    fn result(&self) -> Result<Event, OrochiError> {
         loop {
-            self.await_answer()?;
+            if self.await_answer_or_call()? {
+                return Ok(Event::Call);
+            }
             match self.connection.result() {
                 // One of several statements that were sent at once has ended; the next may have many rows.
                 None if self.connection.is_in_pipeline() && self.connection.is_usable() => {
@@ -301,9 +361,9 @@ impl Link {
                 }
                 Some(answer) if answer.status() == Status::Synced => {
                     self.connection.end_pipeline();
-                    return Ok(None);
+                    return Ok(Event::End);
                 }
-                answer => return Ok(answer),
+                answer => return Ok(answer.map_or(Event::End, Event::Answer)),
             }
         }
     }
@@ -357,6 +417,7 @@ impl Link {
                 self.connection.close();
             }
         }
+        self.conversation.borrow_mut().reset();
         self.connection.is_usable()
     }
 
@@ -394,7 +455,9 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        waits::forget(self.node().id, self.process.get());
+        if self.route.is_none() {
+            waits::forget(self.node().id, self.process.get());
+        }
     }
 }
 

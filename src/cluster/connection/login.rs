@@ -25,10 +25,6 @@ const OPTIONS: &CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_flo
 
 impl Link {
     pub(super) fn open(id: NodeId) -> Result<Self, OrochiError> {
-        let missing = |id| OrochiError::NoSuchObject {
-            what: format!("node {id} does not exist"),
-            hint: "orochi.nodes lists the nodes of the cluster.",
-        };
         let map = map::current()?.ok_or_else(|| missing(id))?;
         let node = map.node(id).ok_or_else(|| missing(id))?;
         let handshake = Handshake {
@@ -61,6 +57,13 @@ impl Link {
             }
             _ => false,
         }
+    }
+}
+
+pub(super) fn missing(id: NodeId) -> OrochiError {
+    OrochiError::NoSuchObject {
+        what: format!("node {id} does not exist"),
+        hint: "orochi.nodes lists the nodes of the cluster.",
     }
 }
 

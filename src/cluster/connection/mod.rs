@@ -3,7 +3,7 @@
 //! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`]: how many there are in all.
 //! - [`wait`]: waits on a socket. [`failover`]: reconnecting to a new primary. [`standby`]: waits for replication.
 //! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
-//! - [`side`]: a second connection, outside the transaction. [`callback`]: requests from participants.
+//! - [`side`]: a second connection, outside the transaction. [`callback`]: requests from participants. [`relay`]: their statements for other nodes.
 //! - [`protocol`]: control messages. [`context`]: the session that they describe. [`participant`]: the backend that receives them.
 //! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit. `cluster::transaction` ends transactions.
 
@@ -24,6 +24,7 @@ pub mod notices;
 pub mod participant;
 mod planned;
 mod protocol;
+pub mod relay;
 mod reply;
 pub mod serializable;
 pub mod side;
@@ -70,7 +71,7 @@ pub fn register() {
 /// The session's connection to a node, in a transaction. Each statement runs with the roles and settings in effect when it is sent.
 pub fn to(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     let link = to_autocommit(id)?;
-    if link.level.get() == 0 {
+    if link.level.get() == 0 && link.route.is_none() {
         link.follow(server::transaction_level())?;
     }
     Ok(link)
@@ -82,7 +83,10 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     if unsafe { pg_sys::ParallelWorkerNumber } >= 0 {
         return Err(OrochiError::Internal("cannot connect to other nodes from a parallel worker".into()));
     }
-    if let Some(link) = LINKS.with_borrow(|links| links.get(&id).cloned()) {
+    if let Some(link) = relay::relayed_link(id)? {
+        return Ok(link);
+    }
+    if let Some(link) = existing(id) {
         if link.level.get() > 0 {
             // What the transaction has done there is lost with the connection.
             link.follow(server::transaction_level())?;
@@ -112,6 +116,10 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     finish(&link)?;
     LINKS.with_borrow_mut(|links| links.insert(id, link.clone()));
     Ok(link)
+}
+
+fn existing(id: NodeId) -> Option<Rc<Link>> {
+    LINKS.with_borrow(|links| links.get(&id).cloned())
 }
 
 /// Whether the transaction can begin one on a node that it has not used yet: not if it has to see the same moment on all of them.
@@ -189,7 +197,11 @@ pub(super) fn rest() {
     if budget::is_wanted() {
         close_idle(0);
     }
-    budget::keep(u32::from(!is_unused()));
+    let had_side_share = budget::has_side_share();
+    budget::end_transaction(!is_unused());
+    if had_side_share && is_unused() {
+        side::close_idle();
+    }
 }
 
 /// Closes links without a transaction if there are more than so many.

@@ -2,9 +2,9 @@
 //!
 //! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
 
-use super::callback;
 use super::participant::notify;
-use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification};
+use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE};
+use super::{callback, relay};
 use crate::cluster::sequence_values;
 use crate::pg::client::libpq::{Answer, NoticeHandler};
 use crate::pg::error::report::Report;
@@ -39,6 +39,10 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         }
     } else if report.sqlstate == sequence_values::SQLSTATE && notice.error_field(b'F').as_deref() == Some("orochi") {
         sequence_values::receive(&report.message);
+    } else if report.sqlstate == RELAY_SQLSTATE {
+        if level == PgLogLevel::INFO && notice.error_field(b'F').as_deref() == Some("orochi") {
+            relay::receive(report);
+        }
     } else if forwards_notices && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
     } else {
@@ -52,11 +56,20 @@ pub(super) fn count() -> u64 {
     COUNT.get()
 }
 
-/// Raises the queued notices, and issues the notifications that no deeper subtransaction could roll back by mistake. Serves callbacks.
-pub fn deliver() {
+/// Applies received sequence values and raises the queued notices.
+pub(super) fn forward() {
     sequence_values::apply_received();
     for (level, report) in NOTICES.take() {
         report.emit(level);
+    }
+}
+
+/// The same, and issues the notifications that no deeper subtransaction could roll back by mistake. Serves callbacks.
+pub fn deliver() {
+    forward();
+    // What follows the end of a mirrored subtransaction does not belong to it.
+    if (callback::is_due() || RECEIVED.with_borrow(|received| !received.is_empty())) && relay::has_pending_end() {
+        return;
     }
     let is_due = |notification: &mut Notification| notification.level >= server::transaction_level();
     for notification in RECEIVED.with_borrow_mut(|received| received.extract_if(.., is_due).collect::<Vec<_>>()) {

@@ -1,8 +1,10 @@
 //! Deparsed statements, which a participant prepares once and then executes with parameters.
 
+use super::context;
 use super::failover::Request;
 use super::link::Link;
 use super::protocol::{Message, Origin, STATEMENT_PREFIX};
+use super::relay::Body;
 use super::reply::Reply;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::FormData_pg_attribute;
@@ -28,7 +30,7 @@ thread_local! {
 }
 
 /// The types of the columns that a statement gives. With others, after ALTER TABLE, it is another statement: a prepared one would fail.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub struct Shape(u64);
 
 impl Shape {
@@ -109,7 +111,12 @@ impl Link {
         let (target_role, source_role) = (role_name(statement.check_as.target), role_name(statement.check_as.sources));
         let forwarded = FORWARDED.with_borrow(Vec::clone);
         let state = if forwarded.is_empty() { Vec::new() } else { session_settings::state() };
-        let context = as_session_settings(&forwarded, &state, &|| self.context(Origin::Client));
+        if let Some(route) = &self.route {
+            let body = Body::Deparsed { text: statement.text.into(), target_role, source_role, shape };
+            let session = as_session_settings(&forwarded, &state, &context::current_session);
+            return Ok(Reply::new(self.clone(), route.execute(self, Origin::Client, &session, body, parameters)?));
+        }
+        let context = as_session_settings(&forwarded, &state, &|| self.context(self.client_origin()));
         self.keep_for_replay(&context, !self.may_have_written.get(), || {
             let (name, target_role, source_role) =
                 (format!("{STATEMENT_PREFIX}{UNCACHED}"), target_role.clone(), source_role.clone());

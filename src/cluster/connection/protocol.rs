@@ -20,6 +20,8 @@ pub const STATEMENT_PREFIX: &str = "orochi_";
 pub const NOTIFICATION_SQLSTATE: &str = "00OR1";
 /// The same for a [`Callback`].
 pub const CALLBACK_SQLSTATE: &str = "00OR2";
+/// The same for the steps of a nested statement.
+pub const RELAY_SQLSTATE: &str = "00OR9";
 /// The parameter in which a participant reports the result of a [`Message::Request`].
 pub const RESULT: &CStr = c"orochi.result";
 
@@ -49,6 +51,10 @@ pub enum Message {
     Request(serde_json::Value),
     /// The answer to the [`Callback`] of another participant on this node. Since cluster version 2.
     Answer { process: i32, answer: u64 },
+    /// Steps of a nested statement, for a suspended participant on this node. Since cluster version 2.
+    Deliver { process: i32, token: u32, steps: String },
+    /// Fires the deferred triggers, as a commit would. Since cluster version 2.
+    FireDeferred,
 }
 
 /// A node between two failovers.
@@ -82,6 +88,8 @@ pub enum Origin {
     Internal,
     /// Orochi, on behalf of the client: deparsed statements, COPY, and whatever fires deferred triggers.
     Client,
+    /// The same, and the coordinator relays nested statements. A query reads as of the scope, if any. Since cluster version 2.
+    Relaying(Option<i64>),
     /// The user.
     User,
 }

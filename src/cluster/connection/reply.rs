@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use crate::pg::client::libpq::{Answer, Status};
-use crate::pg::client::row_buffer::KeptRows;
+use crate::pg::client::row_buffer::{KeptRows, TextResult};
 use crate::pg::error::OrochiError;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,6 +26,10 @@ pub struct Statement {
 }
 
 impl Statement {
+    pub(super) fn finished(result: TextResult) -> Self {
+        Self { has_ended: true.into(), kept: RefCell::new([result.into()].into()), ..Self::default() }
+    }
+
     /// It is sent after so many others.
     pub(super) fn set_preceding(&self, others: usize) {
         self.place.set(-i32::try_from(others).unwrap_or(0));

@@ -89,15 +89,19 @@ pub fn recover() {
 
 /// After a transaction: closes the links that are not vital, unless few sessions keep theirs.
 pub fn rest() {
-    if all().iter().all(|side| side.is_vital.get()) || MAY_KEEP_IDLE.get() {
+    if all().iter().all(|side| side.is_vital.get()) || MAY_KEEP_IDLE.get() || budget::has_side_share() {
         return;
     }
     let limit = budget::budget().div_ceil(2);
     let join = |count: &AtomicU32| count.fetch_update(SeqCst, SeqCst, |n| (n < limit).then_some(n + 1)).is_ok();
     MAY_KEEP_IDLE.set(AREA.get().is_some_and(join));
     if !MAY_KEEP_IDLE.get() {
-        LINKS.with_borrow_mut(|links| links.retain(|_, side| side.is_vital.get()));
+        close_idle();
     }
+}
+
+pub(super) fn close_idle() {
+    LINKS.with_borrow_mut(|links| links.retain(|_, side| side.is_vital.get()));
 }
 
 fn at_exit() {

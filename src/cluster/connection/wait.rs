@@ -166,6 +166,15 @@ pub fn flush(link: &Link, patience: Patience) -> Result<(), Stopped> {
 
 /// Consumes input until a result is complete.
 pub fn receive(link: &Link, patience: Patience) -> Result<(), Stopped> {
+    receive_until(link, patience, || false)
+}
+
+/// The same, or until the participant has sent a step of a nested statement.
+pub fn receive_or_call(link: &Link, patience: Patience) -> Result<(), Stopped> {
+    receive_until(link, patience, || link.conversation.borrow().has_input())
+}
+
+fn receive_until(link: &Link, patience: Patience, is_done: impl Fn() -> bool) -> Result<(), Stopped> {
     // libpq moves its whole buffer whenever it reads, which would be quadratic with many rows waiting.
     if link.connection.has_result() {
         return Ok(());
@@ -174,6 +183,7 @@ pub fn receive(link: &Link, patience: Patience) -> Result<(), Stopped> {
         match link.connection.receive() {
             Progress::Done => return Ok(()),
             Progress::Failed => return Err(Stopped::Lost),
+            _ if is_done() => return Ok(()),
             Progress::Read | Progress::Write => patience.wait(link, libc::POLLIN)?,
         }
     }

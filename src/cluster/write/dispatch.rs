@@ -53,7 +53,11 @@ impl Dispatcher<'_> {
         tasks.iter().try_for_each(|task| unseen::write(self.target.table.oid(), task.node))?;
         let check_as = CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() };
         let count = if self.scope.runs_user_code.get() {
-            // Nodes take turns, so that each learns what user code has written before. Only the coordinator sees all of it, and is last.
+            if tasks.len() > 1 {
+                let others = tasks.iter().map(|task| task.node).filter(|node| *node != self.target.map.me);
+                self.scope.isolate_user_code(&Vec::from_iter(others))?;
+            }
+            // Nodes take turns, so that user code runs one call at a time. At cluster version 1 only the coordinator sees all writes, so it is last.
             let mut ordered = tasks.to_vec();
             ordered.sort_by_key(|task| task.node == self.target.map.me);
             ordered.into_iter().map(|task| self.run(&[task], check_as)).sum::<Result<_, _>>()?

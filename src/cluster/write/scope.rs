@@ -6,12 +6,13 @@
 
 use super::participant::control::Request;
 use super::participant::scope::{self as local, Join};
-use crate::cluster::connection;
+use crate::cluster::connection::relay::visibility::{self, OpenScope};
+use crate::cluster::connection::{self, relay};
 use crate::cluster::map::NodeId;
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{CommandId, EState};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::rc::{Rc, Weak};
@@ -20,6 +21,8 @@ use std::rc::{Rc, Weak};
 pub struct Scope {
     command_id: CommandId,
     is_open: Cell<bool>,
+    /// How nested queries refer to it.
+    name: OnceCell<OpenScope>,
     /// The other nodes on which it has begun.
     participants: RefCell<BTreeSet<NodeId>>,
     /// ClusterWrite nodes that have not finished.
@@ -65,9 +68,19 @@ impl Scope {
         if self.is_open.get() {
             let new: Vec<_> =
                 nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
-            Request::Begin.send(&new)?;
+            let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id)).0;
+            if relay::is_available() { Request::BeginNamed(name()) } else { Request::Begin }.send(&new)?;
         }
         Ok(self.is_open.get())
+    }
+
+    /// To be called before a write to several nodes. Their AFTER triggers must see all of its rows, and its fragments none that triggers write.
+    pub fn isolate_user_code(&self, others: &[NodeId]) -> Result<(), OrochiError> {
+        if self.runs_user_code.get() && relay::is_available() {
+            self.open();
+            self.begin_on(others)?;
+        }
+        Ok(())
     }
 
     /// Makes the next fragment on each of these other nodes part of the scope.
@@ -82,12 +95,16 @@ impl Scope {
         run()
     }
 
-    /// Around `run`, tells other nodes which writes their user code cannot see, and learns what it has written.
+    /// Runs fragments that may call user code. At cluster version 1, tells other nodes which writes their user code cannot see, and learns what it has written.
     pub fn with_user_code<R>(
         &self,
         nodes: &[NodeId],
         run: impl FnOnce() -> Result<R, OrochiError>,
     ) -> Result<R, OrochiError> {
+        if self.runs_user_code.get() && relay::is_available() {
+            nodes.iter().try_for_each(|node| connection::to(*node).map(|link| relay::deferred::expect_on(&link)))?;
+            return run();
+        }
         let exchange =
             || nodes.iter().filter(|_| self.runs_user_code.get()).try_for_each(|node| exchange_writes(*node));
         exchange()?;

@@ -9,10 +9,10 @@ pub mod guards;
 mod handshake;
 pub mod notify;
 pub mod registry;
-mod session;
+pub(super) mod session;
 
 use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX};
-use super::{credentials, serializable, side, standby};
+use super::{credentials, relay, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
@@ -50,14 +50,24 @@ pub fn is_active() -> bool {
     ORIGIN.is_used() && ORIGIN.get().is_some()
 }
 
+/// The coordinator and this node, in a participant.
+pub(super) fn nodes() -> Option<[map::NodeId; 2]> {
+    ENDS.get().filter(|_| is_active()).map(|ends| ends.map(|end| end.node))
+}
+
+/// That of the innermost statement from another node.
+fn origin() -> Option<Origin> {
+    relay::nested_origin().or(ORIGIN.get())
+}
+
 /// Whether the current top-level statement is one of the coordinator's own, such as propagated DDL.
 pub fn is_internal() -> bool {
-    ORIGIN.get() == Some(Origin::Internal)
+    origin() == Some(Origin::Internal)
 }
 
 /// Whether the coordinator has written the current top-level statement on behalf of its client. Raises nothing.
 pub fn is_for_client() -> bool {
-    is_active() && ORIGIN.get() == Some(Origin::Client)
+    is_active() && origin() == Some(Origin::Client)
 }
 
 /// Restricts an operation that changes only this node to coordinators and superusers.
@@ -125,6 +135,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             if let Some(session) = &changed {
                 CONSISTENT_READS.set(Some(session.consistent_reads));
             }
+            let origin = relay::begin_statement(origin);
             ORIGIN.set(Some(origin));
             notify::set_statement_level(level);
             timestamps.adopt();
@@ -138,6 +149,11 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             let check_as =
                 CheckAs { target: role_oid(target_role.as_deref()), sources: role_oid(source_role.as_deref()) };
             prepared::store(&CString::new(name).unwrap_or_default(), Deparsed { text: &text, check_as })
+        }
+        Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
+        Message::FireDeferred => {
+            relay::deferred::fire_here();
+            Ok(())
         }
         Message::Certify => serializable::certify_for_coordinator(),
         Message::StandbyBarrier => standby::barrier(),

@@ -82,7 +82,7 @@ pub fn answer() -> Option<u64> {
     MINE.get().map(|slot| slot.answer.load(SeqCst))
 }
 
-pub(super) fn set_answer(pid: i32, answer: u64) {
+pub fn set_answer(pid: i32, answer: u64) {
     if let Some(slot) = slots().find(|slot| slot.pid.load(SeqCst) == pid) {
         slot.answer.store(answer, SeqCst);
         process::wake(pid);

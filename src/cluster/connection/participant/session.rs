@@ -66,10 +66,7 @@ impl Desired {
     fn update(&mut self, session: Session) {
         // If a role does not exist here, the previous identity must not stay valid.
         self.identity = None;
-        let find = |name: &Option<String>| match name {
-            Some(text) if *name == session.system_role && !is_superuser(text) => BOOTSTRAP_SUPERUSER,
-            _ => role_oid(name.as_deref()),
-        };
+        let find = |name| find_role(&session, name);
         self.identity = Some(Identity {
             session_user: find(&session.session_user),
             role: find(&session.role),
@@ -91,6 +88,14 @@ impl Desired {
                 self.settings.insert(name, Value { wanted: None, is_privileged: true, canonical, was_applied: true });
             }
         }
+    }
+}
+
+/// One of the session's roles on this node.
+pub fn find_role(session: &Session, name: &Option<String>) -> pg_sys::Oid {
+    match name {
+        Some(text) if *name == session.system_role && !is_superuser(text) => BOOTSTRAP_SUPERUSER,
+        _ => role_oid(name.as_deref()),
     }
 }
 

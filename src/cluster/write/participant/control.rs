@@ -5,6 +5,7 @@
 
 use super::replay::{self, Changes};
 use super::scope;
+use crate::cluster::connection::relay::visibility::ScopeId;
 use crate::cluster::connection::{self, Shape};
 use crate::cluster::map::NodeId;
 use crate::cluster::write::row_store::Row;
@@ -26,6 +27,8 @@ const QUERY: &str = "SELECT $1::pg_catalog.text AS orochi_control";
 pub enum Request {
     /// Begins a statement scope.
     Begin,
+    /// The same for one that nested queries can name. Since cluster version 2.
+    BeginNamed(ScopeId),
     /// The next fragment belongs to the innermost scope.
     Join {
         defers_triggers: bool,
@@ -58,8 +61,10 @@ impl Request {
     }
 
     fn execute(self) -> Result<(), OrochiError> {
+        crate::pg::server::forbid_if_read_only(c"a distributed write");
         match self {
-            Self::Begin => scope::begin(),
+            Self::Begin => scope::begin(None),
+            Self::BeginNamed(id) => scope::begin(Some(id)),
             Self::Join { defers_triggers } => scope::expect_remote(defers_triggers)?,
             Self::End => scope::end()?,
             Self::Replay(changes) => replay::apply(&changes)?,

@@ -1,5 +1,7 @@
 //! Statement scopes on the node that executes fragments: a level of the AFTER trigger queue, and a command ID.
 
+use crate::cluster::connection::relay;
+use crate::cluster::connection::relay::visibility::{self, OpenScope, ScopeId};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
 use crate::pg::memory::{ContextOwned, new_context};
@@ -15,9 +17,16 @@ pub struct Join {
     pub defers_triggers: bool,
 }
 
+enum Fragment {
+    /// This backend has deparsed it, with this text.
+    Local(String),
+    /// The next statement from another node, at this depth of nested statements.
+    Received(usize),
+}
+
 tracked_local! {
-    /// The fragment that joins next, with its text if this node is the coordinator. Planning it may run other queries first.
-    static EXPECTED: RefCell<Option<(Option<String>, Join)>> = const { RefCell::new(None) };
+    /// The fragment that joins next. Planning it may run other queries first.
+    static EXPECTED: RefCell<Option<(Fragment, Join)>> = const { RefCell::new(None) };
 }
 
 thread_local! {
@@ -44,13 +53,15 @@ impl Drop for Registration {
     }
 }
 
-pub fn begin() {
+pub fn begin(id: Option<ScopeId>) {
     // SAFETY: a control query has no trigger level of its own. An abort removes this level along with the memory context.
     let scope = unsafe {
         let context = new_context(pg_sys::CurTransactionContext, c"Orochi statement scope");
         ContextOwned::bind_to(context, Registration(context, Expectation));
         pg_sys::AfterTriggerBeginQuery();
-        (context, pg_sys::GetCurrentCommandId(true))
+        let command_id = pg_sys::GetCurrentCommandId(true);
+        ContextOwned::bind_to(context, id.map(|id| OpenScope::new(id, command_id)));
+        (context, command_id)
     };
     SCOPES.with_borrow_mut(|scopes| scopes.push(scope));
 }
@@ -72,19 +83,19 @@ pub fn end() -> Result<(), OrochiError> {
 }
 
 pub fn expect_remote(defers_triggers: bool) -> Result<(), OrochiError> {
-    EXPECTED.set(Some((None, Join { command_id: innermost()?.1, defers_triggers })));
+    EXPECTED.set(Some((Fragment::Received(relay::depth()), Join { command_id: innermost()?.1, defers_triggers })));
     Ok(())
 }
 
 pub fn expect_local(sql: &str, join: Join) -> Expectation {
-    EXPECTED.set(Some((Some(sql.to_owned()), join)));
+    EXPECTED.set(Some((Fragment::Local(sql.to_owned()), join)));
     Expectation
 }
 
 /// Whether [`join_statement`] has to see the queries that start. Raises nothing.
 #[inline]
 pub fn is_joining() -> bool {
-    EXPECTED.is_used() && EXPECTED.with_borrow(Option::is_some)
+    EXPECTED.is_used() && EXPECTED.with_borrow(Option::is_some) || visibility::requested_command_id().is_some()
 }
 
 /// Adds a query to its scope if it is the expected fragment, and returns its executor flags.
@@ -96,10 +107,17 @@ pub unsafe extern "C-unwind" fn join_statement(query: *mut QueryDesc, flags: i32
     // SAFETY: query texts are terminated. A fragment runs with its own copy of the snapshot.
     unsafe {
         let (text, received) = (CStr::from_ptr((*query).sourceText), pg_sys::debug_query_string);
-        let is_expected = |(sql, _): &mut (Option<String>, Join)| match sql {
-            _ if !statement::is_deparsed((*(*query).plannedstmt).stmt_location) => false,
-            Some(sql) => text.to_bytes().ends_with(sql.as_bytes()),
-            None => !received.is_null() && CStr::from_ptr(received) == text,
+        if !statement::is_deparsed((*(*query).plannedstmt).stmt_location) {
+            return flags;
+        }
+        let is_received = !received.is_null() && CStr::from_ptr(received) == text;
+        let is_query = is_received && (*query).operation == pg_sys::CmdType::CMD_SELECT;
+        if let Some(command_id) = visibility::requested_command_id().filter(|_| is_query) {
+            (*(*query).snapshot).curcid = command_id;
+        }
+        let is_expected = |(fragment, _): &mut (Fragment, Join)| match fragment {
+            Fragment::Local(sql) => text.to_bytes().ends_with(sql.as_bytes()),
+            Fragment::Received(depth) => is_received && *depth == relay::depth(),
         };
         let Some((_, join)) = EXPECTED.with_borrow_mut(|expected| expected.take_if(is_expected)) else { return flags };
         (*(*query).snapshot).curcid = join.command_id;

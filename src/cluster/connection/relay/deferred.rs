@@ -1,0 +1,58 @@
+//! Fires the deferred triggers of participants before the commit begins, while every node can still be written.
+
+use crate::cluster::connection::protocol::Message;
+use crate::cluster::connection::{self, Link};
+use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::pg_sys::{self, XactEvent};
+use std::cell::Cell;
+use std::ffi::c_void;
+use std::ptr::null_mut;
+
+thread_local! {
+    static IS_EXPECTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The participant is about to run a statement that may queue deferred triggers.
+pub fn expect_on(link: &Link) {
+    link.may_have_written.set(true);
+    link.may_have_deferred.set(true);
+    if link.route.is_none() && !IS_EXPECTED.replace(true) {
+        // The newest callback runs first. The others, such as the one that flushes columnar tables, must see what the triggers write here.
+        // SAFETY: the callback lives as long as the process, and is not running, because the flag was clear.
+        unsafe {
+            pg_sys::UnregisterXactCallback(Some(at_transaction_event), null_mut());
+            pg_sys::RegisterXactCallback(Some(at_transaction_event), null_mut());
+        }
+    }
+}
+
+/// Unguarded: it owns nothing.
+unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
+    match event {
+        XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE if IS_EXPECTED.get() => {
+            fire_all(event == XactEvent::XACT_EVENT_PRE_PREPARE)
+        }
+        _ => IS_EXPECTED.set(false),
+    }
+}
+
+/// Triggers may queue further ones on any node.
+#[pgrx::pg_guard]
+extern "C-unwind" fn fire_all(is_prepare: bool) {
+    error_fields::keep(|| {
+        while let Some(link) = connection::in_transaction().into_iter().find(|link| link.may_have_deferred.take()) {
+            link.require_current().and_then(|()| link.run_pending(Some(Message::FireDeferred))).or_raise();
+            fire_here();
+            // SAFETY: repeats the loop that PostgreSQL has run just before the callbacks.
+            while unsafe { pg_sys::PreCommit_Portals(is_prepare) } {
+                fire_here();
+            }
+        }
+    });
+}
+
+/// Only between statements.
+pub fn fire_here() {
+    // SAFETY: within a transaction, with no level of the trigger queue open. The function takes its own snapshot.
+    unsafe { pg_sys::AfterTriggerFireDeferred() };
+}

@@ -1,0 +1,91 @@
+//! What nested queries see.
+//!
+//! A policy or a STABLE function runs under its statement's snapshot, and must not see what that statement has already written on other nodes. So its queries
+//! name the statement's scope, and each node reads at the command ID with which the scope began there.
+
+use crate::cluster::connection::participant;
+use crate::pg::memory::tracked_local;
+use crate::pg::pg_sys::{self, CommandId};
+use std::cell::{Cell, RefCell};
+
+/// A [`unique_number`].
+pub type ScopeId = i64;
+
+/// The bits of a [`unique_number`] that count.
+const COUNTER_BITS: u32 = 40;
+
+tracked_local! {
+    static REQUESTED: Cell<Option<ScopeId>> = const { Cell::new(None) };
+}
+
+thread_local! {
+    static LAST: Cell<i64> = const { Cell::new(0) };
+    static SCOPES: RefCell<Vec<(ScopeId, CommandId)>> = const { RefCell::new(Vec::new()) };
+    /// The number of the held snapshot under which this backend reads its shards for another one.
+    pub static SNAPSHOT_IN_USE: Cell<i64> = const { Cell::new(0) };
+}
+
+/// A positive number that no other backend of the transaction generates.
+pub fn unique_number() -> i64 {
+    LAST.set(LAST.get() + 1);
+    i64::from(participant::nodes().map_or(0, |[_, me]| me)) << COUNTER_BITS | LAST.get()
+}
+
+/// Identifies the backend that has generated a number or its negative.
+pub fn issuer(number: i64) -> u64 {
+    number.unsigned_abs() >> COUNTER_BITS
+}
+
+/// A scope that is open in this backend, until it is dropped.
+pub struct OpenScope(pub ScopeId);
+
+impl OpenScope {
+    pub fn new(id: ScopeId, command_id: CommandId) -> Self {
+        SCOPES.with_borrow_mut(|scopes| scopes.push((id, command_id)));
+        Self(id)
+    }
+}
+
+impl Drop for OpenScope {
+    fn drop(&mut self) {
+        SCOPES.with_borrow_mut(|scopes| scopes.retain(|(id, _)| *id != self.0));
+    }
+}
+
+/// The scope of another backend under whose command ID the current query runs.
+pub(super) fn scope_of_active_snapshot() -> Option<ScopeId> {
+    // SAFETY: the active snapshot is read only if there is one.
+    let active = unsafe { pg_sys::ActiveSnapshotSet().then(|| (*pg_sys::GetActiveSnapshot()).curcid) }?;
+    let me = u64::from(participant::nodes().map_or(0, |[_, me]| me));
+    let matches = |(id, command_id): &&(ScopeId, CommandId)| {
+        *command_id == active && (issuer(*id) != me || REQUESTED.get() == Some(*id))
+    };
+    SCOPES.with_borrow(|scopes| scopes.iter().find(matches).map(|(id, _)| *id))
+}
+
+/// Sets the scope for the statement that this backend has received.
+pub(super) fn request(scope: Option<ScopeId>) -> Option<ScopeId> {
+    REQUESTED.replace(scope)
+}
+
+/// The command ID at which the received statement reads, unless it is the current one. Raises nothing.
+#[inline]
+pub fn requested_command_id() -> Option<CommandId> {
+    let requested = REQUESTED.is_used().then(|| REQUESTED.get())??;
+    SCOPES.with_borrow(|scopes| scopes.iter().find(|(id, _)| *id == requested).map(|(_, command_id)| *command_id))
+}
+
+/// Restores [`SNAPSHOT_IN_USE`] after a call, during which other backends may have changed it.
+pub(super) struct Saved(i64);
+
+impl Saved {
+    pub fn new() -> Self {
+        Self(SNAPSHOT_IN_USE.get())
+    }
+}
+
+impl Drop for Saved {
+    fn drop(&mut self) {
+        SNAPSHOT_IN_USE.set(self.0);
+    }
+}
