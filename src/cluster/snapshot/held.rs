@@ -1,6 +1,7 @@
 //! The participant's side of a distributed snapshot: takes a snapshot and holds it for the coordinator's later reads.
 
 use super::gate;
+use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::part;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -16,8 +17,6 @@ use std::ffi::CStr;
 struct Held {
     /// By their numbers.
     snapshots: Vec<(i64, KeptSnapshot)>,
-    /// The one that parts are read by.
-    used: i64,
     /// How many distributed transactions had been marked when the last one was taken.
     marks: u64,
 }
@@ -55,13 +54,16 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
     }
     let others: Vec<i64> = others.iter().flatten().collect();
     let unused = HELD.with_borrow_mut(|held| {
-        held.snapshots.extract_if(.., |(number, _)| !others.contains(number)).collect::<Vec<_>>()
+        held.snapshots
+            .extract_if(.., |(old, _)| issuer(*old) == issuer(number) && !others.contains(old))
+            .collect::<Vec<_>>()
     });
     unused.into_iter().for_each(|(_, snapshot)| snapshot.release());
     let snapshot = if is_plain { KeptSnapshot::of_statement() } else { KeptSnapshot::take() };
     HELD.with_borrow_mut(|held| {
         held.snapshots.push((number, snapshot));
-        (held.marks, held.used) = (marks, number);
+        held.marks = marks;
+        SNAPSHOT_IN_USE.set(number);
     });
 }
 
@@ -72,7 +74,7 @@ CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
 "#)]
 fn use_snapshot(number: i64) -> bool {
     HELD.with_borrow_mut(|held| {
-        held.used = number;
+        SNAPSHOT_IN_USE.set(number);
         let is_whole = held.marks == gate::marks();
         if is_whole {
             gate::leave();
@@ -95,7 +97,8 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
         if !asks {
             return Ok(false);
         }
-        let found = HELD.with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == held.used).copied());
+        let found = HELD
+            .with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == SNAPSHOT_IN_USE.get()).copied());
         let (_, snapshot) =
             found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
         if !query_snapshot::is_replaceable(query) {

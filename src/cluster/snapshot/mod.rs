@@ -85,7 +85,6 @@ thread_local! {
     static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<Point>>)>> = const { RefCell::new(Vec::new()) };
     /// Of queries that may still ask other nodes.
     static POINTS: RefCell<Vec<Weak<Point>>> = const { RefCell::new(Vec::new()) };
-    static LAST: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Registers the callbacks of this process, and who knows what queries read. Once, in `_PG_init`.
@@ -254,9 +253,9 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
         }
         let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
         let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
-        LAST.set(LAST.get() + 1);
+        let number = connection::relay::visibility::unique_number();
         let is_of_one_moment = is_consistent && isolation() == Isolation::Statement;
-        let number = if is_of_one_moment { LAST.get() } else { -LAST.get() };
+        let number = if is_of_one_moment { number } else { -number };
         if is_of_one_moment {
             let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
             snapshot.give_to(query);

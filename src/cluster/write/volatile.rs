@@ -3,7 +3,7 @@
 //! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query. Function bodies are not inspected.
 //!
 //! - If the coordinator evaluates it, each row is written before the next one is computed.
-//! - If the row's node evaluates it, nodes take turns, and [`unseen`](crate::cluster::unseen) refuses a read that would miss a write.
+//! - If the row's node evaluates it, nodes take turns, and its queries reach other nodes as nested statements.
 
 use super::errors::unsupported;
 use super::{target, tree};

@@ -12,6 +12,7 @@ use super::scope::Scope;
 use super::target::{self, Target};
 use super::triggers::Triggers;
 use super::{fragment, tree, volatile};
+use crate::cluster::connection::relay;
 use crate::cluster::definition::Distribution;
 use crate::cluster::session::sequences::copy::draws_remotely;
 use crate::cluster::{map, part, unseen};
@@ -101,6 +102,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
             && !target.is_reference()
             && !runs_user_code()
             && !columns.is_empty()
+            && !relay::is_active()
             && !draws_remotely(statement, table);
     if !statement.reads_or_skips_rows() || freezes && !(is_streamed && unsharded::is(oid)) {
         let detail = "FREEZE needs a single-shard table without triggers, and a COPY that skips no rows.";

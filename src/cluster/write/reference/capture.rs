@@ -144,6 +144,7 @@ impl Capture {
             return Ok(());
         }
         let nodes: Vec<_> = self.map.others().map(|node| node.id).collect();
+        self.scope.isolate_user_code(&nodes)?;
         let changes = Changes {
             // SAFETY: the schema of an open table exists, and its name is terminated.
             schema: unsafe { CStr::from_ptr(pg_sys::get_namespace_name(self.table.schema())) }.to_owned(),
