@@ -4,8 +4,11 @@
 //! connections to different nodes. If no share is free, the session queues. While sessions are queued, shares are
 //! released between transactions, and idle sessions are woken to release theirs.
 //!
-//! A queued session may still hold locks that share holders wait for. It times out after [`LIMIT`].
+//! A queued session may hold row locks that share holders wait for. It is *urgent*: it goes first, turns are cut short for it,
+//! and it times out after [`LIMIT`]. To keep that rare, a session that has lost its share queues again before it writes.
 
+use super::capacity::Capacity;
+use super::turn::Turn;
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::monitor::health::{HealthRow, Status};
@@ -21,17 +24,17 @@ use std::time::{Duration, Instant};
 
 /// So many sessions are counted.
 const SEATS: usize = 4_096;
-/// How often who waits looks.
-const LOOK: Duration = Duration::from_millis(10);
-/// Who has got a share keeps it for so long, or connecting would take more time than what it is for.
-const TURN: Duration = Duration::from_millis(100);
+/// How often the first session in the queue wakes an idle one.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The others are woken when they become the first.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Urgent sessions overtake those that have waited for less than this.
+const HEAD_START: Duration = Duration::from_secs(30);
 /// Who may keep others from giving up their shares waits no longer.
 const LIMIT: Duration = Duration::from_secs(10);
 /// Who waits longer is told of by `orochi.health()`.
 const LONG: Duration = Duration::from_secs(5);
 const CHECK: &str = "node connections";
-/// Connections of a node that are for its workers and administrators.
-const RESERVED: i32 = 10;
 
 /// A session that has a share, or waits for one.
 #[derive(Default)]
@@ -52,7 +55,10 @@ struct Seat {
 pub struct Shares {
     taken: AtomicU32,
     waiting: AtomicU32,
-    last_ticket: AtomicU64,
+    urgent: AtomicU32,
+    /// The last result of [`budget`].
+    limit: AtomicU32,
+    capacity: Capacity,
     /// No seat behind these has ever been taken.
     used: AtomicUsize,
     seats: [Seat; SEATS],
@@ -61,28 +67,31 @@ pub struct Shares {
 impl Default for Shares {
     fn default() -> Self {
         let seats = std::array::from_fn(|_| Seat::default());
-        let (taken, waiting, last_ticket, used) = Default::default();
-        Self { taken, waiting, last_ticket, used, seats }
+        let (taken, waiting, urgent, limit, capacity, used) = Default::default();
+        Self { taken, waiting, urgent, limit, capacity, used, seats }
     }
 }
 
 static AREA: Area<Shares> = Area::new(c"orochi node connections");
 
 thread_local! {
-    /// This session's seat, and when it has got its share.
     static MINE: Cell<Option<&'static Seat>> = const { Cell::new(None) };
-    static SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
+    static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
+    /// The session has closed its connections for others, and has not had a share since.
+    static WAS_EVICTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// How many connections there may be to a node. By default others have half of those that a node admits, if it is like this one.
+/// How many connections there may be to a node.
 pub(super) fn budget() -> u32 {
     match settings::max_node_connections() {
-        0 => {
-            let others = map::current().ok().flatten().map_or(1, |map| map.others().count().max(1));
-            ((server::max_connections() - RESERVED).max(0) as u32 / 2 / others as u32).max(1)
-        }
+        0 => AREA.get().map_or(1, |shares| shares.capacity.per_node()),
         set => set,
     }
+}
+
+/// Records what a node has reported in a handshake.
+pub(super) fn note_spare_slots(node: map::NodeId, slots: u32) {
+    AREA.get().inspect(|shares| shares.capacity.record(node, slots));
 }
 
 /// Workers are few, and others wait for what they do.
@@ -106,30 +115,50 @@ fn seat(shares: &'static Shares) -> Option<&'static Seat> {
 
 /// Takes part no more.
 fn leave() {
-    end_transaction(false);
+    release();
     if let Some(seat) = MINE.take() {
         seat.session.store(0, Release);
     }
 }
 
-/// Acquires the session's share before a connection is opened. [`end_transaction`] returns it.
+/// Acquires the session's share before a connection is opened. [`release`] returns it.
 pub fn take() -> Result<(), OrochiError> {
     let Some((shares, seat)) = AREA.get().and_then(|shares| Some((shares, seat(shares)?))) else { return Ok(()) };
-    seat.is_busy.store(true, Relaxed);
+    begin();
     if seat.shares.load(Relaxed) > 0 {
         return Ok(());
     }
-    if shares.waiting.load(Relaxed) > 0 || !shares.try_take() {
+    let has_queue = shares.waiting.load(Relaxed) > 0;
+    if !has_queue && shares.taken.load(Relaxed) == 0 {
+        shares.capacity.begin_ramp_up();
+    }
+    WAS_EVICTED.set(false);
+    if has_queue || !shares.try_take() {
         Line::join(shares, seat).wait()?;
     }
     seat.shares.store(1, Relaxed);
-    SINCE.set(Some(Instant::now()));
+    TURN.set(Some(Turn::begin()));
     Ok(())
 }
 
-/// The session uses what it has in another transaction.
+/// Before a write to this node's shards. The transaction will probably need other nodes too, and had better wait without row locks.
+pub fn before_local_write() -> Result<(), OrochiError> {
+    // SAFETY: reads the transaction state of this process.
+    let may_continue = || unsafe { pg_sys::IsTransactionBlock() };
+    if WAS_EVICTED.get() && may_continue() && !is_urgent() { take() } else { Ok(()) }
+}
+
+/// Whether share holders may be waiting for this session.
+fn is_urgent() -> bool {
+    // SAFETY: reads the transaction state of this process.
+    super::participant::is_active() || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId
+}
+
+/// The session uses its share in another transaction.
 pub fn begin() {
-    MINE.get().into_iter().for_each(|seat| seat.is_busy.store(true, Relaxed));
+    if MINE.get().is_some_and(|seat| !seat.is_busy.swap(true, Relaxed)) {
+        TURN.set(TURN.get().map(Turn::with_transaction_begun));
+    }
 }
 
 /// Counts the session's side links as a second share. It does not wait, because a participant is suspended; later sessions do.
@@ -144,30 +173,42 @@ pub fn has_side_share() -> bool {
     MINE.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
 }
 
-/// Releases the session's shares, unless it keeps its connections.
-pub fn end_transaction(keeps_connections: bool) {
+fn release() {
     let Some((shares, seat)) = AREA.get().zip(MINE.get()) else { return };
-    if !keeps_connections && seat.shares.load(Relaxed) > 0 {
-        shares.taken.fetch_sub(seat.shares.swap(0, Relaxed), AcqRel);
-    }
+    TURN.take();
     seat.is_busy.store(false, Relaxed);
+    shares.taken.fetch_sub(seat.shares.swap(0, Relaxed), AcqRel);
+    shares.wake_first();
 }
 
-/// Gives back what others wait for. Called for each transaction of each session.
+/// Releases the session's share if others wait for it, and its turn is over. Called for each transaction of each session.
 pub fn at_end_of_transaction() {
     #[pgrx::pg_guard]
     extern "C-unwind" fn rest() {
-        super::rest();
+        let Some((shares, seat)) = AREA.get().zip(MINE.get()) else { return };
+        if seat.is_busy.swap(false, Relaxed) {
+            TURN.set(TURN.get().map(Turn::with_transaction_ended));
+        }
+        let Some(turn) = TURN.get() else { return };
+        if shares.waiting.load(Relaxed) > 0 {
+            // The last session to be admitted may have added its side share.
+            let is_exceeded = shares.taken.load(Relaxed) > shares.limit.load(Relaxed) + 1;
+            if !turn.is_over(is_exceeded || shares.urgent.load(Relaxed) > 0) {
+                return;
+            }
+            WAS_EVICTED.set(!super::is_unused());
+            super::close_idle(0);
+        }
+        if super::is_unused() {
+            if has_side_share() {
+                super::side::close_idle();
+            }
+            release();
+        }
     }
     if MINE.get().is_some() {
         rest();
     }
-}
-
-/// Whether somebody waits for the share of this session, and it has had its turn.
-pub fn is_wanted() -> bool {
-    AREA.get().is_some_and(|shares| shares.waiting.load(Relaxed) > 0)
-        && SINCE.get().is_some_and(|since| since.elapsed() > TURN)
 }
 
 impl Shares {
@@ -177,11 +218,17 @@ impl Shares {
 
     fn try_take(&self) -> bool {
         let budget = budget();
+        self.limit.store(budget, Relaxed);
         self.taken.fetch_update(AcqRel, Relaxed, |taken| (taken < budget).then_some(taken + 1)).is_ok()
     }
 
-    fn is_first(&self, ticket: u64) -> bool {
-        self.seats().iter().all(|seat| !(1..ticket).contains(&seat.ticket.load(Relaxed)))
+    fn first(&self) -> Option<&Seat> {
+        let tickets = self.seats().iter().map(|seat| (seat.ticket.load(Acquire), seat));
+        tickets.filter(|(ticket, _)| *ticket > 0).min_by_key(|(ticket, _)| *ticket).map(|(_, seat)| seat)
+    }
+
+    fn wake_first(&self) {
+        self.first().inspect(|seat| process::wake(seat.session.load(Relaxed) as i32));
     }
 
     /// Wakes an idle session, so that it looks whether somebody waits.
@@ -199,17 +246,19 @@ impl Shares {
 struct Line {
     shares: &'static Shares,
     seat: &'static Seat,
-    ticket: u64,
+    is_urgent: bool,
 }
 
 impl Line {
     fn join(shares: &'static Shares, seat: &'static Seat) -> Self {
-        let ticket = shares.last_ticket.fetch_add(1, AcqRel) + 1;
+        let is_urgent = is_urgent();
+        let ticket = workers::now() as u64 + if is_urgent { 1 } else { HEAD_START.as_micros() as u64 };
+        shares.urgent.fetch_add(is_urgent.into(), AcqRel);
         seat.gives_up.store(false, Relaxed);
         seat.since.store(workers::now(), Relaxed);
         seat.ticket.store(ticket, Release);
         shares.waiting.fetch_add(1, AcqRel);
-        Self { shares, seat, ticket }
+        Self { shares, seat, is_urgent }
     }
 
     /// Waits for a share. A participant's wait is limited, because others may be waiting for its coordinator's share.
@@ -218,14 +267,17 @@ impl Line {
         let is_limited = super::participant::is_active();
         // SAFETY: a variable of this process.
         let patience = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
-        for number in self.ticket as usize.. {
-            if self.shares.is_first(self.ticket) {
+        for number in server::my_pid() as usize.. {
+            let is_first = self.shares.first().is_some_and(|first| std::ptr::eq(first, self.seat));
+            if is_first {
                 if self.shares.try_take() {
                     break;
                 }
                 self.shares.wake_idle(number);
             }
-            process::wait(LOOK);
+            let interval = if is_first { FIRST_POLL_INTERVAL } else { POLL_INTERVAL };
+            let left = patience.checked_sub(began.elapsed()).map_or(interval, |left| left + FIRST_POLL_INTERVAL);
+            process::wait(interval.min(left));
             if !patience.is_zero() && began.elapsed() > patience {
                 return Err(OrochiError::NotDone {
                     what: "canceling statement due to lock timeout".into(),
@@ -251,6 +303,8 @@ impl Drop for Line {
     fn drop(&mut self) {
         self.seat.ticket.store(0, Release);
         self.shares.waiting.fetch_sub(1, AcqRel);
+        self.shares.urgent.fetch_sub(self.is_urgent.into(), AcqRel);
+        self.shares.wake_first();
     }
 }
 

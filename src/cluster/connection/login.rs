@@ -1,9 +1,9 @@
 //! Opening a connection to a node, and proving cluster membership on it.
 
 use super::link::Link;
-use super::protocol::{CHALLENGE, Handshake, Incarnation, Message};
+use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
 use super::wait::{self, Patience, Stopped};
-use super::{context, credentials};
+use super::{budget, context, credentials};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
@@ -43,6 +43,9 @@ impl Link {
         link.control(&Message::Identify(handshake)).map_err(|error| rejected(node, error))?;
         link.control(&Message::Hello)?;
         link.control(&Message::Proof(credentials::proof(id, &link.connection.parameter(CHALLENGE))?))?;
+        if let Ok(slots) = link.connection.parameter(SPARE_SLOTS).parse() {
+            budget::note_spare_slots(id, slots);
+        }
         Ok(link)
     }
 

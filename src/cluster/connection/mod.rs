@@ -1,6 +1,6 @@
 //! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
 //!
-//! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`]: how many there are in all.
+//! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`], [`capacity`], [`turn`]: how many there are in all.
 //! - [`wait`]: waits on a socket. [`failover`]: reconnecting to a new primary. [`standby`]: waits for replication.
 //! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
 //! - [`side`]: a second connection, outside the transaction. [`callback`]: requests from participants. [`relay`]: their statements for other nodes.
@@ -9,6 +9,7 @@
 
 pub mod budget;
 pub mod callback;
+mod capacity;
 pub mod constraints;
 mod context;
 mod control;
@@ -30,6 +31,7 @@ pub mod serializable;
 pub mod side;
 mod sql;
 pub mod standby;
+mod turn;
 pub mod wait;
 
 pub use copy::{CopyIn, copy_row, copy_value};
@@ -190,18 +192,6 @@ pub(super) fn in_transaction() -> Vec<Rc<Link>> {
 /// Forgets links that are of no use any more. Transactions have ended.
 pub(super) fn forget_lost() {
     LINKS.with_borrow_mut(|links| links.retain(|_, link| link.connection.is_usable()));
-}
-
-/// A transaction has ended: others may need the connections.
-pub(super) fn rest() {
-    if budget::is_wanted() {
-        close_idle(0);
-    }
-    let had_side_share = budget::has_side_share();
-    budget::end_transaction(!is_unused());
-    if had_side_share && is_unused() {
-        side::close_idle();
-    }
 }
 
 /// Closes links without a transaction if there are more than so many.

@@ -14,6 +14,8 @@ use std::ffi::CStr;
 pub const PREFIX: &str = "SET orochi.coordinator TO E'";
 /// The parameter in which a participant reports its challenge.
 pub const CHALLENGE: &CStr = c"orochi.challenge";
+/// The same for how many connections from other nodes its server has room for. Versions before 0.4.0 do not report it.
+pub const SPARE_SLOTS: &CStr = c"orochi.spare_slots";
 /// The names of the coordinator's prepared statements begin with this.
 pub const STATEMENT_PREFIX: &str = "orochi_";
 /// The SQLSTATE of an INFO message that carries a [`Notification`].

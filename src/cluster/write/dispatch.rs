@@ -84,6 +84,7 @@ impl Dispatcher<'_> {
     fn run(&self, tasks: &[Task], check_as: CheckAs) -> Result<u64, OrochiError> {
         let (local, remote): (Vec<&Task>, Vec<_>) = tasks.iter().partition(|task| task.node == self.target.map.me);
         let nodes: Vec<_> = remote.iter().map(|task| task.node).collect();
+        connection::budget::before_local_write()?;
         // Transition tables are collected by the AFTER triggers of each fragment.
         let defers_triggers = self.transition_tables.is_none();
         self.scope.with_user_code(&nodes, || {

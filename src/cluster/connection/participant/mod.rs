@@ -11,8 +11,8 @@ pub mod notify;
 pub mod registry;
 pub(super) mod session;
 
-use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX};
-use super::{credentials, relay, serializable, side, standby};
+use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX, SPARE_SLOTS};
+use super::{capacity, credentials, relay, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
@@ -175,6 +175,8 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
                     registry::enter(coordinator);
                 }
             }
+            let slots = CString::new(capacity::spare_slots().to_string()).unwrap_or_default();
+            authentication::report_parameter(SPARE_SLOTS, &slots);
             return Ok(());
         }
         (_, None) => "This database is not part of a cluster.",

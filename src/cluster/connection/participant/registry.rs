@@ -48,6 +48,10 @@ fn slots() -> impl Iterator<Item = &'static Slot> {
     AREA.get().into_iter().flat_map(|all| &all.slots[..all.used.load(SeqCst)])
 }
 
+pub fn count() -> usize {
+    slots().filter(|slot| slot.pid.load(SeqCst) != 0).count()
+}
+
 pub(super) fn enter(coordinator: Incarnation) {
     let Some(all) = AREA.get() else { return };
     process::at_exit_once(leave);
