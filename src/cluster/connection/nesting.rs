@@ -1,5 +1,6 @@
 //! Mirrors the session's transaction and savepoints on a participant.
 
+use crate::pg::compat::workers::find_setting;
 use crate::pg::pg_sys;
 
 /// The participant's state at one nesting level.
@@ -59,12 +60,11 @@ fn begin() -> String {
 
 /// After `ALTER DATABASE ... SET default_transaction_read_only`, other nodes have that default too.
 fn overrides_read_only_default() -> bool {
-    // SAFETY: the setting is built in, so its value is a terminated string.
-    unsafe {
-        !pg_sys::XactReadOnly
-            && std::ffi::CStr::from_ptr(pg_sys::GetConfigOptionResetString(c"default_transaction_read_only".as_ptr()))
-                == c"on"
+    thread_local! {
+        static SETTING: *const pg_sys::config_bool = find_setting(c"default_transaction_read_only").cast();
     }
+    // SAFETY: the record of a built-in Boolean setting is static.
+    SETTING.with(|setting| unsafe { !pg_sys::XactReadOnly && (**setting).reset_val })
 }
 
 /// The name of the savepoint that begins a level.
