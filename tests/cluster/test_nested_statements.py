@@ -205,3 +205,13 @@ def test_lost_participant(db):
     for key in range(1, 5):
         assert attempt(client, f"SET LOCAL app.client = {client.get_backend_pid()}", f"INSERT INTO t VALUES ({key})", "COMMIT").sqlstate == "08006"
         assert attempt(client, "TABLE t", "TABLE log").rows == [[], []]
+
+
+def test_prepare_after_remote_reads(db):
+    db.define(FILL)
+    client = db.nodes[0]
+    assert attempt(client, "TABLE t", "CREATE TABLE copied AS TABLE t", "PREPARE TRANSACTION 'reads'").sqlstate is None
+    ok(client, "COMMIT PREPARED 'reads'")
+    assert attempt(client, "TABLE copied") == attempt(client, "TABLE t")
+    for sql in ("TABLE t FOR SHARE", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; TABLE t"):
+        assert attempt(client, sql, "PREPARE TRANSACTION 'locks'").sqlstate == "0A000"

@@ -111,11 +111,7 @@ extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
         XACT_EVENT_PRE_PREPARE if durability::step() == Some(Step::Prepare) => {
             end_reading(connection::in_transaction()).or_raise()
         }
-        XACT_EVENT_PRE_PREPARE if !connection::in_transaction().is_empty() => OrochiError::Unsupported {
-            what: "cannot PREPARE a transaction that uses distributed tables".into(),
-            hint: Some("Use COMMIT, which is atomic across all nodes."),
-        }
-        .raise(),
+        XACT_EVENT_PRE_PREPARE => end_for_user_prepare(connection::in_transaction()).or_raise(),
         XACT_EVENT_COMMIT => commit_prepared(),
         XACT_EVENT_ABORT => roll_back(),
         _ => {}
@@ -193,6 +189,20 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
         durability::set_step(is_ours.then_some(Step::Finish));
         durability::guard();
     }
+}
+
+/// A client can prepare its transaction if other nodes hold nothing that must last until the commit.
+fn end_for_user_prepare(mut links: Links) -> Result<(), OrochiError> {
+    links.retain(|link| !link.forget_unbegun());
+    if let Some(link) = links.iter().find(|link| link.may_have_written.get() || serializable::is_active()) {
+        return Err(OrochiError::NotDone {
+            what: "cannot PREPARE a transaction that uses distributed tables".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail: format!("It may hold changes or locks on node {}.", link.node().id),
+            hint: Some("Use COMMIT, which is atomic across all nodes."),
+        });
+    }
+    links.iter().try_for_each(|link| link.require_open().map(|()| link.end_reading()))
 }
 
 /// Ends what triggers of a node's part have begun on further nodes. They may have read only: the node that decides knows nothing of them.
