@@ -2,6 +2,7 @@
 
 use super::link::Link;
 use super::protocol::{Message, Origin, Session, Setting};
+use super::relay::visibility::Caller;
 use super::{notices, participant, relay};
 use crate::cluster::map::{self, Version};
 use crate::pg::server::identity::{Identity, role_name};
@@ -127,10 +128,14 @@ pub(super) struct Context {
 }
 
 impl Link {
+    pub(super) fn take_caller(&self) -> Caller {
+        self.forwarded_for.take().unwrap_or_else(Caller::current)
+    }
+
     /// The origin of a pipelined statement that may run user code.
     pub(super) fn client_origin(&self) -> Origin {
-        let scope = self.read_scope.take();
-        if self.level.get() > 0 && relay::is_available() { Origin::Relaying(scope) } else { Origin::Client }
+        let caller = self.take_caller();
+        if self.level.get() > 0 && relay::is_available() { Origin::Relaying(caller) } else { Origin::Client }
     }
 
     pub(super) fn context(&self, origin: Origin) -> Context {

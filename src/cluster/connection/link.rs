@@ -6,7 +6,7 @@ use super::nesting::Levels;
 use super::notices;
 use super::planned::Plans;
 use super::protocol::Origin;
-use super::relay::visibility::ScopeId;
+use super::relay::visibility::Caller;
 use super::relay::{Body, Conversation, Peer, Route};
 use super::reply::{Reply, Statement};
 use super::wait::{self, Patience, Stopped};
@@ -61,8 +61,8 @@ pub struct Link {
     /// The last statement may send nested statements.
     pub(super) relays: Cell<bool>,
     pub(super) conversation: RefCell<Conversation>,
-    /// The scope as of which the next deparsed query reads.
-    pub(super) read_scope: Cell<Option<ScopeId>>,
+    /// Set if the next deparsed statement comes from another backend.
+    pub(super) forwarded_for: Cell<Option<Caller>>,
     /// The participant may have queued deferred user triggers.
     pub(super) may_have_deferred: Cell<bool>,
 }
@@ -114,7 +114,7 @@ impl Link {
             route: None,
             relays: Cell::new(false),
             conversation: RefCell::default(),
-            read_scope: Cell::new(None),
+            forwarded_for: Cell::new(None),
             may_have_deferred: Cell::new(false),
         })
     }
@@ -389,6 +389,7 @@ impl Link {
         self.running.take();
         self.replay.take();
         self.takes_rows.set(false);
+        self.forwarded_for.take();
         if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
             self.forget_remote_state();
             let patience = Patience::Until(deadline);

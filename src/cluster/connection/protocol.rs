@@ -4,6 +4,7 @@
 //! analysis, so in a pipeline a Parse message is enough. It counts only at the very start of the text that came over the connection: functions cannot send one, and
 //! the coordinator never puts user text there.
 
+use super::relay::visibility::Caller;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
 use crate::pg::server::timestamps::Timestamps;
@@ -90,8 +91,8 @@ pub enum Origin {
     Internal,
     /// Orochi, on behalf of the client: deparsed statements, COPY, and whatever fires deferred triggers.
     Client,
-    /// The same, and the coordinator relays nested statements. A query reads as of the scope, if any. Since cluster version 2.
-    Relaying(Option<i64>),
+    /// The same, and the coordinator relays nested statements. Since cluster version 2.
+    Relaying(Caller),
     /// The user.
     User,
 }

@@ -90,6 +90,7 @@ impl Scope {
 
     /// Runs a fragment on the coordinator, where triggers are queued with those of the user's statement.
     pub fn join_locally<R>(&self, sql: &str, defers_triggers: bool, run: impl FnOnce() -> R) -> R {
+        let _running = self.name.get().map(OpenScope::enter_fragment);
         let _expected =
             self.is_open.get().then(|| local::expect_local(sql, Join { command_id: self.command_id, defers_triggers }));
         run()

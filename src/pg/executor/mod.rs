@@ -6,4 +6,5 @@ pub mod owned_values;
 pub mod row_feed;
 pub mod row_queue;
 pub mod select;
+pub mod trigger_depth;
 pub mod values;

@@ -1,7 +1,7 @@
 //! Executes a nested statement with its sender's role and settings, here or on the node that it is for.
 
 use super::deferred;
-use super::visibility::{self, ScopeId};
+use super::visibility::Caller;
 use super::wire::{Body, Request};
 use crate::cluster::connection::participant::session::find_role;
 use crate::cluster::connection::protocol::{Origin, Session};
@@ -53,7 +53,7 @@ pub fn origin() -> Option<Origin> {
 }
 
 /// The state of the enclosing statement.
-struct Frame(Option<Origin>, Option<ScopeId>);
+struct Frame(Option<Origin>, Caller);
 
 impl Frame {
     fn enter(request: &Request) -> Result<Self, OrochiError> {
@@ -66,7 +66,7 @@ impl Frame {
             });
         }
         DEPTH.set(depth() + 1);
-        Ok(Self(ORIGIN.replace(Some(request.origin)), visibility::request(request.scope)))
+        Ok(Self(ORIGIN.replace(Some(request.origin)), request.caller.adopt()))
     }
 }
 
@@ -74,7 +74,7 @@ impl Drop for Frame {
     fn drop(&mut self) {
         DEPTH.set(depth() - 1);
         ORIGIN.set(self.0);
-        visibility::request(self.1);
+        self.1.adopt();
     }
 }
 
@@ -175,7 +175,7 @@ fn forward(request: &Request) -> Result<TextResult, OrochiError> {
         Body::Sql(text) => Reply::new(link.clone(), link.launch(request.origin, text, &request.parameters)?),
         Body::Deparsed { text, target_role, source_role, shape } => {
             let statement = Deparsed { text, check_as: check_as(target_role, source_role) };
-            link.read_scope.set(request.scope);
+            link.forwarded_for.set(Some(request.caller));
             link.query_deparsed(statement, *shape, &request.parameters)?
         }
     };

@@ -45,9 +45,10 @@ pub fn is_active() -> bool {
 
 /// A participant is about to receive a top-level statement. Returns who has written it.
 pub(super) fn begin_statement(origin: Origin) -> Origin {
-    let (author, scope) = if let Origin::Relaying(scope) = origin { (Origin::Client, scope) } else { (origin, None) };
+    let (author, caller) =
+        if let Origin::Relaying(caller) = origin { (Origin::Client, caller) } else { (origin, Default::default()) };
     IS_UPSTREAM.set(author != origin);
-    visibility::request(scope);
+    caller.adopt();
     Peer::Coordinator.with(Conversation::reset);
     author
 }

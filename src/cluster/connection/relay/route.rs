@@ -87,7 +87,7 @@ impl Route {
             body,
             parameters: parameters.to_vec(),
             may_write,
-            scope: link.read_scope.take().or_else(visibility::scope_of_active_snapshot),
+            caller: link.take_caller(),
             is_isolated: false,
             context: None,
         };

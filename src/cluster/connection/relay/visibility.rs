@@ -4,8 +4,10 @@
 //! name the statement's scope, and each node reads at the command ID with which the scope began there.
 
 use crate::cluster::connection::participant;
+use crate::pg::executor::trigger_depth;
 use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, CommandId};
+use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 
 /// A [`unique_number`].
@@ -21,6 +23,8 @@ tracked_local! {
 thread_local! {
     static LAST: Cell<i64> = const { Cell::new(0) };
     static SCOPES: RefCell<Vec<(ScopeId, CommandId)>> = const { RefCell::new(Vec::new()) };
+    /// The own scope whose fragment this backend is executing.
+    static EXECUTING: Cell<Option<ScopeId>> = const { Cell::new(None) };
     /// The number of the held snapshot under which this backend reads its shards for another one.
     pub static SNAPSHOT_IN_USE: Cell<i64> = const { Cell::new(0) };
 }
@@ -44,6 +48,17 @@ impl OpenScope {
         SCOPES.with_borrow_mut(|scopes| scopes.push((id, command_id)));
         Self(id)
     }
+
+    /// The scope's owner executes one of its fragments, until the result is dropped.
+    pub fn enter_fragment(&self) -> impl Drop {
+        struct Restore(Option<ScopeId>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                EXECUTING.set(self.0);
+            }
+        }
+        Restore(EXECUTING.replace(Some(self.0)))
+    }
 }
 
 impl Drop for OpenScope {
@@ -52,20 +67,33 @@ impl Drop for OpenScope {
     }
 }
 
-/// The scope of another backend under whose command ID the current query runs.
-pub(super) fn scope_of_active_snapshot() -> Option<ScopeId> {
+/// The scope of the fragment under whose command ID the current query runs.
+fn scope_of_active_snapshot() -> Option<ScopeId> {
+    if SCOPES.with_borrow(Vec::is_empty) {
+        return None;
+    }
     // SAFETY: the active snapshot is read only if there is one.
     let active = unsafe { pg_sys::ActiveSnapshotSet().then(|| (*pg_sys::GetActiveSnapshot()).curcid) }?;
     let me = u64::from(participant::nodes().map_or(0, |[_, me]| me));
     let matches = |(id, command_id): &&(ScopeId, CommandId)| {
-        *command_id == active && (issuer(*id) != me || REQUESTED.get() == Some(*id))
+        *command_id == active && (issuer(*id) != me || [REQUESTED.get(), EXECUTING.get()].contains(&Some(*id)))
     };
     SCOPES.with_borrow(|scopes| scopes.iter().find(matches).map(|(id, _)| *id))
 }
 
-/// Sets the scope for the statement that this backend has received.
-pub(super) fn request(scope: Option<ScopeId>) -> Option<ScopeId> {
-    REQUESTED.replace(scope)
+/// What a statement inherits from the code that sends it: the scope as of which it reads, and `pg_trigger_depth()`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller(Option<ScopeId>, u32);
+
+impl Caller {
+    pub fn current() -> Self {
+        Self(scope_of_active_snapshot(), trigger_depth::current())
+    }
+
+    /// Applies to the statement that this backend has received. Returns the previous state.
+    pub(super) fn adopt(self) -> Self {
+        Self(REQUESTED.replace(self.0), trigger_depth::set_minimum(self.1))
+    }
 }
 
 /// The command ID at which the received statement reads, unless it is the current one. Raises nothing.

@@ -3,7 +3,7 @@
 //! A participant sends INFO messages. Its connection is busy with a statement, so the coordinator sends over a side link, whose backend passes the bytes on
 //! through shared memory.
 
-use super::visibility::ScopeId;
+use super::visibility::Caller;
 use crate::cluster::connection::participant::{self, registry};
 use crate::cluster::connection::protocol::{Message, Origin, RELAY_SQLSTATE};
 use crate::cluster::connection::{self, Link, Shape, budget, side};
@@ -43,8 +43,7 @@ pub struct Request {
     pub body: Body,
     pub parameters: Vec<Option<CString>>,
     pub may_write: bool,
-    /// A query must not see what has been written since this scope began.
-    pub scope: Option<ScopeId>,
+    pub caller: Caller,
     /// The receiver is in an exception block that does not enclose this statement. That block must neither catch its errors nor roll back its writes.
     pub is_isolated: bool,
     /// The sender's error context.
