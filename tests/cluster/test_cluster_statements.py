@@ -155,7 +155,7 @@ def test_triggers_behind_foreign_keys_and_at_commit(pair):
 
 @pytest.mark.slow
 def test_triggers_that_use_other_nodes(pair):
-    """They may read what the transaction has not written. What they would not see, or the transaction would not see of them, is an error."""
+    """They see what the transaction has written, and it sees their writes."""
     pair.make(DISTRIBUTED)
     pair.add("u", "id int, other int, n bigint")
     pair.both("""CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -175,7 +175,7 @@ def test_triggers_that_use_other_nodes(pair):
                        f"INSERT INTO u VALUES ({there}, {third}, -1); SELECT sum(v) FROM t",
                        f"INSERT INTO u VALUES ({there}, {third}, -1); UPDATE t SET v = 0 WHERE id = {third}",
                        f"INSERT INTO u VALUES ({there}, {third}, -1), ({here}, {here}, 0)"):
-        assert perform(pair.nodes[0], statements).error[0] == "0A000", statements
+        assert not pair.both(statements).error, statements
     pair.both(f"INSERT INTO u VALUES ({there}, {third}, -1); SELECT * FROM u")
     assert pair.are_equal() and pair.are_equal("u")
 
@@ -192,7 +192,7 @@ def test_functions_of_users(pair):
             "UPDATE t SET v = plus_n(id, v) WHERE id < 30 RETURNING plus_n(id + 1, v)", "DELETE FROM t WHERE id % 9 = 0 RETURNING plus_n(id, v)",
             "MERGE INTO t USING generate_series(1, 40) i ON id = i WHEN MATCHED THEN UPDATE SET v = plus_n(id, v)")):
         assert not pair.both(statement, node).error
-    assert perform(pair.nodes[0], "UPDATE u SET n = 0; UPDATE t SET v = 0 RETURNING plus_n(id + 1, v)").error[0] == "0A000"
+    assert not pair.both("UPDATE u SET n = 0; UPDATE t SET v = 0 RETURNING plus_n(id + 1, v)").error
     assert pair.are_equal()
 
 

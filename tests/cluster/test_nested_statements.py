@@ -96,6 +96,22 @@ def test_random_call_trees(db):
         check(db, f"DO 'BEGIN INSERT INTO t VALUES (1, {salt}); EXCEPTION WHEN raise_exception THEN INSERT INTO log VALUES (0, SQLERRM); END'")
 
 
+@pytest.mark.parametrize("event", ["BEFORE INSERT", "AFTER INSERT"])
+def test_trigger_depth(db, event):
+    trigger(db, "INSERT INTO t SELECT NEW.id * 2 + g, pg_trigger_depth() FROM generate_series(0, 1) g WHERE pg_trigger_depth() < 5", event=event)
+    check(db, "INSERT INTO t VALUES (1, 0)", "SELECT pg_trigger_depth()", "INSERT INTO t VALUES (100, 0)")
+
+
+def test_foreign_key_actions(db):
+    add_table(db, "parent", "(id int PRIMARY KEY)", "reference")
+    db.define("ALTER TABLE t ADD FOREIGN KEY (n) REFERENCES parent ON DELETE CASCADE")
+    trigger(db, "INSERT INTO log VALUES (coalesce(OLD.id + 100, 0)) ON CONFLICT (id) DO UPDATE SET note = 'again'", event="AFTER DELETE")
+    script = ("INSERT INTO parent SELECT generate_series(1, 12)", FILL, "DELETE FROM parent")
+    check(db, *script)
+    db.define("CREATE OR REPLACE TRIGGER fire AFTER DELETE ON t EXECUTE FUNCTION on_t()")
+    assert attempt(db.nodes[0], *script).sqlstate == "0A000"
+
+
 def test_nesting_is_bounded(db):
     trigger(db, "INSERT INTO t SELECT NEW.id + 1, NEW.n - 1 WHERE NEW.n <> 0")
     assert attempt(db.nodes[0], "INSERT INTO t VALUES (1, -1)").sqlstate == "54001"
@@ -155,6 +171,25 @@ def test_policies_see_the_transaction(db, condition):
           "SELECT * FROM t ORDER BY n LIMIT 3", "SELECT * FROM t a JOIN t b ON a.n = b.id + 2 FOR UPDATE OF a", "UPDATE t SET n = 0")
 
 
+@pytest.mark.parametrize("handler", ["", "EXCEPTION WHEN OTHERS THEN RETURN false;"])
+def test_policy_that_writes(db, handler):
+    db.define(f"""{FILL}; CREATE FUNCTION logged(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES ($1 + 100); RETURN true; {handler} END';
+        GRANT ALL ON t, log TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY logged ON t USING (logged(id))""")
+    script = (f"SET LOCAL ROLE {ROLE}", "TABLE t", "TABLE log")
+    for node in db.nodes:
+        found = attempt(node, *script)
+        assert found == attempt(db.plain, *script) or (handler and found.sqlstate == "0A000"), found.report
+
+
+def test_policy_in_a_parallel_plan(db):
+    db.define(f"""CREATE TABLE own AS SELECT generate_series(1, 5000) AS n; GRANT ALL ON t, log, own TO {ROLE};
+        ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY listed ON t USING (id + 100 IN (SELECT id FROM log))""")
+    script = (FILL, "INSERT INTO log SELECT generate_series(103, 109)", f"SET LOCAL ROLE {ROLE}",
+              *(f"SET LOCAL {name} = 0" for name in ("parallel_setup_cost", "parallel_tuple_cost", "min_parallel_table_scan_size")),
+              "SELECT id, (SELECT sum(n) FROM own) FROM t")
+    assert attempt(db.nodes[0], *script) == attempt(db.plain, *script)
+
+
 def test_stable_policy_does_not_see_its_statement(db):
     db.define(f"""CREATE FUNCTION total(int) RETURNS bigint STABLE SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT sum(n) FROM t); END';
         GRANT ALL ON t TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY unchanged ON t USING (total(id) = 78)""")
@@ -179,7 +214,7 @@ def test_timeouts(db, cluster, handler):
             assert attempt(client, "SET LOCAL lock_timeout = 50", insert).sqlstate == (None if handler else "55P03")
             retry = f"DO 'BEGIN {insert}; EXCEPTION WHEN query_canceled THEN INSERT INTO t VALUES ({key}, 9); END'"
             found = attempt(client, "SET LOCAL statement_timeout = 500", retry + "; SET LOCAL statement_timeout = 0", "SELECT id FROM log")
-            assert (found.sqlstate, found.rows[-1]) == (None, [(9,)]), found.report
+            assert (found.sqlstate, found.rows[-1]) == (None, [("9",)]), found.report
             assert not any(node.query(WAITERS) for node in cluster.servers)
     finally:
         ok(blocker, "ROLLBACK")

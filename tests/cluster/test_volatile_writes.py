@@ -84,22 +84,21 @@ def test_domains(db):
 @pytest.mark.slow(unless="^harmless-single-shard$")
 @each_kind
 @pytest.mark.parametrize("function", ["total", "harmless"])
-def test_evaluated_on_the_nodes(db, kind, function):
-    may_refuse = (kind, function) == ("distributed", "total")
+def test_evaluated_on_the_nodes(db, function):
     for sql in (f"INSERT INTO t SELECT generate_series(5, 12) ON CONFLICT (id) DO UPDATE SET n = {function}(t.n)",
                 f"UPDATE t SET id = -id, n = 2 RETURNING {function}(n)", f"DELETE FROM t RETURNING {function}(n)",
                 f"MERGE INTO t USING generate_series(1, 8) g ON id = g WHEN MATCHED THEN UPDATE SET n = {function}(n)"):
-        check(db, sql, may_refuse=may_refuse)
+        check(db, sql)
     db.define(f"""CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS
         'BEGIN IF NEW.id = TG_ARGV[0]::int THEN NEW.m := {function}(0); END IF; RETURN NEW; END'""")
     # Without a volatile default, PostgreSQL's COPY checks a buffer of rows before it writes any.
     db.define("ALTER TABLE t ALTER m SET DEFAULT random() * 0")
     for sql in (f"INSERT INTO t SELECT g {NEW}", f"COPY t (id) FROM STDIN{LINES}"):
         db.define(f"ALTER TABLE t ADD CONSTRAINT in_order CHECK (id < 9 OR {function}(id - 3) = id - 3)")
-        check(db, sql, may_refuse=may_refuse)
+        check(db, sql)
         db.define("ALTER TABLE t DROP CONSTRAINT in_order")
         for key in range(11, 16):
-            check(db, f"CREATE TRIGGER stamp BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION stamp({key})", sql, may_refuse=may_refuse)
+            check(db, f"CREATE TRIGGER stamp BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION stamp({key})", sql)
 
 
 @pytest.mark.parametrize("kind", ["distributed"])

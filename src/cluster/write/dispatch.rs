@@ -1,5 +1,6 @@
 //! Runs fragments on their nodes, all at the same time unless they call user code.
 
+use super::participant::cascade;
 use super::row_store::RowStore;
 use super::scope::Scope;
 use super::target::Target;
@@ -51,6 +52,9 @@ impl Dispatcher<'_> {
     /// Runs fragments that modify the target, at most one per node, and returns the number of rows.
     pub fn write(&self, tasks: &[Task]) -> Result<u64, OrochiError> {
         tasks.iter().try_for_each(|task| unseen::write(self.target.table.oid(), task.node))?;
+        if tasks.iter().any(|task| task.node != self.target.map.me) {
+            cascade::check_remote_write(self.target.table.oid())?;
+        }
         let check_as = CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() };
         let count = if self.scope.runs_user_code.get() {
             if tasks.len() > 1 {

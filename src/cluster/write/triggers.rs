@@ -1,6 +1,7 @@
 //! Statement triggers fire once, on the coordinator, and are disabled in fragments.
 
 use super::fragment;
+use super::participant::cascade;
 use super::transition::{self, Tables};
 use crate::pg::Rel;
 use crate::pg::compat::pointers;
@@ -125,6 +126,10 @@ pub unsafe fn disable_in_fragment(query: *mut QueryDesc) -> Option<*mut ResultRe
         let table = (*plan).rootResultRelInfo;
         let triggers = (*table).ri_TrigDesc.as_mut()?;
         if !fragment::is_part(Ref::of(pg_sys::exec_rt_fetch((*table).ri_RangeTableIndex, (*query).estate))) {
+            // Only foreign key actions leave their triggers to an enclosing statement.
+            if (*(*query).estate).es_top_eflags & pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 != 0 {
+                cascade::note_action((*(*table).ri_RelationDesc).rd_id, (*query).operation, triggers);
+            }
             return None;
         }
         triggers.trig_insert_before_statement = false;

@@ -74,6 +74,7 @@ fn innermost() -> Result<(MemoryContext, CommandId), OrochiError> {
 
 pub fn end() -> Result<(), OrochiError> {
     let (context, _) = innermost()?;
+    let _firing = super::cascade::Firing::begin();
     // SAFETY: ends the level that `begin` added. Without an executor state, PostgreSQL creates one for the triggers.
     unsafe {
         pg_sys::MemoryContextDelete(context);

@@ -74,6 +74,9 @@ impl Capture {
     ) -> Result<Rc<Self>, OrochiError> {
         let table = target.table;
         target.nodes().into_iter().try_for_each(|node| unseen::write(table.oid(), node))?;
+        if !is_cascade {
+            crate::cluster::write::participant::cascade::check_remote_write(table.oid())?;
+        }
         let capture = Rc::new(Self {
             table,
             map: target.map.clone(),
