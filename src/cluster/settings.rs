@@ -98,7 +98,7 @@ pub fn init() {
         text(
             c"orochi.max_node_connections",
             c"Maximum number of connections from this server to each other node.",
-            c"Further sessions wait. 0 divides about half of max_connections among the other nodes.",
+            c"Further sessions wait. 0 divides up to half of max_connections among the other nodes.",
         ),
         &MAX_NODE_CONNECTIONS,
         0..=10_000,
