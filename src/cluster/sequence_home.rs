@@ -5,20 +5,21 @@
 
 use super::map::{self, NodeId};
 use crate::pg::access::sequence::{self, State};
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::label;
 use crate::pg::pg_sys::{self, Oid};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::CStr;
-use std::sync::Once;
 
 /// Labels both single-counter and interleaved sequences.
 pub const PROVIDER: &CStr = c"orochi_sequence";
 
 thread_local! {
-    static HOMES: RefCell<BTreeMap<u32, Option<NodeId>>> = const { RefCell::new(BTreeMap::new()) };
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+static HOMES: RefCell<BTreeMap<u32, Option<NodeId>>> = const { RefCell::new(BTreeMap::new()) };
 }
+
+static INVALIDATIONS: Listener = Listener::new(invalidate);
 
 pub fn label(home: NodeId) -> String {
     format!("node={home}")
@@ -28,9 +29,7 @@ pub fn parse(label: &str) -> Option<NodeId> {
     label.strip_prefix("node=")?.parse().ok()
 }
 
-/// Unguarded: it raises nothing.
-extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
-    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+fn invalidate(relation: Oid) {
     HOMES.with_borrow_mut(|homes| match relation {
         pg_sys::InvalidOid => homes.clear(),
         _ => drop(homes.remove(&relation.to_u32())),
@@ -42,13 +41,11 @@ pub fn node_of(sequence: Oid) -> Option<NodeId> {
     if let Some(known) = HOMES.with_borrow(|homes| homes.get(&sequence.to_u32()).copied()) {
         return known;
     }
-    static REGISTER: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTER.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(invalidate), 0.into()) });
-    let before = INVALIDATIONS.get();
+
+    let before = INVALIDATIONS.count();
     sequence::parameters(sequence)?;
     let home = label::get(sequence, 0, PROVIDER).as_deref().and_then(parse);
-    if INVALIDATIONS.get() == before {
+    if INVALIDATIONS.count() == before {
         HOMES.with_borrow_mut(|homes| homes.insert(sequence.to_u32(), home));
     }
     home

@@ -61,7 +61,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             stale_plans::free_with_query(query, new_plan);
         }
         if let Some(before) = snapshots {
-            cluster::snapshot::after_start(before);
+            cluster::snapshot::after_start(query, before);
         }
         if columnar::rewrites::may_concern((*query).snapshot) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
             reserve::require();

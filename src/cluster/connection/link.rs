@@ -185,6 +185,12 @@ impl Link {
         Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), &[])?))
     }
 
+    /// The same for a utility statement that runs the client's queries, which may use other nodes within its transaction.
+    pub fn query_for_client(self: &Rc<Self>, statement: &str) -> Result<Reply, OrochiError> {
+        self.may_have_written.set(true);
+        Ok(Reply::new(self.clone(), self.launch(self.client_origin(), statement, &[])?))
+    }
+
     pub(super) fn begin_statement(&self) -> Rc<Statement> {
         counters::add(Counter::RemoteStatements, 1);
         self.running.borrow_mut().insert(Rc::default()).clone()

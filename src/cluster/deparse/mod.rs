@@ -13,6 +13,7 @@ pub mod operators;
 pub mod template;
 mod verify;
 
+use crate::pg::compat;
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::node::{field, items};
@@ -27,9 +28,10 @@ use std::ffi::CStr;
 pub unsafe fn statement(query: *mut Query) -> String {
     // SAFETY: the lists are replaced in a deep copy, which the deparser may also modify.
     unsafe {
-        let original = normalize(Ref::of(query).node());
+        let original = normalize(compat::expand_returning(Ref::of(query)));
         let copy = Ref::of(original.copy().raw::<Query>());
         copy.levels().into_iter().for_each(show_joined_entries);
+        copy.levels().into_iter().for_each(|level| name_actual_entries(level.node(), level, 0));
         let query = &mut *copy.raw();
         if query.commandType == CmdType::CMD_UPDATE {
             query.targetList = assignments::restore(NodeRef::members(query.targetList));
@@ -74,4 +76,17 @@ fn show_joined_entries(query: Ref<Query>) {
         // SAFETY: the entry belongs to a private copy of the statement.
         unsafe { (*entry.raw()).inFromCl |= entry.rtekind != pg_sys::RTEKind::RTE_RESULT };
     }
+}
+
+/// The deparser names the entry that the user wrote, which is right for a join. A rule's OLD and NEW have been replaced since.
+fn name_actual_entries(node: NodeRef, query: Ref<Query>, depth: u32) {
+    if let Some(column) = node.cast::<pg_sys::Var>().filter(|column| column.varlevelsup == depth)
+        && query.entry(column.varnosyn.cast_signed()).is_none_or(|entry| entry.rtekind != pg_sys::RTEKind::RTE_JOIN)
+    {
+        // SAFETY: the tree is the deparser's own copy.
+        unsafe {
+            ((*column.raw()).varnosyn, (*column.raw()).varattnosyn) = (column.varno.cast_unsigned(), column.varattno)
+        };
+    }
+    node.for_each_child(|child| name_actual_entries(child, query, depth + u32::from(child.cast::<Query>().is_some())));
 }

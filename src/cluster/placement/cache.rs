@@ -2,6 +2,7 @@
 
 use crate::cluster::definition::{self, Distribution, PROVIDER};
 use crate::pg::access::{heap, row_scan};
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::transaction::horizon::precedes;
@@ -48,10 +49,10 @@ pub fn get(relation: Oid) -> Option<Rc<Table>> {
     if let Some(known) = TABLES.with_borrow(|tables| tables.get(&relation.to_u32()).cloned()) {
         return known;
     }
-    unsharded::on_invalidation(invalidate);
-    let before = unsharded::invalidations();
+    static INVALIDATIONS: Listener = Listener::new(invalidate);
+    let before = INVALIDATIONS.count();
     let table = Table::load(relation).map(Rc::new);
-    if unsharded::invalidations() == before {
+    if INVALIDATIONS.count() == before {
         TABLES.with_borrow_mut(|tables| tables.insert(relation.to_u32(), table.clone()));
     }
     table

@@ -1,6 +1,7 @@
 //! Logical replication writes below the planner. On a node that does not own an unsharded table, no query would ever see such rows.
 
 use crate::cluster::map;
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::{label, relations, unsharded};
 use crate::pg::compat::locks;
 use crate::pg::error::{OrochiError, error_fields};
@@ -32,7 +33,8 @@ unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut
 
 #[pg_guard]
 extern "C-unwind" fn check_writes() {
-    let count = unsharded::invalidations();
+    static INVALIDATIONS: Listener = Listener::new(drop);
+    let count = INVALIDATIONS.count();
     let list =
         || label::relations(label::DISTRIBUTED).into_iter().filter(|table| unsharded::is_remote(*table)).collect();
     let tables = REMOTE_TABLES.take().filter(|(then, _)| *then == count).map_or_else(list, |(_, tables)| tables);

@@ -16,9 +16,9 @@ pub use functions::of_function;
 pub use objects::is_on_all_nodes;
 pub use types::is_transferable;
 
-use crate::pg::catalog;
 use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::pg_sys::{self, NodeTag, Query, Var};
+use crate::pg::{catalog, compat};
 
 /// Ordered from the least to the most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +42,16 @@ pub fn has_default_output_styles() -> bool {
         pg_sys::DateStyle == pg_sys::USE_ISO_DATES as i32
             && pg_sys::IntervalStyle == pg_sys::INTSTYLE_POSTGRES as i32
             && pg_sys::extra_float_digits > 0
+    }
+}
+
+/// Whether a node of class [`Shippability::Formatting`] converts a value to which the output styles apply.
+pub fn uses_output_styles(node: NodeRef) -> bool {
+    match node.tag() {
+        NodeTag::T_FuncExpr | NodeTag::T_OpExpr | NodeTag::T_CoerceViaIO => {
+            operands(node).into_iter().chain([node]).any(|value| types::has_styled_text(value.result_type()))
+        }
+        _ => !compat::is_returning_input(node),
     }
 }
 

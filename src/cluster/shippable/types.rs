@@ -30,3 +30,20 @@ pub fn is_builtin_search_configuration(node: NodeRef) -> bool {
 pub fn is_local_oid(node: NodeRef) -> bool {
     catalog::contains_oid_alias(node.result_type()) && !is_builtin_search_configuration(node)
 }
+
+/// Whether the text of a type may depend on DateStyle, IntervalStyle or `extra_float_digits`.
+pub fn has_styled_text(kind: Oid) -> bool {
+    use pg_sys::{
+        BOOLOID, BPCHAROID, INT2OID, INT4OID, INT8OID, JSONBOID, JSONOID, NUMERICOID, TEXTOID, UNKNOWNOID, UUIDOID,
+        VARCHAROID,
+    };
+    let plain = [
+        BOOLOID, BPCHAROID, INT2OID, INT4OID, INT8OID, JSONBOID, JSONOID, NUMERICOID, TEXTOID, UNKNOWNOID, UUIDOID,
+        VARCHAROID,
+    ];
+    catalog::any_type_within(kind, &|part| {
+        [pg_sys::TYPTYPE_BASE, pg_sys::TYPTYPE_PSEUDO].contains(&catalog::type_kind(part))
+            && catalog::element_type(part) == pg_sys::InvalidOid
+            && !plain.contains(&part)
+    })
+}

@@ -88,13 +88,9 @@ fn use_snapshot(number: i64) -> bool {
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
-    // SAFETY: the caller's promise; a range table is a list of entries.
+    // SAFETY: the query has not started, so its snapshot can be replaced.
     unsafe {
-        let mut entries = pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter();
-        let asks = entries.any(|entry| {
-            !(*entry).eref.is_null() && part::is_by_snapshot(CStr::from_ptr((*(*entry).eref).aliasname).to_bytes())
-        });
-        if !asks {
+        if !is_requested(query) {
             return Ok(false);
         }
         let found = HELD
@@ -106,5 +102,18 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
         }
         snapshot.give_to(query);
         Ok(true)
+    }
+}
+
+/// Whether a query's aliases ask for a held snapshot. Raises nothing.
+///
+/// # Safety
+/// `query` must be valid.
+pub unsafe fn is_requested(query: *mut QueryDesc) -> bool {
+    // SAFETY: a range table is a list of entries, whose names are terminated.
+    unsafe {
+        pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter().any(|entry| {
+            !(*entry).eref.is_null() && part::is_by_snapshot(CStr::from_ptr((*(*entry).eref).aliasname).to_bytes())
+        })
     }
 }

@@ -170,7 +170,17 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> u
 }
 
 /// The query has started.
-pub fn after_start(before: usize) {
+///
+/// # Safety
+/// `query` must have its executor state.
+pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, before: usize) {
+    // SAFETY: ExecutorStart has created the state, and registered the snapshot if there is one.
+    unsafe {
+        // FOR UPDATE skips rows that the transaction has changed since its snapshot only if both have the same command ID.
+        if (*query).operation == pg_sys::CmdType::CMD_SELECT && held::is_requested(query) {
+            (*(*query).estate).es_output_cid = (*(*query).snapshot).curcid;
+        }
+    }
     STARTING.with_borrow_mut(|starting| starting.truncate(before));
 }
 

@@ -57,8 +57,15 @@ pub struct AllNodes {
     links: Vec<Rc<Link>>,
 }
 
-/// Settings that say what the literals in a statement mean.
-const LITERALS: [&CStr; 4] = [c"datestyle", c"intervalstyle", c"standard_conforming_strings", c"array_nulls"];
+/// Settings that say what a statement means, and that do not follow the session otherwise.
+const STATEMENT_SETTINGS: &[&CStr] = &[
+    c"datestyle",
+    c"intervalstyle",
+    c"standard_conforming_strings",
+    c"array_nulls",
+    #[cfg(not(feature = "pg15"))]
+    c"createrole_self_grant",
+];
 
 impl AllNodes {
     /// Waits for its turn, until the end of the transaction; `None` on a server that is alone. To be called before any table is locked.
@@ -104,8 +111,10 @@ impl AllNodes {
                 format!("pg_catalog.set_config({}, {}, true)", quote_literal(name.to_string_lossy()), value(name))
             };
             // `run_statement` sets the search path itself.
-            Vec::from_iter(LITERALS.into_iter().chain(setting.filter(|name| *name != c"search_path")).map(set))
-                .join(", ")
+            Vec::from_iter(
+                STATEMENT_SETTINGS.iter().copied().chain(setting.filter(|name| *name != c"search_path")).map(set),
+            )
+            .join(", ")
         };
         let (as_here, as_before) =
             (set_all(&|name| quote_literal(session_settings::get(name))), set_all(&|_| "NULL".into()));

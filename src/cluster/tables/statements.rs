@@ -290,7 +290,7 @@ fn check_result(table: Oid) {
 }
 
 /// The part of the text that the statement is.
-unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
+pub unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
     // SAFETY: the text is terminated; where the statement is, the parser has said.
     let whole = unsafe { CStr::from_ptr(text) }.to_bytes();
     let start = usize::try_from(statement.stmt_location).unwrap_or(0).min(whole.len());

@@ -61,10 +61,16 @@ pub fn is_part(entry: Ref<RangeTblEntry>) -> bool {
 }
 
 /// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type.
-pub fn insert_sql(table: Rel, statement: Ref<Query>, supplied: &[i16], version: u64) -> Result<String, OrochiError> {
+pub fn insert_sql(
+    table: Rel,
+    statement: Ref<Query>,
+    supplied: &[i16],
+    omitted: &[i16],
+    version: u64,
+) -> Result<String, OrochiError> {
     let columns =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
-    let columns = Vec::from_iter(columns.map(|column| column.attnum));
+    let columns = Vec::from_iter(columns.map(|column| column.attnum).filter(|column| !omitted.contains(column)));
     // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
     let rows = format!(
         "SELECT {} FROM pg_catalog.unnest($1::pg_catalog.text::{}[])",

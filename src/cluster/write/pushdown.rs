@@ -16,10 +16,13 @@ pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
     let has_default_styles = shippable::has_default_output_styles();
     tree.contains(&mut |node| {
         let class = if node.cast::<Var>().is_some() { Shippability::Portable } else { shippable::of_node(node) };
-        let formats = matches!(class, Shippability::Formatting | Shippability::NodeDependent);
+        let formats = || {
+            class == Shippability::NodeDependent
+                || class == Shippability::Formatting && shippable::uses_output_styles(node)
+        };
         if class > limit || limit < Shippability::NodeDependent && volatile::node_observes_changes(node) {
             found = Some(describe(node));
-        } else if formats && !has_default_styles {
+        } else if !has_default_styles && formats() {
             found = Some(describe(node) + " with this DateStyle, IntervalStyle or extra_float_digits");
         }
         found.is_some()

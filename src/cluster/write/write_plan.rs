@@ -39,6 +39,8 @@ pub struct WritePlan {
     pub expressions: Vec<NodeRef>,
     /// The CTEs that the statement reads as [`cte_name`]: their definitions until the plan is finished, then scans of them.
     pub ctes: Vec<NodeRef>,
+    /// The columns of an INSERT whose defaults the other node evaluates.
+    pub omitted: Vec<i16>,
 }
 
 pub fn cte_name(position: usize) -> String {
@@ -49,7 +51,12 @@ impl WritePlan {
     /// The plan as nodes in the current memory context.
     pub fn encode(&self) -> *mut List {
         let flags = [self.is_unbatched, self.has_querying_policies, self.reads_late].map(i32::from);
-        let numbers = list_of_ints([self.strategy as i32, self.relation].into_iter().chain(flags));
+        let numbers = list_of_ints(
+            [self.strategy as i32, self.relation]
+                .into_iter()
+                .chain(flags)
+                .chain(self.omitted.iter().copied().map(i32::from)),
+        );
         let template = self.template.iter().flat_map(|template| template.split(DELIMITER)).map(plan_tree::string);
         let [expressions, ctes] = [&self.expressions, &self.ctes].map(|nodes| list_of(nodes.iter().copied()).cast());
         let distribution = plan_tree::string(&self.distribution.to_string());
@@ -69,7 +76,8 @@ impl WritePlan {
             let [statement, numbers, distribution, template, expressions, ctes] = pointers::<Node>(encoded)[..] else {
                 return Err(invalid());
             };
-            let [strategy, relation, is_unbatched, has_querying_policies, reads_late] = int_list(numbers.cast())[..]
+            let numbers = int_list(numbers.cast());
+            let [strategy, relation, is_unbatched, has_querying_policies, reads_late, ref omitted @ ..] = numbers[..]
             else {
                 return Err(invalid());
             };
@@ -88,6 +96,7 @@ impl WritePlan {
                 template: (!template.is_null()).then(|| Vec::from_iter(pieces).join(DELIMITER)),
                 expressions: NodeRef::members(expressions.cast()),
                 ctes: NodeRef::members(ctes.cast()),
+                omitted: omitted.iter().map(|column| *column as i16).collect(),
             })
         }
     }

@@ -5,6 +5,7 @@ pub mod columns;
 pub mod constraints;
 pub mod equality;
 pub mod expressions;
+pub mod invalidation;
 pub mod label;
 pub mod large_object;
 pub mod object_access;
@@ -244,14 +245,19 @@ pub fn contains_oid_alias(kind: Oid) -> bool {
 
 /// Looks through domains, arrays, ranges and composite types.
 pub fn type_contains(kind: Oid, wanted: &[Oid]) -> bool {
+    any_type_within(kind, &|part| wanted.contains(&part))
+}
+
+/// The same for a condition.
+pub fn any_type_within(kind: Oid, wanted: &dyn Fn(Oid) -> bool) -> bool {
     crate::pg::memory::stack::check_depth();
-    wanted.contains(&kind)
+    wanted(kind)
         || match type_kind(kind) {
-            pg_sys::TYPTYPE_DOMAIN => type_contains(base_type(kind), wanted),
-            pg_sys::TYPTYPE_RANGE => type_contains(range_subtype(kind), wanted),
-            pg_sys::TYPTYPE_MULTIRANGE => type_contains(multirange_range(kind), wanted),
-            pg_sys::TYPTYPE_COMPOSITE => field_types(kind).into_iter().any(|field| type_contains(field, wanted)),
+            pg_sys::TYPTYPE_DOMAIN => any_type_within(base_type(kind), wanted),
+            pg_sys::TYPTYPE_RANGE => any_type_within(range_subtype(kind), wanted),
+            pg_sys::TYPTYPE_MULTIRANGE => any_type_within(multirange_range(kind), wanted),
+            pg_sys::TYPTYPE_COMPOSITE => field_types(kind).into_iter().any(|field| any_type_within(field, wanted)),
             _ => Some(element_type(kind))
-                .is_some_and(|element| element != pg_sys::InvalidOid && type_contains(element, wanted)),
+                .is_some_and(|element| element != pg_sys::InvalidOid && any_type_within(element, wanted)),
         }
 }

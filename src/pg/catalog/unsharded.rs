@@ -3,12 +3,12 @@
 //! Their distribution label says whether this server has the rows: `shards=1, rows=here, group=single_shard:1`. Any table may be one, so
 //! each backend caches the answer until the table's relation cache entry is invalidated.
 
+use super::invalidation::Listener;
 use super::label;
 use crate::pg::pg_sys::{self, Oid, RTEKind, RangeTblEntry};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Once, OnceLock};
 
 /// Where the rows of an unsharded table are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,20 +41,18 @@ impl Rows {
 
 /// A direct-mapped cache of relations that are not unsharded. Every statement consults it, so it avoids thread-local storage.
 static OTHERS: [AtomicU32; 256] = [const { AtomicU32::new(0) }; 256];
-static LISTENER: OnceLock<fn(Oid)> = OnceLock::new();
+static INVALIDATIONS: Listener = Listener::new(invalidate);
 
 thread_local! {
     static CACHE: RefCell<BTreeMap<u32, Option<Rows>>> = const { RefCell::new(BTreeMap::new()) };
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+
 }
 
 fn slot(relation: Oid) -> &'static AtomicU32 {
     &OTHERS[relation.to_u32() as usize % OTHERS.len()]
 }
 
-/// Not guarded: it raises nothing.
-unsafe extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) {
-    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+fn invalidate(relation: Oid) {
     if relation == pg_sys::InvalidOid {
         OTHERS.iter().for_each(|slot| slot.store(0, Relaxed));
         CACHE.take();
@@ -62,20 +60,6 @@ unsafe extern "C-unwind" fn invalidate(_argument: pg_sys::Datum, relation: Oid) 
         slot(relation).store(0, Relaxed);
         CACHE.with_borrow_mut(|cache| cache.remove(&relation.to_u32()));
     }
-    LISTENER.get().into_iter().for_each(|listener| listener(relation));
-}
-
-/// Counts relation cache invalidations. What was read between two equal counts can be cached.
-pub fn invalidations() -> u64 {
-    static REGISTERED: Once = Once::new();
-    // SAFETY: the callback raises nothing, and the library is never unloaded.
-    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(invalidate), 0.into()) });
-    INVALIDATIONS.get()
-}
-
-/// Shares the callback with one other cache, because PostgreSQL has only ten slots for them. `listener` must raise nothing.
-pub fn on_invalidation(listener: fn(Oid)) {
-    LISTENER.get_or_init(|| listener);
 }
 
 #[inline]
@@ -94,10 +78,10 @@ pub fn rows(relation: Oid) -> Option<Rows> {
     if is_known_other(relation) {
         return None;
     }
-    let before = invalidations();
+    let before = INVALIDATIONS.count();
     let load = || Some(Rows::parse(&label::get(relation, 0, label::DISTRIBUTED)?)?.0);
     let rows = CACHE.with_borrow(|cache| cache.get(&relation.to_u32()).copied()).unwrap_or_else(load);
-    if invalidations() == before {
+    if INVALIDATIONS.count() == before {
         CACHE.with_borrow_mut(|cache| cache.insert(relation.to_u32(), rows));
         if rows.is_none() {
             slot(relation).store(relation.to_u32(), Relaxed);

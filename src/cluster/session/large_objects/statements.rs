@@ -1,6 +1,7 @@
 //! Sends ALTER, COMMENT and GRANT for a large object to its node.
 
 use super::{cluster, locate};
+use crate::cluster::tables::statements::own_text;
 use crate::pg::catalog::large_object::Visibility;
 use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
 use crate::pg::node::{NodeRef, child, children, object_names};
@@ -43,12 +44,7 @@ pub unsafe extern "C-unwind" fn forward(planned: *const pg_sys::PlannedStmt, tex
             OrochiError::Unsupported { what, hint: Some("Use one statement for each object.") }.raise()
         };
         if node != map.me {
-            let rest = &std::ffi::CStr::from_ptr(text).to_bytes()[(*planned).stmt_location.max(0) as usize..];
-            let own = String::from_utf8_lossy(if (*planned).stmt_len > 0 {
-                &rest[..(*planned).stmt_len as usize]
-            } else {
-                rest
-            });
+            let own = own_text(&*planned, text);
             let arguments = [(&*own).into(), node.cast_signed().into()];
             done(server::with_system_names(|| {
                 Spi::run_with_args("SELECT orochi.run_on_nodes($1, ARRAY[$2])", &arguments)

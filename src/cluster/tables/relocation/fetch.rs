@@ -8,27 +8,19 @@ use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
 
-/// Rows that are in memory at a time.
-const BATCH_ROWS: usize = 1000;
-
 /// Appends the rows that a reference or unsharded table has on `source` to this node's copy, which must be locked.
 pub fn fetch_table(source: NodeId, table: Oid) -> Result<(), OrochiError> {
     with_exact_text(|| {
         let (name, columns) =
             (relations::sql_name(table), column_list(OpenRel::table(table, pg_sys::NoLock).rel(), ""));
         let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
-        link.execute(&format!("DECLARE orochi_rows NO SCROLL CURSOR FOR SELECT {columns} FROM ONLY {name}"), &[])?;
-        let mut fetched = BATCH_ROWS;
-        while std::mem::take(&mut fetched) == BATCH_ROWS {
-            let reply = link.query(&format!("FETCH {BATCH_ROWS} FROM orochi_rows"), &[])?;
-            while let Some(answer) = reply.next()? {
-                fetched += answer.rows();
-                for row in 0..answer.rows() {
-                    loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))?;
-                }
+        let reply = link.query(&format!("SELECT {columns} FROM ONLY {name}"), &[])?;
+        while let Some(answer) = reply.next()? {
+            for row in 0..answer.rows() {
+                loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))?;
             }
         }
         loader.finish();
-        link.execute("CLOSE orochi_rows", &[]).map(drop)
+        Ok(())
     })
 }

@@ -56,7 +56,7 @@ fn forward(view: Oid, refresh: Ref<RefreshMatViewStmt>) -> Result<(), OrochiErro
     let concurrently = if refresh.concurrent { "CONCURRENTLY " } else { "" };
     let data = if refresh.skipData { " WITH NO DATA" } else { "" };
     let text = format!("{FOR_ONE}REFRESH MATERIALIZED VIEW {concurrently}{}{data}", relations::sql_name(view));
-    let reply = connection::to(super::owner(view)?)?.query(&text, &[])?;
+    let reply = connection::to(super::owner(view)?)?.query_for_client(&text)?;
     while reply.next()?.is_some() {}
     Ok(())
 }

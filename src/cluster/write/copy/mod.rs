@@ -202,7 +202,7 @@ unsafe fn insert_in_batches(
         let context = pg_sys::MakePerTupleExprContext(estate);
         let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
         let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
-        let text = fragment::insert_sql(table, tree::insert_into(table), supplied, target.map.version)?;
+        let text = fragment::insert_sql(table, tree::insert_into(table), supplied, &[], target.map.version)?;
         pg_sys::AfterTriggerBeginQuery();
         let triggers = Triggers::of_copy(estate, table);
         let scope = Scope::new(pg_sys::GetCurrentCommandId(true));

@@ -8,15 +8,16 @@ use super::subquery::Subqueries;
 use crate::cluster::map::NodeId;
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::locality::NonLocal;
+use crate::cluster::write::plan::serials;
 use crate::cluster::write::target::Target;
 use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{distribution_key, fragment, pushdown, views};
 use crate::pg::Rel;
 use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::node::{Ref, items};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, CmdType, NodeTag, Query, Var};
+use crate::pg::pg_sys::{CmdType, Query, Var};
 use std::collections::BTreeMap;
 
 /// `None` for a join.
@@ -64,17 +65,10 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, key: &HashKey, non_l
 
 /// Lets each node draw the values of serial and identity columns from its own sequence.
 fn restore_serial_defaults(statement: Ref<Query>, table: Rel) {
-    let draws = |value: NodeRef| {
-        value.contains(&mut |node| {
-            node.tag() == NodeTag::T_NextValueExpr || node.functions().contains(&pg_sys::F_NEXTVAL.into())
-        })
-    };
     for entry in
         items!(statement.mergeActionList, MergeAction).flat_map(|action| items!(action.targetList, TargetEntry))
     {
-        // SAFETY: the table is open, and an entry that is not junk has the number of one of its columns.
-        let default = || unsafe { NodeRef::new(pg_sys::build_column_default(table.raw(), entry.resno.into())) };
-        if !entry.resjunk && draws(entry.value()) && default().is_some_and(|default| default.equals(entry.value())) {
+        if serials::is_default(entry, table) {
             set!(entry, expr = tree::default_for(entry.value()));
         }
     }

@@ -166,8 +166,13 @@ fn deparse_and_run(
             return modify::run(statement, dispatcher, &subqueries, returned);
         }
         broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
-        let sql =
-            fragment::insert_sql(table, statement, &fragment::supplied(statement), dispatcher.target.map.version)?;
+        let sql = fragment::insert_sql(
+            table,
+            statement,
+            &fragment::supplied(statement),
+            &plan.omitted,
+            dispatcher.target.map.version,
+        )?;
         insert(node, plan, sql, dispatcher, returned)
     })
 }

@@ -3,7 +3,7 @@
 //! `DELETE FROM jobs WHERE ctid IN (SELECT ctid FROM jobs LIMIT 1 FOR UPDATE SKIP LOCKED)` then takes one round trip, and the rows of
 //! INSERT ... SELECT never leave their node.
 
-use super::{normalize, router};
+use super::{normalize, router, validate};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
@@ -34,7 +34,7 @@ pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool,
     let mut ship = |query| shipped(query, &plan.distribution, &mut parameters);
     let Some(shipped) = ship(statement) else { return Ok(false) };
     let template = if is_insert {
-        let Some((columns, rows)) = inserted_rows(query) else { return Ok(false) };
+        let Some((columns, rows)) = inserted_rows(query, &plan.omitted) else { return Ok(false) };
         let Some(rows) = ship(rows).map(template::of_query) else { return Ok(false) };
         let supplied = fragment::supplied(statement);
         fragment::template(|version| fragment::insert_from(table, shipped, (&columns, &rows), &supplied, version))?
@@ -57,6 +57,7 @@ fn shipped(query: Ref<Query>, distribution: &Distribution, parameters: &mut Vec<
     let is_shippable = query.levels().into_iter().all(|level| has_only_colocated_tables(level, distribution))
         && hoisting.classify(query.node(), &is_accepted) <= Shippability::Random
         && template::survives_deparsing(query)
+        && !validate::uses_transaction_id(query)
         && !volatile::observes_changes(query.node())
         && !pushdown::returns_pseudo_type(query);
     is_shippable.then(|| tree::as_query(hoisting.replace(query.node(), parameters)))
@@ -75,11 +76,14 @@ fn has_only_colocated_tables(level: Ref<Query>, distribution: &Distribution) -> 
 }
 
 /// The columns that an INSERT fills, and the query for their values.
-fn inserted_rows(insert: Ref<Query>) -> Option<(Vec<i16>, Ref<Query>)> {
+fn inserted_rows(insert: Ref<Query>, omitted: &[i16]) -> Option<(Vec<i16>, Ref<Query>)> {
     let select = insert.copy();
     // An explicit cast would truncate a string that the assignment rejects.
-    let (columns, values): (Vec<_>, Vec<_>) =
-        select.outputs().map(|entry| (entry.resno, entry.value().without_implicit_casts())).unzip();
+    let (columns, values): (Vec<_>, Vec<_>) = select
+        .outputs()
+        .filter(|entry| !omitted.contains(&entry.resno))
+        .map(|entry| (entry.resno, entry.value().without_implicit_casts()))
+        .unzip();
     let assigns_part = |value: &NodeRef| {
         value.tag() == NodeTag::T_FieldStore
             || value.cast::<pg_sys::SubscriptingRef>().is_some_and(|part| !part.refassgnexpr.is_null())

@@ -8,6 +8,7 @@ mod forward;
 mod normalize;
 mod placement;
 mod router;
+pub mod serials;
 pub mod validate;
 
 pub use placement::place;
@@ -86,6 +87,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     let table = target::open(tree::target(query).relid);
     let table = table.rel();
     validate::table(table)?;
+    normalize::mark_excluded(query);
     normalize::ignore_only(top);
     let inserts_rows = query.commandType == CmdType::CMD_INSERT && !inserts_one_row(top);
     // The planner adds the domain checks of omitted columns later.
@@ -102,6 +104,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
         template: None,
         expressions: Vec::new(),
         ctes: Vec::new(),
+        omitted: if query == top { serials::omitted(query, table) } else { Vec::new() },
     };
     if !top.hasModifyingCTE && forward::plan(&mut plan, query, table)? {
         validate::transition_tables(table)?;
@@ -120,6 +123,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
         plan.ctes = ctes::resolve(plan.statement, &[query, top]);
         plan.has_querying_policies = has_querying_policies(query);
         plan_fragments(&mut plan, table, top.hasModifyingCTE)?;
+        serials::clear(query, &plan.omitted);
         reduce_to_stub(query, plan.statement);
     }
     if plan.reads_late {
@@ -137,7 +141,7 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> 
         plan.strategy = Strategy::Insert;
         let template = || {
             fragment::template(|version| {
-                fragment::insert_sql(table, statement, &fragment::supplied(statement), version)
+                fragment::insert_sql(table, statement, &fragment::supplied(statement), &plan.omitted, version)
             })
         };
         plan.template = pushdown::is_static(statement).then(template).transpose()?;

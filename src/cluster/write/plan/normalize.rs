@@ -39,6 +39,14 @@ pub fn detach(query: Ref<Query>) -> Ref<Query> {
     statement.copy()
 }
 
+/// In the action of a rule, `excluded` has lost the kind that tells it from its table.
+pub fn mark_excluded(query: Ref<Query>) {
+    if let Some(excluded) = field!(query.onConflict).and_then(|conflict| query.entry(conflict.exclRelIndex)) {
+        // SAFETY: the planner may edit its query, and this is the parser's value.
+        unsafe { (*excluded.raw()).relkind = pg_sys::RELKIND_COMPOSITE_TYPE as _ };
+    }
+}
+
 /// Shards are not inheritance children to users, so ONLY does not exclude them.
 pub fn ignore_only(statement: Ref<Query>) {
     for level in statement.levels() {

@@ -67,6 +67,7 @@ fn uses_system_columns(statement: Ref<Query>) -> bool {
     let numbers = [pg_sys::MinTransactionIdAttributeNumber, pg_sys::MaxTransactionIdAttributeNumber];
     let mut allowed = child!(statement.returningList).map_or_else(Vec::new, tree::columns);
     allowed.retain(|column| column.varno == statement.resultRelation && numbers.contains(&column.varattno.into()));
+    allowed.retain(|_| !uses_transaction_id(statement));
     if let Some(returned) = child!(statement.returningList).filter(|_| unsharded::is(tree::target(statement).relid)) {
         returned.walk(|node| {
             if node.cast::<pg_sys::RelabelType>().is_some_and(|cast| cast.resulttype == pg_sys::REGCLASSOID) {
@@ -90,4 +91,15 @@ fn uses_system_columns(statement: Ref<Query>) -> bool {
             level == statement || level.is_correlated() || fragment::is_distributed(entry)
         })
     })
+}
+
+/// Whether a statement asks for the ID of the coordinator's transaction, which must not be compared with `xmin` on another node.
+pub(super) fn uses_transaction_id(statement: Ref<Query>) -> bool {
+    let functions = [
+        pg_sys::F_PG_CURRENT_XACT_ID,
+        pg_sys::F_PG_CURRENT_XACT_ID_IF_ASSIGNED,
+        pg_sys::F_TXID_CURRENT,
+        pg_sys::F_TXID_CURRENT_IF_ASSIGNED,
+    ];
+    statement.node().contains(&mut |node| node.functions().iter().any(|call| functions.contains(&call.to_u32())))
 }

@@ -80,6 +80,41 @@ pub fn is_returning_input(node: NodeRef) -> bool {
     TAGS.contains(&node.tag())
 }
 
+/// Spells out that OLD or NEW of a view's expression is null if there is no such row. The deparser would print the bare expression.
+pub fn expand_returning(query: Ref<Query>) -> NodeRef {
+    #[cfg(feature = "pg18")]
+    if !query.returningList.is_null() {
+        return guard_old_and_new(query.node(), query.resultRelation);
+    }
+    query.node()
+}
+
+#[cfg(feature = "pg18")]
+fn guard_old_and_new(node: NodeRef, target: i32) -> NodeRef {
+    use pg_sys::VarReturningType::{VAR_RETURNING_NEW, VAR_RETURNING_OLD};
+    let node = node.map_children(&mut |child| guard_old_and_new(child, target));
+    if node.tag() != pg_sys::NodeTag::T_ReturningExpr {
+        return node;
+    }
+    // SAFETY: the tag has been checked.
+    let returned = unsafe { Ref::of(node.raw::<pg_sys::ReturningExpr>()) };
+    let Some(value) = child!(returned.retexpr) else { return node };
+    let (number, level) = (pg_sys::TableOidAttributeNumber as i16, returned.retlevelsup.cast_unsigned());
+    // SAFETY: both nodes are new, and the test has its own tag.
+    let exists = unsafe {
+        let column = pg_sys::makeVar(target, number, pg_sys::OIDOID, -1, pg_sys::InvalidOid, level);
+        (*column).varreturningtype = if returned.retold { VAR_RETURNING_OLD } else { VAR_RETURNING_NEW };
+        NodeRef::alloc(pg_sys::NullTest {
+            xpr: pg_sys::Expr { type_: pg_sys::NodeTag::T_NullTest },
+            arg: column.cast(),
+            nulltesttype: pg_sys::NullTestType::IS_NOT_NULL,
+            argisrow: false,
+            location: -1,
+        })
+    };
+    crate::pg::node::case_when(exists, Some(value), value.as_null())
+}
+
 /// Whether a SET list of the statement named a column before the rewriter ran.
 pub fn is_assigned(query: Ref<Query>, column: i16) -> bool {
     names_column(query, column)[1]

@@ -63,7 +63,7 @@ impl<'a> RowMover<'a> {
         let (update, target) = (self.update, self.dispatcher.target);
         let insert = tree::insert_into(target.table);
         set!(insert, returningList = children!(update.returningList));
-        let sql = fragment::insert_sql(target.table, insert, &fragment::supplied(update), target.map.version)?;
+        let sql = fragment::insert_sql(target.table, insert, &fragment::supplied(update), &[], target.map.version)?;
         let mut inserter = Inserter::new(sql, self.dispatcher, returned);
         // SAFETY: `new_row` has a value for each column of the table.
         self.rows.rows().try_for_each(|row| unsafe { inserter.push(row) })?;

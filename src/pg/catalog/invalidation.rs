@@ -1,0 +1,38 @@
+//! One relation cache callback for several caches, because PostgreSQL has only ten slots for all extensions.
+
+use crate::pg::pg_sys::{self, Oid};
+use std::cell::{Cell, RefCell};
+use std::sync::Once;
+
+thread_local! {
+    static LISTENERS: RefCell<Vec<fn(Oid)>> = const { RefCell::new(Vec::new()) };
+    static COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Not guarded: it raises nothing.
+extern "C-unwind" fn dispatch(_argument: pg_sys::Datum, relation: Oid) {
+    COUNT.set(COUNT.get() + 1);
+    LISTENERS.with_borrow(|all| all.iter().for_each(|listener| listener(relation)));
+}
+
+pub struct Listener {
+    invalidate: fn(Oid),
+    registered: Once,
+}
+
+impl Listener {
+    /// `invalidate` gets `InvalidOid` for all relations, and must raise nothing.
+    pub const fn new(invalidate: fn(Oid)) -> Self {
+        Self { invalidate, registered: Once::new() }
+    }
+
+    /// Starts listening, and counts invalidations. What was read between two equal counts can be cached.
+    pub fn count(&self) -> u64 {
+        if !self.registered.is_completed() && LISTENERS.with_borrow(Vec::is_empty) {
+            // SAFETY: the callback raises nothing, and the library is never unloaded.
+            unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(dispatch), 0.into()) };
+        }
+        self.registered.call_once(|| LISTENERS.with_borrow_mut(|all| all.push(self.invalidate)));
+        COUNT.get()
+    }
+}
