@@ -434,8 +434,7 @@ def test_ordinary_again(cluster, node):
     ok(node, "SELECT orochi.create_distributed_table('t', 'k', 5)")
     cluster.query("INSERT INTO t (k, v) VALUES ('new', 1000)", node=3)
     ok(node, "INSERT INTO as_it_was SELECT * FROM t WHERE k = 'new'; CREATE VIEW seen AS SELECT k FROM t")
-    assert perform(node, "SELECT orochi.undistribute_table('t')").error[0] == "2BP01"
-    for statement in ("DROP VIEW seen", "BEGIN", "SELECT orochi.undistribute_table('t')", "ROLLBACK"):
+    for statement in ("BEGIN", "SELECT orochi.undistribute_table('t')", "ROLLBACK"):
         ok(node, statement)
     assert same(cluster, "SELECT count(*) FROM t") == [("301",)]
     ok(node, "SELECT orochi.undistribute_table('t'), orochi.undistribute_table('r')")
@@ -446,7 +445,8 @@ def test_ordinary_again(cluster, node):
     assert [cluster.query("SELECT to_regclass('t'), to_regclass('r')", node=number) for number in (1, 3)] == [[(None, None)]] * 2
     assert ok(node, "INSERT INTO t (k, v) VALUES ('next', 1) RETURNING id > (SELECT max(id) FROM as_it_was)") == [("t",)]
     assert perform(node, "SELECT orochi.undistribute_table('t')").error[0] == "42809"
-    ok(node, "DROP TABLE t, r, as_it_was")
+    assert ok(node, "SELECT count(*) FROM seen") == [("302",)]
+    ok(node, "DROP TABLE t, r, as_it_was CASCADE")
 
 
 def test_shard_for_value(cluster, node):

@@ -170,11 +170,23 @@ def test_undistribute_refuses_what_it_would_lose(server, database):
         ok(session, f"CREATE TABLE t (k int); SELECT orochi.{DISTRIBUTE}")
         for change in ("CREATE INDEX ON t_shard_1 (k)",
                        """CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
-                           ALTER TABLE t_shard_1 DISABLE TRIGGER g""",
-                       "GRANT SELECT ON t TO pg_monitor WITH GRANT OPTION; SET ROLE pg_monitor; GRANT SELECT ON t TO PUBLIC; RESET ROLE"):
+                           ALTER TABLE t_shard_1 DISABLE TRIGGER g"""):
             ok(session, f"BEGIN; {change}")
             assert perform(session, f"SELECT orochi.{UNDISTRIBUTE}").error[0] == "0A000"
             ok(session, "ROLLBACK")
+
+
+@pytest.mark.slow
+def test_undistribute_keeps_the_table(db):
+    ok(db, f"""CREATE TABLE t (k int PRIMARY KEY REFERENCES t, v text); INSERT INTO t SELECT i, repeat(md5(i::text), 99999) FROM generate_series(1, 9) i;
+        SELECT {DISTRIBUTE}; CREATE VIEW keys AS SELECT k FROM t; CREATE TABLE child (k int REFERENCES t); GRANT USAGE ON SCHEMA aged TO pg_monitor;
+        GRANT SELECT ON t TO pg_monitor WITH GRANT OPTION; SET ROLE pg_monitor; GRANT SELECT ON t TO PUBLIC; RESET ROLE""")
+    state = "SELECT oid, relacl, (SELECT sum(k + length(v)) FROM keys JOIN t USING (k)) FROM pg_class WHERE oid = 't'::regclass"
+    before = ok(db, state)
+    ok(db, f"SELECT {UNDISTRIBUTE}; INSERT INTO child VALUES (3)")
+    assert ok(db, state) == before
+    statements = ("INSERT INTO t VALUES (4)", "INSERT INTO child VALUES (10)", "DELETE FROM t WHERE k = 3")
+    assert [perform(db, statement).error[0] for statement in statements] == ["23505", "23503", "23503"]
 
 
 def test_clients_cannot_skip_constraints(db):

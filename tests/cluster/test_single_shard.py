@@ -18,14 +18,15 @@ RELATIONS = """SELECT relname, relkind, relpersistence, relispopulated, reloptio
     FROM pg_class c WHERE relnamespace = current_schema::regnamespace ORDER BY 1"""
 #: Everything that a table with a shard cannot be.
 SCHEMA = """CREATE TABLE base (id int PRIMARY KEY, gone int, note text, CHECK (id < 900)) WITH (fillfactor = 80); ALTER TABLE base DROP gone;
-    CREATE TABLE extra (flag bool); CREATE TABLE child (own int) INHERITS (base, extra);
+    CREATE TABLE extra (flag bool, size varchar CHECK (size BETWEEN 'a' AND 'z' AND size IN ('s', 'm')));
+    CREATE TABLE child (own int) INHERITS (base, extra);
     CREATE UNLOGGED TABLE slots (during int4range, EXCLUDE USING gist (during WITH &&));
     CREATE TYPE shape AS (id int); CREATE TABLE typed OF shape;
     CREATE TABLE hashed (id int REFERENCES base ON DELETE CASCADE) PARTITION BY HASH (id);
     CREATE TABLE hashed_0 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
     CREATE TABLE hashed_1 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 1);
     CREATE RULE copied AS ON UPDATE TO base DO ALSO INSERT INTO typed VALUES (OLD.id);
-    INSERT INTO base SELECT i, 'n' || i FROM generate_series(1, 9) i; INSERT INTO child VALUES (20, 'c', true, 1);
+    INSERT INTO base SELECT i, 'n' || i FROM generate_series(1, 9) i; INSERT INTO child VALUES (20, 'c', true, 's', 1);
     INSERT INTO hashed SELECT id FROM ONLY base; INSERT INTO slots VALUES ('[1,5)');
     CREATE MATERIALIZED VIEW totals AS SELECT count(*) AS n FROM base; CREATE UNIQUE INDEX ON totals (n);
     CREATE MATERIALIZED VIEW later AS TABLE totals WITH NO DATA"""
@@ -91,6 +92,30 @@ def test_forwarded_writes(app):
     )
     for node in app.nodes:
         assert "DistributedScan" not in str(ok(node, "EXPLAIN INSERT INTO t SELECT max(id) FROM s"))
+
+
+@pytest.mark.slow
+def test_rules_and_views(app):
+    app.create("""CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE VIEW ruled AS TABLE t; CREATE VIEW computed AS SELECT *, 7 AS seven FROM t;
+        CREATE RULE changed AS ON UPDATE TO ruled DO INSTEAD UPDATE t SET k = NEW.k, v = NEW.v WHERE k = OLD.k;
+        CREATE RULE added AS ON INSERT TO ruled DO INSTEAD INSERT INTO t VALUES (NEW.*) ON CONFLICT (k) DO UPDATE SET v = excluded.v""")
+    compare(
+        app, "UPDATE ruled SET v = 'c' WHERE k = 2", "INSERT INTO ruled VALUES (2, 'd')",
+        "INSERT INTO computed VALUES (2), (3) ON CONFLICT (k) DO UPDATE SET v = 'e' RETURNING old.seven, new.seven",
+        ["SET LOCAL IntervalStyle = iso_8601", "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET v = concat(t.v, excluded)"],
+        ["DECLARE c CURSOR FOR TABLE t FOR UPDATE", "UPDATE t SET v = 'f' WHERE k = 1", "FETCH ALL FROM c"],
+        check="TABLE t",
+    )
+
+
+@pytest.mark.slow
+def test_serial_columns_are_drawn_in_order(app):
+    app.create("CREATE TABLE t (id serial, other bigint CONSTRAINT present NOT NULL GENERATED ALWAYS AS IDENTITY, v bigint)")
+    for statement in ("DEFAULT VALUES", "(v) VALUES (1), (2)", "(v) VALUES (currval('t_id_seq'))", "(v) SELECT max(id) FROM t"):
+        for node in app.nodes:
+            for text in (f"INSERT INTO t {statement} RETURNING *", "SELECT lastval(), currval('t_id_seq')"):
+                assert ok(node, text) == ok(app.plain, text), statement
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from harness import process, release, settings
 from harness.catalog import describe_extension, differences
 from harness.cluster import Cluster
 from harness.machines import control
-from harness.session import ok
+from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 TABLES = ("tombstones", "sharded", "replicated", "cold")
@@ -148,3 +148,22 @@ def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
         assert ok(second, "SELECT to_regnamespace('old')") == [(None,)]
         for table in ("moved_sharded", "moved_sharded_hypertable"):
             assert ok(second, f"TABLE {table} ORDER BY id") == rows, table
+
+
+@pytest.mark.slow
+def test_single_shard_table_becomes_ordinary(postgres_15):
+    with release.restored(postgres_15, "0.3.0") as (cluster, _):
+        first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")
+        for session in (first, second, single):
+            ok(session, "ALTER EXTENSION orochi UPDATE")
+        upgrade = "SELECT orochi.upgrade_single_shard_table('single_shard')"
+        assert perform(first, upgrade).error[0] == "0A000"
+        process.wait_until(lambda: not perform(first, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)
+        rows = ok(first, "TABLE expected ORDER BY id")
+        for session in (first, single):
+            ok(session, "CREATE VIEW above AS TABLE single_shard")
+            assert ok(session, upgrade) + ok(session, upgrade) == [("t",), ("f",)]
+        for session in (first, second, single):
+            assert ok(session, "SELECT relkind FROM pg_class WHERE starts_with(relname, 'single_shard') AND reltype <> 0") == [("r",)]
+            assert ok(session, "TABLE above ORDER BY id") == rows
+            assert perform(session, "INSERT INTO single_shard TABLE above").error[0] == "23505"

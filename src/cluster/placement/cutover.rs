@@ -122,10 +122,16 @@ pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, O
     REGISTERED.call_once(|| unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) });
     HAS_PASSED.set(true);
     if table.precedes_cutover.get() != Some(running.token()) && has_committed(running) {
-        return settled_map(&running.group);
+        return if is_own_transaction() { Ok(map) } else { settled_map(&running.group) };
     }
     table.precedes_cutover.set(Some(running.token()));
     Ok(map)
+}
+
+/// Whether this transaction is the cutover, which sees its own record when it replays changes into an unsharded table.
+fn is_own_transaction() -> bool {
+    let Some(table) = internal_table(c"shard_cutover", pg_sys::AccessShareLock) else { return false };
+    locks::holds_row_exclusive(table.rel().oid())
 }
 
 /// The cluster map, once it reflects every cutover in a group that has committed on this node.

@@ -6,6 +6,7 @@ use super::schema_sync;
 use crate::cluster::connection;
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::settings;
+use crate::partitioning::convert::oids;
 use crate::pg::access::relation::qualified_name;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -124,10 +125,7 @@ unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<String> {
         };
         let options = options(statement.options);
         let tables: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
-            true => done(server::with_system_names(schema_sync::tables))
-                .into_iter()
-                .filter_map(|(table, _)| name_of(table))
-                .collect(),
+            true => nameable_tables().into_iter().filter_map(name_of).collect(),
             false => pointers(statement.rels).into_iter().filter_map(named).collect(),
         };
         let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
@@ -194,4 +192,14 @@ pub fn name_of(relation: Oid) -> Option<String> {
         let (schema, name) = (pg_sys::get_rel_namespace(relation), pg_sys::get_rel_name(relation));
         (!name.is_null()).then(|| qualified_name(schema, CStr::from_ptr(name)))
     }
+}
+
+/// The cluster's tables in schemas that the current user may use. Naming any other would fail the whole statement.
+fn nameable_tables() -> Vec<Oid> {
+    const QUERY: &str =
+        "SELECT oid FROM pg_class WHERE oid = ANY ($1) AND has_schema_privilege(relnamespace, 'USAGE') ORDER BY oid";
+    done(server::with_system_names(|| {
+        let tables = Vec::from_iter(schema_sync::tables()?.into_iter().map(|(table, _)| table));
+        oids(QUERY, &[tables.into()])
+    }))
 }

@@ -249,7 +249,8 @@ pub fn after(definition: &Definition) {
         Err(error) => error.raise(),
     }
     if let Some(nodes) = AllNodes::connect().or_raise() {
-        definition.tables.iter().try_for_each(|table| compare(&nodes, table)).or_raise();
+        // A drop can reach tables that the user cannot name.
+        server::as_superuser(|| definition.tables.iter().try_for_each(|table| compare(&nodes, table))).or_raise();
     }
 }
 

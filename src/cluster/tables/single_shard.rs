@@ -86,15 +86,13 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
     }
 }
 
-/// Makes a single-shard table of the current user's local, so that it can be distributed differently, and returns its new OID. Any other
-/// table is returned as it is.
-pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<Oid, spi::Error> {
+/// Makes a single-shard table of the current user's local, so that it can be distributed differently. Does nothing to other tables.
+pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     if !matches!(Distribution::of(table), Some(Distribution::Hash { .. })) || key::number(table) != 0 {
-        return Ok(table);
+        return Ok(());
     }
-    let name = OpenRel::owned(table, pg_sys::AccessShareLock).rel().sql_name();
-    undistribute::undistribute(table, nodes)?;
-    Ok(oids("SELECT $1::regclass::oid", &[name.into()])?.pop().unwrap_or(table))
+    drop(OpenRel::owned(table, pg_sys::AccessShareLock));
+    undistribute::undistribute(table, nodes)
 }
 
 const TABLES: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind IN ('r', 'p') AND NOT relispartition AND oid >= 16384

@@ -25,8 +25,8 @@ fn create_distributed_table(
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
-        let table =
-            distribution_column.map_or(Ok(table_name.0), |_| single_shard::make_local(table_name.0, nodes.as_ref()))?;
+        let table = table_name.0;
+        distribution_column.map_or(Ok(()), |_| single_shard::make_local(table, nodes.as_ref()))?;
         convert::distribute(table, distribution_column, &request, nodes.as_ref())?;
         pending_keys::report(table)
     }));
@@ -39,7 +39,8 @@ fn create_reference_table(table_name: RegClass) {
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
-        let table = single_shard::make_local(table_name.0, nodes.as_ref())?;
+        let table = table_name.0;
+        single_shard::make_local(table, nodes.as_ref())?;
         convert::lock_local(table);
         convert::with_hook(table, || reference::create(table, nodes.as_ref()))?;
         pending_keys::report(table)

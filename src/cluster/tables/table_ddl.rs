@@ -1,5 +1,6 @@
 //! Deparses a table into the DDL that recreates it, and compares that DDL between nodes.
 
+use super::canonical;
 use super::ddl_propagation::{AllNodes, ask};
 use crate::pg::catalog::{operator_schemas, relations};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -22,15 +23,9 @@ thread_local! {
 /// The step that creates owned sequences. Other nodes get them from [`super::sequences`], since tables may share them.
 const SEQUENCES: i32 = -1;
 
-/// The first step that builds indexes. Check and not-null constraints precede it.
-const KEYS: i32 = 6;
-
 /// The steps that may have to wait: for other tables, and for rows.
 const LINKS: i32 = 7;
 const ROW_SECURITY: i32 = 12;
-
-/// The step that sets security labels, and with them columnar options.
-const LABELS: i32 = 16;
 
 /// The first step that sets privileges.
 const PRIVILEGES: i32 = 17;
@@ -63,14 +58,6 @@ pub fn clauses(table: Oid) -> Result<String, spi::Error> {
         "SELECT coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), ' USING ' || quote_ident(a.amname))
         FROM pg_class c LEFT JOIN pg_am a ON a.oid = c.relam WHERE c.oid = $1";
     server::with_portable_settings(|| select::one(QUERY, &[table.into()])).map(Option::unwrap_or_default)
-}
-
-/// The statements that make a table: those before it has its rows, and those after.
-pub fn in_two_parts(table: Oid, clauses: &str) -> Result<(String, String), spi::Error> {
-    let (first, rest): (Vec<_>, Vec<_>) =
-        creation_statements(table, clauses)?.0.into_iter().partition(|(step, _)| *step < KEYS || *step == LABELS);
-    let text = |some| script(table, some);
-    Ok((text(first), text(rest)))
 }
 
 /// Whether some of the owner's own privileges on a table are revoked.
@@ -132,13 +119,12 @@ pub fn compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError> {
 
 /// That error, told apart from a failure to reach a node.
 pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, OrochiError> {
-    let own = description(table);
+    let own = canonical::statements(&description(table));
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     for link in nodes.others() {
         let query = "SELECT orochi_internal.table_statements(pg_catalog.to_regclass($1))";
-        let theirs = ask(link, query, &[CString::new(name.as_str()).ok()])?;
-        let differs = |(own, theirs): (&String, &String)| own != theirs;
-        if own.len() == theirs.len() && !own.iter().zip(&theirs).any(differs) {
+        let theirs = canonical::statements(&ask(link, query, &[CString::new(name.as_str()).ok()])?);
+        if own == theirs {
             continue;
         }
         let only = |these: &[String], those: &[String]| these.iter().find(|text| !those.contains(text)).cloned();

@@ -4,6 +4,8 @@ use super::convert;
 use super::ddl_propagation::{AllNodes, here};
 use super::sequences::{self, Sequence};
 use super::unsharded;
+use super::unsharded::reshape;
+use super::waiting;
 use super::{attachments, dependents, key, obstacles, others, partitions, relocation, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::{oids, one};
@@ -19,7 +21,7 @@ use pgrx::{Spi, spi};
 const AIM: Aim = Aim { table: "a local table", column: "the distribution column" };
 
 /// What the table could not keep.
-const OBSTACLES: [Obstacle; 6] = [
+const OBSTACLES: [Obstacle; 4] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 >= 0 AND relispartition",
         problem: "is a partition",
@@ -42,40 +44,6 @@ const OBSTACLES: [Obstacle; 6] = [
             WHERE k.conrelid = $1 AND k.confrelid <> $1 AND k.contype = 'f' AND k.conparentid = 0 AND $2 > 0 ORDER BY 1",
         problem: "is a foreign key to rows that may be on other nodes",
         hint: "Drop the foreign key first.",
-    },
-    Obstacle {
-        query: "SELECT r.rulename::text FROM pg_catalog.pg_rewrite r WHERE r.ev_class = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a rule, which would be lost",
-        hint: "Drop it first, and create it again afterwards.",
-    },
-    Obstacle {
-        query: "SELECT p.pubname::text FROM pg_catalog.pg_publication_rel r JOIN pg_catalog.pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a publication that the table would be removed from",
-        hint: "Remove the table from the publication first.",
-    },
-];
-
-/// Recreated privileges would have the owner as their grantor.
-const OTHER_GRANTOR: Obstacle = Obstacle {
-    query: "SELECT pg_catalog.pg_get_userbyid(e.grantor)::text FROM pg_catalog.pg_class c, LATERAL (SELECT c.relacl AS privileges UNION ALL
-            SELECT a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) p, pg_catalog.aclexplode(p.privileges) e
-        WHERE c.oid = $1 AND $2 >= 0 AND e.grantor <> c.relowner ORDER BY 1",
-    problem: "has granted privileges on the table without owning it",
-    hint: "Grant the privileges as the table owner instead.",
-};
-
-/// What would be lost when the table and its shards are dropped.
-const NOT_RECREATED: [Obstacle; 3] = [
-    OTHER_GRANTOR,
-    Obstacle {
-        query: obstacles::OBJECT_OF_PARTITION,
-        problem: "is an index, constraint, trigger or trigger state of a single shard",
-        hint: "Drop it, or apply it to the whole table.",
-    },
-    Obstacle {
-        query: "SELECT s.subname::text FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid WHERE r.srrelid = $1 AND $2 >= 0",
-        problem: "is a subscription that would stop replicating into the table",
-        hint: "Drop the subscription first, or remove the table from it.",
     },
 ];
 
@@ -110,8 +78,9 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     match Distribution::of(table) {
         Some(Distribution::Reference) => keep_local_copy(table, &name, nodes),
         _ if partitions::is_parent(table) => gather_partitions(table, &name, nodes)?,
-        _ => relocation::with_exact_text(|| gather(table, &name))?,
+        _ => relocation::with_exact_text(|| gather(table, &name, nodes))?,
     }
+    waiting::release_referencing(&[table])?;
     here(|| server::with_portable_text(|| Spi::run(&(numbers + &attachments))))
 }
 
@@ -121,9 +90,8 @@ fn unshared_sequences(table: Oid, nodes: Option<&AllNodes>) -> String {
     sequences::owned_by(table).into_iter().map(|sequence| read(sequence).unshared(nodes)).collect()
 }
 
-/// Such a table is not recreated, so it keeps everything that belongs to it.
 fn make_unsharded_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
-    let [partition, pending_key, _, foreign_key, ..] = &OBSTACLES;
+    let [partition, pending_key, _, foreign_key] = &OBSTACLES;
     check_all([partition], table, 0, &AIM)?;
     let tables = unsharded::hierarchy(table)?;
     unsharded::lock_everywhere(&tables, nodes);
@@ -133,10 +101,11 @@ fn make_unsharded_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi:
     let numbers: String = tables.iter().map(|table| unshared_sequences(*table, nodes)).collect();
     dependents::Dependents::of(&tables)?.withdraw();
     unsharded::make_local(&tables, nodes).or_raise();
+    waiting::release_referencing(&tables)?;
     here(|| server::with_portable_text(|| Spi::run(&numbers)))
 }
 
-/// For a table of which the other nodes have no rows of their own.
+/// Drops the table on the other nodes, whose rows are no longer needed.
 fn keep_local_copy(table: Oid, name: &str, nodes: Option<&AllNodes>) {
     nodes.map_or(Ok(()), |nodes| nodes.run(&format!("DROP TABLE {name}"), super::SYSTEM)).or_raise();
     if let column @ 1.. = key::number(table) {
@@ -165,34 +134,24 @@ fn gather_partitions(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result
     server::with_portable_text(|| here(|| attach.iter().try_for_each(run)))
 }
 
-/// Puts the rows of all nodes into a new table with the same name, and drops the distributed one.
-fn gather(table: Oid, name: &str) -> Result<(), spi::Error> {
-    check_all(&NOT_RECREATED, table, 0, &AIM)?;
+/// Replaces the shards of all nodes with storage of the table's own. It keeps its OID, and so everything that depends on it.
+fn gather(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    check_all([&reshape::OBJECT_OF_SHARD], table, 0, &AIM)?;
     let columns = relocation::column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
-    // Checks are added while the table is empty. Indexes, foreign keys and privileges follow the rows.
     let is_columnar = others::has_columnar_shards(table);
-    let (made, later) = table_ddl::in_two_parts(table, if is_columnar { " USING columnar" } else { " USING heap" })?;
     let parameters =
         one(storage::PARAMETERS, &[name.into()])?.or_else(|| others::ask(table, storage::PARAMETERS, &[]).pop());
-    // The new table gets its privileges and row security from `later`.
-    if !server::is_superuser() {
-        Spi::run(&format!("ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY; GRANT SELECT ON {name} TO CURRENT_USER"))?;
-    }
-    // Policies must not hide rows: then it is an error.
-    server::with_setting(c"row_security", Some(c"off"), || {
-        Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed AS SELECT {columns} FROM {name}"))
-    })?;
-    let find =
-        |name: &str| oids("SELECT $1::regclass::oid", &[name.into()]).map(|mut found| found.pop().unwrap_or_default());
-    let rows = OpenRel::table(find("pg_temp.orochi_undistributed")?, pg_sys::AccessShareLock);
-    Spi::run(&format!("DROP TABLE {name}"))?;
+    // No policy may hide a row.
+    let privileged =
+        |statement: &str| server::as_superuser(|| owner_code::confine_table(table, || Spi::run(statement)));
+    privileged(&format!("CREATE TEMPORARY TABLE orochi_undistributed USING heap AS SELECT {columns} FROM {name}"))?;
+    keep_local_copy(table, name, nodes);
     here(|| {
-        Spi::run(&made)?;
+        reshape::remove_shards(table, is_columnar, c"orochi.undistribute_table()")?;
         parameters.iter().try_for_each(|parameters| Spi::run(&format!("ALTER TABLE {name} SET ({parameters})")))?;
-        let new = OpenRel::owned(find(name)?, pg_sys::AccessExclusiveLock).rel().oid();
-        relocation::copy_locally(rows.rel(), new).or_raise();
-        drop(rows);
-        Spi::run("DROP TABLE pg_temp.orochi_undistributed")?;
-        Spi::run(&later)
+        for rows in server::as_superuser(|| oids("SELECT 'pg_temp.orochi_undistributed'::regclass::oid", &[]))? {
+            relocation::copy_locally(OpenRel::table(rows, pg_sys::AccessShareLock).rel(), table).or_raise();
+        }
+        privileged("DROP TABLE pg_temp.orochi_undistributed")
     })
 }

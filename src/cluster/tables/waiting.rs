@@ -4,6 +4,7 @@
 //! references.
 
 use crate::cluster::map;
+use crate::partitioning::convert::oids;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
@@ -75,6 +76,14 @@ pub fn release(table: Oid) -> Result<(), spi::Error> {
         }
         Ok(())
     })
+}
+
+/// Releases the tables that waited only for these, which have become local.
+pub fn release_referencing(tables: &[Oid]) -> Result<(), spi::Error> {
+    let query =
+        format!("SELECT conrelid FROM pg_constraint WHERE confrelid = ANY ($1) AND conparentid = 0 EXCEPT {REFERRING}");
+    let release = |table| server::as_superuser(|| owner_code::confine_table(table, || release(table)));
+    oids(&query, &[tables.to_vec().into()])?.into_iter().try_for_each(release)
 }
 
 /// Whether a statement about a table of this node gives it a foreign key.

@@ -7,6 +7,7 @@ use crate::cluster::map::{self, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::cluster::sequence_home;
 use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::tables::canonical;
 use crate::cluster::tables::ddl_propagation::{ask_rows, here};
 use crate::cluster::tables::definitions::DEFINITIONS;
 use crate::cluster::tables::relocation;
@@ -121,7 +122,7 @@ fn warn_of_differences(node: NodeId, own: &Schema, theirs: &Schema, show_stateme
     for (name, own) in own {
         match theirs.get(name) {
             None => pgrx::warning!("{name} exists on this node, but not on node {node}"),
-            Some(theirs) if theirs == own => {}
+            Some(theirs) if canonical::statements(theirs) == canonical::statements(own) => {}
             Some(theirs) if show_statements => {
                 pgrx::warning!(
                     "{name} differs from node {node}: only here [{}], only there [{}]",

@@ -27,10 +27,10 @@ use std::ffi::CStr;
 
 const UPGRADE: &CStr = c"orochi.upgrade_single_shard_table()";
 const AIM: Aim = Aim { table: "an ordinary table", column: "a column" };
-const OBJECT_OF_SHARD: Obstacle = Obstacle {
+pub const OBJECT_OF_SHARD: Obstacle = Obstacle {
     query: OBJECT_OF_PARTITION,
-    problem: "is an index, constraint, trigger or trigger state of its shard",
-    hint: "Drop it, or apply it to the table.",
+    problem: "is an index, constraint, trigger or trigger state of a single shard",
+    hint: "Drop it, or apply it to the whole table.",
 };
 
 /// Gives an unsharded table the shard that a hypertable needs for its chunks. Does nothing to other tables.
@@ -77,7 +77,6 @@ fn group_of(table: Oid) -> String {
 }
 
 pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi::Error> {
-    const DERIVED_KEYS: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
     let group = group_of(table);
     crate::cluster::placement::check_copy(table, None).or_raise();
     let is_owner = crate::cluster::map::current().or_raise().is_none_or(|map| super::owner(table).or_raise() == map.me);
@@ -87,18 +86,27 @@ pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi
         for shard in partition::leaves(table) {
             write_buffer::settle(OpenRel::table(shard, pg_sys::AccessExclusiveLock).rel());
             rows.push(StandIn::take_rows(shard, UPGRADE));
-            oids(DERIVED_KEYS, &[shard.into()])?.into_iter().for_each(loaded::drop_derived_key);
-            loaded::drop_object(pg_sys::RelationRelationId, shard);
         }
-        let method =
-            oids("SELECT oid FROM pg_am WHERE amname = $1", &[if is_columnar { "columnar" } else { "heap" }.into()])?;
-        storage::unpartition(table, method.first().copied().unwrap_or_default(), UPGRADE);
+        remove_shards(table, is_columnar, UPGRADE)?;
         for rows in rows {
             relocation::copy_locally(rows.open().rel(), table).or_raise();
             rows.discard();
         }
     }
     definition::set_label(table, Some(&Rows::here_if(is_owner).label(&group)));
+    Ok(())
+}
+
+/// Drops this node's shards of a locked table, which becomes an empty, ordinary one. Errors name `function`.
+pub fn remove_shards(table: Oid, is_columnar: bool, function: &CStr) -> Result<(), spi::Error> {
+    const DERIVED_KEYS: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
+    for shard in partition::below(table) {
+        oids(DERIVED_KEYS, &[shard.into()])?.into_iter().for_each(loaded::drop_derived_key);
+        loaded::drop_object(pg_sys::RelationRelationId, shard);
+    }
+    let method =
+        oids("SELECT oid FROM pg_am WHERE amname = $1", &[if is_columnar { "columnar" } else { "heap" }.into()])?;
+    storage::unpartition(table, method.first().copied().unwrap_or_default(), function);
     Ok(())
 }
 
