@@ -27,6 +27,8 @@ static DUMP_OWN_SHARDS: GucSetting<bool> = GucSetting::<bool>::new(false);
 static ADVISORY_LOCK_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// A table on all nodes can refer to a large object.
 static LARGE_OBJECT_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+/// Clients may connect to any node.
+static JOB_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// A listener cannot know through which node a sender is connected.
 static NOTIFY_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 
@@ -45,6 +47,14 @@ pub fn init() {
         c"Whether NOTIFY reaches the listeners of all nodes or only those of the sender's node.",
         c"Set it to node for applications that listen on every node.",
         &NOTIFY_SCOPE,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
+    GucRegistry::define_enum_guc(
+        c"orochi.job_scope",
+        c"Whether the views and functions of jobs and pipelines cover all nodes or only this one.",
+        c"Set it to node to use an ID that several nodes have.",
+        &JOB_SCOPE,
         GucContext::Userset,
         GucFlags::default(),
     );
@@ -140,6 +150,11 @@ pub fn advisory_lock_scope() -> Scope {
 /// `orochi.large_object_scope`.
 pub fn large_object_scope() -> Scope {
     LARGE_OBJECT_SCOPE.get()
+}
+
+/// `orochi.job_scope`.
+pub fn job_scope() -> Scope {
+    JOB_SCOPE.get()
 }
 
 /// `orochi.notify_scope`.

@@ -179,10 +179,10 @@ impl Link {
     }
 
     /// The same for one statement that a user wrote.
-    pub(super) fn query_user_text(self: &Rc<Self>, statement: &str) -> Result<Reply, OrochiError> {
+    pub fn query_user_text(self: &Rc<Self>, statement: &str, values: &[Option<CString>]) -> Result<Reply, OrochiError> {
         self.may_have_written.set(true);
         // The leading space keeps it from being a control message.
-        Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), &[])?))
+        Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), values)?))
     }
 
     /// The same for a utility statement that runs the client's queries, which may use other nodes within its transaction.
