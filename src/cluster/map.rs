@@ -26,19 +26,11 @@ pub fn alone(groups: impl IntoIterator<Item = (String, u32)>) -> ClusterMap {
     }
 }
 
-/// The map and the ID of another node, for a function that takes one as an argument.
-pub fn with_other_node(node: i32) -> Result<(std::rc::Rc<ClusterMap>, NodeId), OrochiError> {
+/// The map and the ID of a node, for a function that takes one as an argument.
+pub fn with_node(node: i32) -> Result<(std::rc::Rc<ClusterMap>, NodeId), OrochiError> {
     let found = current()?.zip(NodeId::try_from(node).ok()).filter(|(map, node)| map.node(*node).is_some());
     let hint = "orochi.nodes lists all nodes.";
-    let (map, node) =
-        found.ok_or_else(|| OrochiError::NoSuchObject { what: format!("node {node} does not exist"), hint })?;
-    if node == map.me {
-        return Err(OrochiError::InvalidOption {
-            what: format!("node {node} is this server"),
-            hint: "Name another node.".into(),
-        });
-    }
-    Ok((map, node))
+    found.ok_or_else(|| OrochiError::NoSuchObject { what: format!("node {node} does not exist"), hint })
 }
 
 /// The asking node and this one have to agree on who holds what.

@@ -19,6 +19,7 @@
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
 //! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
+//! - [`hosted`]: access to the jobs and pipelines of other nodes.
 //! - [`health`]: extends `orochi.health()` to all servers.
 
 mod codec;
@@ -28,6 +29,7 @@ pub mod definition;
 mod deparse;
 pub mod fence;
 mod health;
+pub mod hosted;
 pub mod map;
 pub mod moves;
 mod parameters;

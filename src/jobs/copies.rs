@@ -3,7 +3,8 @@
 use super::as_keeper;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::{self, others};
-use crate::cluster::{map, settings};
+use crate::cluster::{hosted, map, settings};
+use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrochiError, done};
 use crate::pg::executor::select;
@@ -73,6 +74,26 @@ impl Copies {
             "CASE WHEN config ? 'default' OR NOT $3::bool THEN format('SELECT orochi.delete_job(%s)', job_id) END";
         self.run(call, vec![Some(self.is_default.to_string())]);
     }
+}
+
+/// Gives the new copies of a policy the ID that it has on this node.
+pub fn share_id(job: i32) {
+    let Some(Copies { table, procedure, .. }) = hosted::cluster().and_then(|_| Copies::find(job)) else { return };
+    let statement = "UPDATE orochi_internal.job j SET job_id = $3 WHERE hypertable = to_regclass($1) AND proc = $2
+        AND NOT EXISTS (SELECT FROM orochi_internal.job WHERE job_id = $3) AND NOT EXISTS (SELECT FROM orochi_internal.job_run WHERE job_id = j.job_id)";
+    as_keeper(|| others::ask(table, statement, &[Some(procedure), Some(job.to_string())]));
+}
+
+/// Distributing a hypertable copies its policies, and those of its continuous aggregates.
+pub fn around_conversion(kind: Conversion, _table: Oid, convert: &mut dyn FnMut()) {
+    if kind != Conversion::Distribution || hosted::cluster().is_none() {
+        return convert();
+    }
+    let query = "SELECT array_agg(job_id) FROM orochi_internal.job
+        WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster')";
+    let local_policies = done(as_keeper(|| select::one::<Vec<i32>>(query, &[])));
+    convert();
+    local_policies.into_iter().flatten().for_each(share_id);
 }
 
 /// Retention drops the chunks of all nodes, so it runs only if every copy agrees. Version 0.3.0 let them diverge.

@@ -1,12 +1,17 @@
 //! Dump and restore of jobs. `dump.sql` defines the table that pg_dump uses, and these functions identify the calling
 //! role.
 
-use super::as_keeper;
+use super::remote::JOBS;
 use super::sql::check;
-use crate::pg::error::done;
+use super::{as_keeper, copies};
+use crate::cluster::connection::node_query;
+use crate::cluster::hosted::{self, rows};
+use crate::pg::error::{OrRaise, done};
+use crate::pg::executor::select;
 use crate::pg::server;
 use crate::workers;
 use pgrx::prelude::*;
+use std::collections::BTreeSet;
 
 /// If job `$1`, dumped as `$2`, is a policy of a distributed hypertable, restores it on the other nodes with a number that is free there.
 const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.policy_hypertable(config), format(
@@ -30,7 +35,42 @@ fn jobs_to_dump() -> SetOfIterator<'static, String> {
             found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
         })
     });
-    SetOfIterator::new(done(jobs))
+    let mut jobs = done(jobs);
+    for node in rows::dumped_nodes() {
+        // Other nodes' policies are copies, or belong to tables that are not dumped.
+        let query = "SELECT job FROM orochi_internal.jobs_to_dump() job WHERE job::jsonb ->> 'hypertable' IS NULL";
+        jobs.extend(rows::read(node, query, &[]).or_raise());
+    }
+    let ids = Vec::from_iter(jobs.iter().map(|job| id_of(job)));
+    let (mut last, mut seen) = (ids.iter().copied().max().unwrap_or_default(), BTreeSet::new());
+    for (job, id) in jobs.iter_mut().zip(ids).filter(|(_, id)| !seen.insert(*id)) {
+        last += 1;
+        warning!("several nodes have a job {id}, so one is dumped as job {last}");
+        *job = with_id(job, last);
+    }
+    SetOfIterator::new(jobs)
+}
+
+fn id_of(dumped: &str) -> i64 {
+    done(as_keeper(|| select::one("SELECT ($1::jsonb ->> 'job_id')::bigint", &[dumped.into()]))).unwrap_or_default()
+}
+
+fn with_id(dumped: &str, id: i64) -> String {
+    let query = "SELECT ($1::jsonb || jsonb_build_object('job_id', $2))::text";
+    done(as_keeper(|| select::one(query, &[dumped.into(), id.into()]))).unwrap_or_default()
+}
+
+/// Gives a job a new ID if any node uses its own. A job that has already been restored is an error.
+fn renumbered(dumped: &str) -> Option<String> {
+    let (map, id) = (hosted::in_scope()?, id_of(dumped));
+    let hosts = JOBS.hosts(id).found;
+    let query = "SELECT '' FROM orochi_internal.job WHERE job_id = $1::bigint AND hypertable IS NULL AND proc = $2::jsonb ->> 'proc'";
+    for host in &hosts {
+        if !as_keeper(|| node_query::run(&map, host.node, query, &[&id.to_string(), dumped])).or_raise().is_empty() {
+            JOBS.duplicate(id, host.node).raise();
+        }
+    }
+    (!hosts.is_empty()).then(|| with_id(dumped, JOBS.allocate()))
 }
 
 /// Makes a job of what [`jobs_to_dump`] has returned.
@@ -42,6 +82,8 @@ fn restore_job(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_job()");
     let reader = server::current_user();
     done(as_keeper(|| Spi::run(DELETE_ORPHANS)));
+    let renumbered = renumbered(dumped);
+    let dumped = renumbered.as_deref().unwrap_or(dumped);
     let statement = "SELECT orochi_internal.restore_job_for($1::jsonb, $2)";
     let restored = as_keeper(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));
     // A policy whose hypertable is not there is left out.
@@ -49,7 +91,9 @@ fn restore_job(dumped: &str) {
         check(job);
         hold_back(job, dumped);
         workers::ask_at_commit();
-        done(server::with_system_names(|| Spi::run_with_args(COPY_POLICY, &[job.into(), dumped.into()])));
+        let copy = || Spi::run_with_args(COPY_POLICY, &[job.into(), dumped.into()]);
+        done(server::with_system_names(|| hosted::locally(copy)));
+        copies::share_id(job);
     }
 }
 

@@ -6,7 +6,7 @@
 //! - [`process`]: the job worker.
 //! - `policies.sql`, [`refresh_policy`]: built-in policies. [`present`]: the current time for integer time columns.
 //! - [`dump`]: dump and restore. [`owners`]: role DDL. [`renames`]: function renames.
-//! - [`copies`]: the policies of distributed hypertables. [`transfer`]: moving a job to another node.
+//! - [`copies`]: the policies of distributed hypertables. [`transfer`]: moving a job to another node. [`remote`]: the jobs of other nodes.
 
 mod copies;
 mod dump;
@@ -16,24 +16,31 @@ mod owners;
 mod present;
 mod process;
 mod refresh_policy;
+mod remote;
 mod renames;
 mod scheduler;
 pub mod settings;
 mod sql;
 mod transfer;
 
+use crate::cluster::hosted;
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::{pg_sys, server};
 
 /// Registers the scheduler, and what health() says of jobs. Once, in `_PG_init`.
 pub fn init() {
     scheduler::register();
-    parts::register(Attachment { follow: renames::follow, ownership: Some(owners::OWNERSHIP), ..Attachment::DEFAULT });
+    parts::register(Attachment {
+        follow: renames::follow,
+        around_conversion: copies::around_conversion,
+        ownership: Some(owners::OWNERSHIP),
+        ..Attachment::DEFAULT
+    });
     crate::workers::needs::register(need::next);
-    crate::monitor::health::register(health::check);
+    crate::monitor::health::register(|rows| hosted::locally(|| health::check(rows)));
 }
 
-/// Runs `body` with the rights to read and write the tables of jobs.
+/// Runs `body` with the rights to read and write the tables of jobs. Views show only this node's.
 fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
-    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
+    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), || hosted::locally(body))
 }

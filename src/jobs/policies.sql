@@ -100,7 +100,7 @@ CREATE TRIGGER bind_policy BEFORE INSERT OR UPDATE OF config ON orochi_internal.
 ALTER TABLE orochi_internal.job ENABLE ALWAYS TRIGGER bind_policy;
 
 CREATE FUNCTION orochi_internal.policy_job(policy text, hypertable regclass) RETURNS int
-    LANGUAGE sql STABLE
+    LANGUAGE sql STABLE SET orochi.job_scope = node
     RETURN (SELECT j.job_id FROM orochi.jobs j WHERE j.proc = 'orochi.policy_' || policy AND orochi_internal.policy_hypertable(j.config) = hypertable);
 
 -- `option` is what the policy calls the age of chunks in its config.
@@ -133,7 +133,7 @@ BEGIN
 END $$;
 
 CREATE FUNCTION orochi_internal.remove_policy(policy text, hypertable regclass, if_exists boolean) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET orochi.job_scope = node AS $$
 DECLARE
     known int;
 BEGIN

@@ -1,6 +1,6 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
-use super::{as_keeper, copies};
+use super::{as_keeper, copies, remote};
 use crate::cluster::removal;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::select;
@@ -59,6 +59,7 @@ fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
         removal::check_table(table).or_raise();
     }
     if let Some(job) = select::one("SELECT job_id FROM orochi_internal.job_run WHERE run_id = $1", &[run.into()])? {
+        remote::RUNNING_JOB.set(Some(job));
         copies::require_agreement(job).or_raise();
     }
     Spi::get_one_with_args("SELECT orochi_internal.begin_run($1)", &[run.into()])

@@ -51,7 +51,7 @@ COMMENT ON PROCEDURE orochi.policy_refresh_continuous_aggregate IS 'refreshes th
 
 CREATE FUNCTION orochi_internal.add_refresh_policy(continuous_aggregate regclass, config jsonb, schedule_interval interval, if_not_exists boolean,
     initial_start timestamptz, timezone text) RETURNS int
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET orochi.job_scope = node AS $$
 DECLARE
     storage regclass := orochi_internal.owned_aggregate_storage(continuous_aggregate);
     known int := orochi_internal.policy_job('refresh_continuous_aggregate', storage);

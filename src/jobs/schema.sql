@@ -221,18 +221,25 @@ CREATE VIEW orochi.jobs AS
     SELECT j.job_id, j.proc, o.owner, j.schedule_interval, j.fixed_schedule, j.initial_start, j.timezone, j.scheduled, j.max_runtime, j.max_retries, j.retry_period,
         CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN orochi_internal.job_config(j) END AS config,
         CASE WHEN j.scheduled THEN j.next_start END AS next_start, j.failures,
-        l.status AS last_run_status, l.started_at AS last_run_started_at
+        l.status AS last_run_status, l.started_at AS last_run_started_at, orochi_internal.host_node() AS node
     FROM orochi_internal.job j
     CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o
     LEFT JOIN LATERAL (SELECT r.status, r.started_at FROM orochi_internal.job_run r WHERE r.job_id = j.job_id ORDER BY r.started_at DESC LIMIT 1) l ON true
-    WHERE j.hypertable IS NULL OR pg_catalog.pg_table_is_visible(j.hypertable) IS NOT NULL;
+    WHERE j.hypertable IS NULL OR pg_catalog.pg_table_is_visible(j.hypertable) IS NOT NULL
+    UNION ALL SELECT r.job_id, r.proc, to_regrole(quote_ident(r.owner_name)), r.schedule_interval, r.fixed_schedule, r.initial_start, r.timezone, r.scheduled,
+        r.max_runtime, r.max_retries, r.retry_period, r.config, r.next_start, r.failures, r.last_run_status, r.last_run_started_at, r.node
+    FROM orochi_internal.remote_job_rows('jobs') remote, json_to_record(remote) r (job_id int, proc text, owner_name text, schedule_interval interval,
+        fixed_schedule boolean, initial_start timestamptz, timezone text, scheduled boolean, max_runtime interval, max_retries int, retry_period interval, config jsonb,
+        next_start timestamptz, failures int, last_run_status text, last_run_started_at timestamptz, node int);
 COMMENT ON VIEW orochi.jobs IS 'background jobs of the database';
 
 CREATE VIEW orochi.job_runs AS
     SELECT r.run_id, r.job_id, j.proc, r.status, r.started_at, r.finished_at, r.pid, r.sqlstate,
         CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.message END AS message,
-        CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.detail END AS detail
+        CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.detail END AS detail, orochi_internal.host_node() AS node
     FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id)
-    CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o;
+    CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o
+    UNION ALL SELECT r.* FROM orochi_internal.remote_job_rows('job_runs') remote, json_to_record(remote) r (run_id bigint, job_id int, proc text, status text,
+        started_at timestamptz, finished_at timestamptz, pid int, sqlstate text, message text, detail text, node int);
 COMMENT ON VIEW orochi.job_runs IS 'history of job runs, including runs in progress';
 GRANT SELECT ON orochi.jobs, orochi.job_runs TO PUBLIC;

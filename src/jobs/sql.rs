@@ -1,7 +1,9 @@
 //! Functions that add, change and remove jobs.
 
 use super::as_keeper;
-use super::copies::Copies;
+use super::copies::{self, Copies};
+use super::remote::{self, JOBS, Location};
+use crate::cluster::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
@@ -36,7 +38,7 @@ fn function(name: &str) -> String {
 }
 
 /// Makes sure that a job is there, and that the current user has the rights of its owner, who is returned.
-pub fn require_owner(job: i32) -> pg_sys::Oid {
+fn require_owner(job: i32) -> pg_sys::Oid {
     let query = "SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 UNION ALL SELECT NULL LIMIT 1";
     let owner = done(as_keeper(|| Spi::get_one_with_args::<pg_sys::Oid>(query, &[job.into()])));
     let Some(owner) = owner else {
@@ -69,14 +71,10 @@ fn add_job(
     if !function.starts_with(POLICY) && !server::can_log_in(user) {
         OrochiError::Forbidden { what: "the owner of a job must be permitted to log in".into() }.raise();
     }
-    // Numbers that jobs have brought along from another database are skipped.
-    let statement = "WITH RECURSIVE number (free) AS (
-            SELECT nextval('orochi_internal.job_job_id_seq')::int
-            UNION ALL SELECT nextval('orochi_internal.job_job_id_seq')::int FROM number WHERE EXISTS (SELECT FROM orochi_internal.job WHERE job_id = free)),
-        added AS (INSERT INTO orochi_internal.job
+    let statement = "WITH added AS (INSERT INTO orochi_internal.job
                 (job_id, proc, owner, schedule_interval, config, initial_start, scheduled, timezone, fixed_schedule, next_start)
-            SELECT max(free), $1, $2::regrole, $3, $4, COALESCE($5, now()), $6, COALESCE($7, current_setting('TimeZone')), $8, COALESCE($5, now())
-            FROM number RETURNING job_id)
+            SELECT $9, $1, $2::regrole, $3, $4, COALESCE($5, now()), $6, COALESCE($7, current_setting('TimeZone')), $8, COALESCE($5, now())
+            RETURNING job_id)
         SELECT job_id FROM added UNION ALL SELECT NULL LIMIT 1";
     let arguments = [
         function.into(),
@@ -87,12 +85,14 @@ fn add_job(
         scheduled.into(),
         timezone.into(),
         fixed_schedule.0.into(),
+        JOBS.allocate().into(),
     ];
     let Some(job) = done(as_keeper(|| Spi::get_one_with_args::<i32>(statement, &arguments))) else {
         let hint = "See the preceding warning for the cause.".into();
         OrochiError::InvalidOption { what: "invalid policy configuration".into(), hint }.raise()
     };
     check(job);
+    copies::share_id(job);
     workers::ask_at_commit();
     job
 }
@@ -125,9 +125,10 @@ fn alter_job(
     fixed_schedule: default!(Option<bool>, "NULL"),
 ) {
     server::forbid_if_read_only(c"orochi.alter_job()");
-    let NotNull(job_id) = job_id;
-    require_owner(job_id);
-    let copies = Copies::to_change(job_id);
+    let (job_id, host) = match remote::locate(job_id.0) {
+        Location::Here(job) => (job, None),
+        Location::Remote(node) => (job_id.0, Some(node)),
+    };
     let statement = "UPDATE orochi_internal.job SET schedule_interval = COALESCE($2, schedule_interval), max_runtime = COALESCE($3, max_runtime),
         max_retries = COALESCE($4, max_retries), retry_period = COALESCE($5, retry_period), scheduled = COALESCE($6, scheduled), config = COALESCE($7, config),
         next_start = COALESCE($8, next_start), timezone = COALESCE($9, timezone), fixed_schedule = COALESCE($10, fixed_schedule) WHERE job_id = $1";
@@ -143,6 +144,11 @@ fn alter_job(
         timezone.into(),
         fixed_schedule.into(),
     ];
+    if let Some(node) = host {
+        return forward::call(node, "alter_job", &arguments);
+    }
+    require_owner(job_id);
+    let copies = Copies::to_change(job_id);
     done(as_keeper(|| Spi::run_with_args(statement, &arguments)));
     check(job_id);
     copies.inspect(|copies| copies.alter(&arguments));
@@ -153,6 +159,10 @@ fn alter_job(
 #[pg_extern(volatile, parallel_unsafe)]
 fn delete_job(job_id: i32) {
     server::forbid_if_read_only(c"orochi.delete_job()");
+    let job_id = match remote::locate(job_id) {
+        Location::Here(job) => job,
+        Location::Remote(node) => return forward::call(node, "delete_job", &[job_id.into()]),
+    };
     require_owner(job_id);
     Copies::to_change(job_id).inspect(Copies::delete);
     done(as_keeper(|| Spi::run_with_args("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()])));
@@ -167,9 +177,12 @@ COMMENT ON PROCEDURE orochi.run_job(int) IS 'runs a job now, in this session';
 fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
     let NotNull(job_id) = job_id;
     server::forbid_in_recovery(c"orochi.run_job()");
-    let owner = require_owner(job_id);
     let query = "SELECT orochi_internal.job_statement(j) FROM orochi_internal.job j WHERE job_id = $1";
-    let statement = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job_id.into()]))).unwrap_or_default();
+    let read = |job: i32| done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job.into()])));
+    let (owner, statement) = match remote::locate(job_id) {
+        Location::Here(job) => (require_owner(job), read(job).unwrap_or_default()),
+        Location::Remote(node) => remote::statement(node, job_id),
+    };
     if owner == server::current_user() || statement.starts_with(&format!("CALL {POLICY}")) {
         let statement = CString::new(statement).unwrap_or_default();
         // SAFETY: the frame of a procedure.
@@ -179,5 +192,9 @@ fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
     }
 }
 
-extension_sql_file!("schema.sql", name = "jobs", requires = ["time_bucket", add_job, alter_job, delete_job, run_job]);
+extension_sql_file!(
+    "schema.sql",
+    name = "jobs",
+    requires = ["time_bucket", add_job, alter_job, delete_job, run_job, host_node, remote_job_rows]
+);
 extension_sql_file!("policies.sql", name = "policies", requires = ["jobs", "hypertables", "compress_chunk"]);

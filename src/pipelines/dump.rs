@@ -1,11 +1,61 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
 use super::as_superuser;
+use super::remote::{self, PIPELINES};
 use crate::audit::{self, Effect};
-use crate::pg::error::done;
+use crate::cluster::hosted::{self, rows};
+use crate::cluster::map::NodeId;
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::server;
 use pgrx::prelude::*;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// Omits the pipelines of local tables, which are not dumped either.
+const REMOTE: &str = "SELECT dumped FROM orochi_internal.pipelines_to_dump() dumped, CAST(dumped AS jsonb) parsed
+    WHERE (coalesce(parsed -> 'letter', parsed) -> 'pipeline_id')::bigint = ANY ($1)";
+const WITH_SHARED_TARGET: &str = "SELECT ARRAY(SELECT pipeline_id FROM orochi_internal.pipeline JOIN pg_seclabel ON objoid = target AND provider = 'orochi_cluster')";
+
+/// Makes the IDs and names of several nodes unique within one dump.
+#[derive(Default)]
+struct Merger {
+    ids: BTreeSet<i64>,
+    names: BTreeSet<String>,
+    /// The pipeline whose dead letters follow.
+    current: i64,
+    letters: i64,
+}
+
+impl Merger {
+    fn add(&mut self, node: NodeId, dumped: &str) -> String {
+        let invalid = |error| OrochiError::Internal(format!("could not dump a pipeline of node {node}: {error}"));
+        let mut row: Value = serde_json::from_str(dumped).map_err(invalid).or_raise();
+        if let Some(letter) = row.get_mut("letter") {
+            self.letters += 1;
+            letter["pipeline_id"] = self.current.into();
+            letter["letter_id"] = self.letters.into();
+            return row.to_string();
+        }
+        let (id, name) = (row["pipeline_id"].as_i64().unwrap_or_default(), row["name"].as_str().unwrap_or_default());
+        let (mut new_id, mut new_name) = (id, name.to_owned());
+        while !self.ids.insert(new_id) {
+            new_id += 1;
+        }
+        while !self.names.insert(new_name.clone()) {
+            new_name += &format!("_node{node}");
+        }
+        if new_id != id || new_name != name {
+            warning!("pipeline {id} ({name}) of node {node} is dumped as {new_id} ({new_name}) to make it unique");
+        }
+        self.current = new_id;
+        row["pipeline_id"] = new_id.into();
+        row["name"] = new_name.into();
+        for checkpoint in row["checkpoints"].as_array_mut().into_iter().flatten() {
+            checkpoint["pipeline_id"] = new_id.into();
+        }
+        row.to_string()
+    }
+}
 
 /// The pipelines of whom the current user has the rights, and their dead letters, as JSON.
 #[pg_extern(sql = r#"
@@ -21,7 +71,16 @@ fn pipelines_to_dump() -> SetOfIterator<'static, String> {
             found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
         })
     });
-    SetOfIterator::new(done(found))
+    let (own, nodes) = (done(found), rows::dumped_nodes());
+    if nodes.is_empty() {
+        return SetOfIterator::new(own);
+    }
+    let remote = nodes.into_iter().flat_map(|node| {
+        let ids: String = as_superuser(|| rows::read(node, WITH_SHARED_TARGET, &[]).or_raise().collect());
+        rows::read(node, REMOTE, &[&ids]).or_raise().map(move |row| (node, row))
+    });
+    let (mut merger, own) = (Merger::default(), std::iter::repeat(hosted::this_node()).zip(own));
+    SetOfIterator::new(own.chain(remote).map(move |(node, row)| merger.add(node, &row)))
 }
 
 /// Makes a pipeline or a dead letter of what [`pipelines_to_dump`] has returned.
@@ -45,6 +104,10 @@ fn restore_pipeline(dumped: &str) {
             .object(parsed["name"].as_str().unwrap_or_default())
             .details(json!({"pipeline_id": id}))
             .hides_message = true;
+        remote::reserve_name(parsed["name"].as_str().unwrap_or_default(), true);
+        if let Some((id, node)) = id.zip(id.and_then(remote::host)) {
+            PIPELINES.duplicate(id, node).raise();
+        }
         let query = "SELECT count(*) FROM orochi_internal.pipeline WHERE pipeline_id = $1";
         let count = || done(as_superuser(|| Spi::get_one_with_args::<i64>(query, &[id.into()])));
         let before = count();

@@ -40,9 +40,10 @@ const SILENT: &str = "SELECT format('pipeline %s (%s)', v.pipeline_id, v.name),
     CROSS JOIN LATERAL (SELECT extract(epoch FROM clock_timestamp() - a.state_change)::int AS seconds) s
     WHERE s.seconds >= 6 ORDER BY v.pipeline_id";
 
-/// Pipelines that RENAME COLUMN has paused.
+/// Pipelines that RENAME COLUMN, a drain or a restore has paused.
 const RENAMED: &str =
-    "SELECT format('pipeline %s (%s)', pipeline_id, name), format('The pipeline is paused because %s.', trouble), $hint
+    "SELECT format('pipeline %s (%s)', pipeline_id, name), format('The pipeline is paused because %s.', trouble),
+        CASE WHEN trouble ^@ 'column' THEN $hint ELSE format('Check that its node can read the source, then call orochi.resume_pipeline(%s).', pipeline_id) END
     FROM orochi_internal.pipeline WHERE state = 'paused' AND pid IS NULL AND trouble IS NOT NULL ORDER BY pipeline_id";
 
 /// Pipelines with rejected messages.

@@ -3,10 +3,12 @@
 //! - [`sql`], [`operations`] and [`preview`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`supervisor`] starts one worker per pipeline, whose main loop is in [`process`].
 //! - [`owners`] and [`target_ddl`] follow changes of roles and tables. [`transfer`] moves a pipeline to another node.
+//! - [`remote`] and [`dead_letter_view`] reach the pipelines of other nodes.
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 
 mod catalog;
+mod dead_letter_view;
 mod dead_letters;
 mod dump;
 mod health;
@@ -17,6 +19,7 @@ mod out_of_memory;
 mod owners;
 mod preview;
 mod process;
+mod remote;
 mod replay;
 pub mod settings;
 mod source;
@@ -28,6 +31,7 @@ mod transfer;
 mod transform;
 mod write;
 
+use crate::cluster::hosted;
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::types::encoding::{character_lengths, is_known, to_utf8};
 use crate::pg::{pg_sys, server};
@@ -45,7 +49,7 @@ pub fn init() {
     crate::monitor::health::register(health::check);
 }
 
-/// Runs `body` as a superuser, to access the pipeline tables. It must not evaluate user code.
+/// Runs `body` as a superuser, to access the pipeline tables. It must not evaluate user code. Views show only this node's pipelines.
 fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
-    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
+    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), || hosted::locally(body))
 }

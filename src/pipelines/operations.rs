@@ -1,7 +1,9 @@
 //! SQL functions that move a pipeline's position and queue its dead letters for replay.
 
+use super::dead_letter_view::dead_letter_offset;
 use super::source::{Checkpoint, Seek};
-use super::{catalog, sql};
+use super::{catalog, remote, sql};
+use crate::cluster::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::{pg_sys, server};
@@ -26,7 +28,9 @@ fn seek_pipeline_to_position(pipeline: NotNull<i64>, source: Option<&str>, posit
     if position.0 < 0 {
         invalid(format!("position {} is negative", position.0), "Use 'earliest' or 'latest' for the ends of a source.");
     }
-    seek(pipeline.0, source, Seek::Position(position.0));
+    if !remote::forwarded("seek_pipeline", pipeline.0, [source.into(), position.0.into()]) {
+        seek(pipeline.0, source, Seek::Position(position.0));
+    }
 }
 
 #[pg_extern(sql = r#"
@@ -45,7 +49,9 @@ fn seek_pipeline_to_end(pipeline: NotNull<i64>, source: Option<&str>, position: 
             "Use 'earliest', 'latest', a number, or a value of type timestamptz.",
         ),
     };
-    seek(pipeline.0, source, request);
+    if !remote::forwarded("seek_pipeline", pipeline.0, [source.into(), position.0.into()]) {
+        seek(pipeline.0, source, request);
+    }
 }
 
 #[pg_extern(sql = r#"
@@ -56,7 +62,9 @@ COMMENT ON FUNCTION orochi.seek_pipeline(bigint, text, timestamptz) IS 'moves a 
 fn seek_pipeline_to_time(pipeline: NotNull<i64>, source: Option<&str>, position: NotNull<TimestampWithTimeZone>) {
     server::forbid_if_read_only(c"orochi.seek_pipeline()");
     let milliseconds = pg_sys::TimestampTz::from(position.0).div_euclid(1000) + EPOCH_OFFSET_MS;
-    seek(pipeline.0, source, Seek::Timestamp(milliseconds.max(0)));
+    if !remote::forwarded("seek_pipeline", pipeline.0, [source.into(), position.0.into()]) {
+        seek(pipeline.0, source, Seek::Timestamp(milliseconds.max(0)));
+    }
 }
 
 #[pg_extern(sql = r#"
@@ -66,7 +74,9 @@ COMMENT ON FUNCTION orochi.skip_pipeline_message(bigint, text) IS 'turns the nex
 "#)]
 fn skip_pipeline_message(pipeline: NotNull<i64>, source: NotNull<&str>) {
     server::forbid_if_read_only(c"orochi.skip_pipeline_message()");
-    seek(pipeline.0, Some(source.0), Seek::Skip);
+    if !remote::forwarded("skip_pipeline_message", pipeline.0, [source.0.into()]) {
+        seek(pipeline.0, Some(source.0), Seek::Skip);
+    }
 }
 
 /// Stores the request in the checkpoint of one source or of all. The next worker resolves it.
@@ -109,13 +119,18 @@ COMMENT ON FUNCTION orochi.replay_dead_letters(bigint, bigint[]) IS 'queues dead
 "#)]
 fn replay_dead_letters(pipeline: NotNull<i64>, letter_ids: Option<Vec<Option<i64>>>) -> i64 {
     server::forbid_if_read_only(c"orochi.replay_dead_letters()");
+    if let Some(node) = remote::host(pipeline.0) {
+        let arguments = [pipeline.0.into(), letter_ids.into()];
+        return forward::query(node, "r", "replay_dead_letters", &arguments).pop().unwrap_or_default();
+    }
     sql::modify("replay_dead_letters", pipeline.0, |known, operation| {
         if known.state != "running" {
             notice!("the dead letters will be replayed when pipeline {} runs", pipeline.0);
         }
         let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = 'queued'
-        WHERE pipeline_id = $1 AND replay IS NULL AND ($2 IS NULL OR letter_id = ANY ($2))";
-        let count = catalog::execute(statement, &[pipeline.0.into(), letter_ids.into()]) as i64;
+        WHERE pipeline_id = $1 AND replay IS NULL AND ($2 IS NULL OR letter_id + $3 = ANY ($2))";
+        let count =
+            catalog::execute(statement, &[pipeline.0.into(), letter_ids.into(), dead_letter_offset().into()]) as i64;
         operation.details(json!({"count": count}));
         count
     })

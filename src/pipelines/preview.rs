@@ -4,7 +4,8 @@ use super::catalog::{self, Definition};
 use super::message::Input;
 use super::source::{Batch, Checkpoints, Found, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
-use super::{sql, write};
+use super::{remote, sql, write};
+use crate::cluster::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::transaction::subtransaction;
@@ -24,7 +25,7 @@ const NEXT_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A result row. `json` has the representation of `text`.
-type Line = (String, i64, &'static str, Option<String>, Option<String>);
+type Line = (String, i64, String, Option<String>, Option<String>);
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.preview_pipeline(pipeline_id bigint, max_rows int DEFAULT 10)
@@ -41,7 +42,7 @@ fn preview_pipeline(
     (
         name!(source, String),
         name!(position, i64),
-        name!(action, &'static str),
+        name!(action, String),
         name!(data, Option<String>),
         name!(error, Option<String>),
     ),
@@ -53,6 +54,11 @@ fn preview_pipeline(
         }
         .raise()
     };
+    if let Some(node) = remote::host(pipeline_id) {
+        let line = "pg_catalog.json_build_array(r.source, r.position, r.action, r.data::pg_catalog.text, r.error)";
+        let lines: Vec<Line> = forward::query(node, line, "preview_pipeline", &[pipeline_id.into(), max_rows.into()]);
+        return TableIterator::new(lines);
+    }
     let what = || format!("could not preview pipeline {pipeline_id}");
     let fail = |sqlstate, detail| OrochiError::NotDone { what: what(), sqlstate, detail, hint: None };
     let unready = |detail| fail(PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail);
@@ -149,7 +155,7 @@ impl Preview<'_> {
 
     fn push(&mut self, input: &Input, action: &'static str, data: Option<String>, error: Option<String>) {
         self.bytes += data.iter().chain(&error).map(String::len).sum::<usize>();
-        self.lines.push((input.source.into(), input.position, action, data, error));
+        self.lines.push((input.source.into(), input.position, action.into(), data, error));
     }
 }
 

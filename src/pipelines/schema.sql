@@ -134,18 +134,46 @@ CREATE VIEW orochi.pipelines AS
         CASE WHEN p.state <> 'running' THEN p.state WHEN p.missing <> '{}' THEN 'incomplete' WHEN p.trouble IS NOT NULL AND p.waiting THEN 'waiting'
             WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives AND NOT pg_catalog.pg_is_in_recovery() THEN 'starting' ELSE 'running' END AS status,
         CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN p.trouble END AS detail,
-        CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at
+        CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at, orochi_internal.host_node() AS node
     FROM orochi_internal.pipeline p
     CROSS JOIN LATERAL (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') AS mine, orochi_internal.pipeline_lives(p.pid, p.started_at) AS lives) s
-    WHERE pg_catalog.pg_table_is_visible(p.target) IS NOT NULL;
+    WHERE pg_catalog.pg_table_is_visible(p.target) IS NOT NULL
+    UNION ALL SELECT r.pipeline_id, r.name, to_regrole(quote_ident(r.owner_name)), r.source_type,
+        (SELECT c.oid::regclass FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = r.nspname AND c.relname = r.relname),
+        r.format, r.options, r.missing, r.status, r.detail, r.pid, r.created_at, r.started_at, r.node
+    FROM orochi_internal.remote_pipeline_rows('pipelines', NULL) remote, json_to_record(remote) r (pipeline_id bigint, name text, owner_name text, source_type text,
+        nspname name, relname name, format text, options jsonb, missing text[], status text, detail text, pid int, created_at timestamptz, started_at timestamptz, node int);
 COMMENT ON VIEW orochi.pipelines IS 'pipelines of the database';
 
--- Whoever has the rights of a pipeline's owner may also delete its letters.
+-- Whoever has the rights of a pipeline's owner may also delete its letters. The branch without an offset can use the primary key.
 CREATE VIEW orochi.pipeline_dead_letters WITH (security_barrier) AS
-    SELECT d.letter_id, d.pipeline_id, d.source, d.position, d.message, d.raw, d.sqlstate, d.error, d.detail, d.rejected_at, d.key, d.replay
-    FROM orochi_internal.pipeline_dead_letter d
-    WHERE EXISTS (SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id AND pg_catalog.pg_has_role(p.owner, 'USAGE'));
+    SELECT d.shown_id AS letter_id, d.pipeline_id, d.source, d.position, d.message, d.raw, d.sqlstate, d.error, d.detail, d.rejected_at, d.key, d.replay,
+        orochi_internal.host_node() AS node
+    FROM (SELECT letter_id AS shown_id, * FROM orochi_internal.pipeline_dead_letter WHERE orochi_internal.dead_letter_offset() = 0
+        UNION ALL SELECT letter_id + (SELECT orochi_internal.dead_letter_offset()), * FROM orochi_internal.pipeline_dead_letter WHERE orochi_internal.dead_letter_offset() <> 0) d
+    WHERE EXISTS (SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id AND pg_catalog.pg_has_role(p.owner, 'USAGE'))
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_dead_letters', NULL) remote, json_to_record(remote) r (letter_id bigint, pipeline_id bigint,
+        source text, "position" bigint, message text, raw bytea, sqlstate text, error text, detail text, rejected_at timestamptz, key bytea, replay text, node int);
 COMMENT ON VIEW orochi.pipeline_dead_letters IS 'messages that pipelines could not load';
+
+CREATE VIEW orochi_internal.deletable_dead_letters WITH (security_barrier) AS
+    SELECT d.letter_id FROM orochi_internal.pipeline_dead_letter d
+    WHERE pg_catalog.has_table_privilege('orochi.pipeline_dead_letters'::regclass, 'DELETE')
+        AND (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id);
+GRANT SELECT, DELETE ON orochi_internal.deletable_dead_letters TO PUBLIC;
+
+CREATE FUNCTION orochi_internal.on_delete_dead_letter() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stored_id bigint := OLD.letter_id - orochi_internal.dead_letter_offset();
+BEGIN
+    IF OLD.node <> orochi_internal.host_node() THEN
+        RETURN CASE WHEN orochi_internal.delete_dead_letter(OLD.node, OLD.letter_id) THEN OLD END;
+    END IF;
+    DELETE FROM orochi_internal.deletable_dead_letters WHERE letter_id = stored_id;
+    RETURN CASE WHEN FOUND THEN OLD END;
+END $$;
+CREATE TRIGGER delete INSTEAD OF DELETE ON orochi.pipeline_dead_letters FOR EACH ROW EXECUTE FUNCTION orochi_internal.on_delete_dead_letter();
 
 -- What pipeline_checkpoints() and pipeline_stats() may tell the current user.
 CREATE VIEW orochi_internal.pipeline_progress WITH (security_barrier) AS
@@ -167,7 +195,10 @@ CREATE FUNCTION orochi.pipeline_checkpoints(pipeline_id bigint, OUT source text,
     LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT c.source, c.position, c.messages, c.rows, c.rejected, c.updated_at
-        FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_checkpoints.pipeline_id ORDER BY c.source;
+        FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_checkpoints.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_checkpoints', pipeline_checkpoints.pipeline_id) remote,
+        json_to_record(remote) r (source text, "position" bigint, messages bigint, rows bigint, rejected bigint, updated_at timestamptz)
+    ORDER BY 1;
 END;
 COMMENT ON FUNCTION orochi.pipeline_checkpoints(bigint) IS 'the committed position of a pipeline in each file, object or partition';
 
@@ -177,7 +208,9 @@ CREATE FUNCTION orochi.pipeline_stats(pipeline_id bigint, OUT messages bigint, O
 BEGIN ATOMIC
     SELECT COALESCE(sum(c.messages), 0)::bigint, COALESCE(sum(c.rows), 0)::bigint, COALESCE(sum(c.rejected), 0)::bigint, COALESCE(sum(c.bytes), 0)::bigint,
             max(c.updated_at) FILTER (WHERE c.messages > 0)
-        FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_stats.pipeline_id;
+        FROM (SELECT p.messages, p.rows, p.rejected, p.bytes, p.updated_at FROM orochi_internal.pipeline_progress p WHERE p.pipeline_id = pipeline_stats.pipeline_id
+            UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_stats', pipeline_stats.pipeline_id) remote,
+                json_to_record(remote) r (messages bigint, rows bigint, rejected bigint, bytes bigint, last_message_at timestamptz)) c;
 END;
 COMMENT ON FUNCTION orochi.pipeline_stats(bigint) IS 'cumulative statistics of a pipeline';
 
@@ -193,7 +226,10 @@ CREATE FUNCTION orochi.pipeline_lag(pipeline_id bigint, OUT source text, OUT "po
     LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT p.source, p.position, p.end_position, p.end_position - LEAST(p.position, p.end_position)
-        FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id ORDER BY p.source;
+        FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_lag', pipeline_lag.pipeline_id) remote,
+        json_to_record(remote) r (source text, "position" bigint, end_position bigint, lag bigint)
+    ORDER BY 1;
 END;
 COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'lag of a pipeline in each file, object or partition';
 

@@ -2,7 +2,11 @@
 
 use super::catalog::{self, Definition, invalid};
 use super::process;
+use super::remote::{self, PIPELINES};
 use crate::audit::{self, Effect, Operation};
+use crate::cluster::connection::participant;
+use crate::cluster::definition::Distribution;
+use crate::cluster::hosted::forward;
 use crate::pg::catalog::relations;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -69,10 +73,11 @@ fn create_pipeline(
             format,
             options: options.clone(),
         });
+        remote::reserve_name(name.0, Distribution::of(target.0.0).is_some());
         let missing = options.missing(source, format);
         let statement =
-            "INSERT INTO orochi_internal.pipeline (name, owner, source_type, target, format, options, missing)
-        VALUES ($1, $2::regrole, $3, $4::regclass, $5, $6, $7) ON CONFLICT (name) DO NOTHING RETURNING pipeline_id";
+            "INSERT INTO orochi_internal.pipeline (name, owner, source_type, target, format, options, missing, pipeline_id)
+        VALUES ($1, $2::regrole, $3, $4::regclass, $5, $6, $7, $8) ON CONFLICT (name) DO NOTHING RETURNING pipeline_id";
         let arguments = [
             name.0.into(),
             user.into(),
@@ -81,6 +86,7 @@ fn create_pipeline(
             format.name().into(),
             JsonB(options.to_value()).into(),
             missing.into(),
+            PIPELINES.allocate().into(),
         ];
         server::begin_writing();
         let id: i64 = catalog::query(statement, &arguments, |row| row.get(1)).pop().flatten().unwrap_or_else(|| {
@@ -128,7 +134,7 @@ pub fn modify<R>(action: &str, id: i64, body: impl FnOnce(Pipeline, &mut Operati
 }
 
 /// Looks up a pipeline, and locks it against other changes and against the start of a worker.
-fn lock(id: i64) -> Pipeline {
+pub fn lock(id: i64) -> Pipeline {
     server::begin_writing();
     // pipeline_lives() must see a worker that has started during this transaction.
     catalog::execute("SELECT pg_stat_clear_snapshot()", &[]);
@@ -167,7 +173,10 @@ fn read(id: i64, locking: &str) -> Pipeline {
 impl Pipeline {
     /// Terminates the worker when this transaction commits. Its current batch is rolled back.
     fn end_process(&self) {
-        if let Some(pid) = self.process {
+        if participant::is_active() {
+            // A prepared transaction runs no commit callbacks.
+            self.end_process_now();
+        } else if let Some(pid) = self.process {
             register_xact_callback(PgXactCallbackEvent::Commit, move || end(pid));
         }
     }
@@ -193,7 +202,8 @@ impl Pipeline {
             }
             server::process::wait(POLL_INTERVAL);
         }
-        let statement = "UPDATE orochi_internal.pipeline SET pid = NULL, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
+        let statement = "UPDATE orochi_internal.pipeline SET pid = NULL, next_start = clock_timestamp(),
+            trouble = CASE state WHEN 'paused' THEN trouble END, trouble_at = NULL WHERE pipeline_id = $1";
         catalog::execute(statement, &[self.id.into()]);
         workers::ask_at_commit();
     }
@@ -220,8 +230,11 @@ fn end(pid: i32) {
 }
 
 /// Sets the desired state. `from` lists the states that allow it.
-fn change(action: &str, pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
-    modify(action, pipeline, |known, operation| {
+fn change(action: &str, pipeline: i64, state: &str, from: &[&str]) {
+    if remote::forwarded(action, pipeline, []) {
+        return;
+    }
+    let known = modify(action, pipeline, |known, operation| {
         if known.state == state {
             operation.effect = Effect::None;
             return known;
@@ -244,14 +257,17 @@ fn change(action: &str, pipeline: i64, state: &str, from: &[&str]) -> Pipeline {
             known.end_process();
         }
         known
-    })
+    });
+    if state == "running" {
+        known.warn(pipeline);
+    }
 }
 
 /// The pipeline keeps running across server restarts.
 #[pg_extern(volatile, parallel_unsafe)]
 fn start_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.start_pipeline()");
-    change("start_pipeline", pipeline_id, "running", &["created", "stopped", "paused"]).warn(pipeline_id);
+    change("start_pipeline", pipeline_id, "running", &["created", "stopped", "paused"]);
 }
 
 #[pg_extern(volatile, parallel_unsafe)]
@@ -263,7 +279,7 @@ fn pause_pipeline(pipeline_id: i64) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn resume_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.resume_pipeline()");
-    change("resume_pipeline", pipeline_id, "running", &["paused"]).warn(pipeline_id);
+    change("resume_pipeline", pipeline_id, "running", &["paused"]);
 }
 
 #[pg_extern(volatile, parallel_unsafe)]
@@ -276,6 +292,9 @@ fn stop_pipeline(pipeline_id: i64) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
     server::forbid_if_read_only(c"orochi.alter_pipeline()");
+    if let Some(node) = remote::host(pipeline_id) {
+        return forward::call(node, "alter_pipeline", &[pipeline_id.into(), options.into()]);
+    }
     let given = options.parse("options").or_raise();
     modify("alter_pipeline", pipeline_id, |mut known, operation| {
         // Errors about options may quote their values.
@@ -299,6 +318,9 @@ fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn drop_pipeline(pipeline_id: i64) {
     server::forbid_if_read_only(c"orochi.drop_pipeline()");
+    if remote::forwarded("drop_pipeline", pipeline_id, []) {
+        return;
+    }
     modify("drop_pipeline", pipeline_id, |known, _| {
         // It may hold the pipeline, and wait for this session.
         known.end_process_now();
@@ -321,5 +343,5 @@ COMMENT ON FUNCTION orochi.drop_pipeline(bigint) IS 'drops a pipeline with its c
 extension_sql_file!(
     "schema.sql",
     name = "pipelines",
-    requires = ["internal_schema", "jobs", pipeline_lives, create_pipeline]
+    requires = ["internal_schema", "jobs", pipeline_lives, create_pipeline, remote_pipeline_rows, dead_letter_offset]
 );

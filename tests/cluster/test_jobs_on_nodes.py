@@ -44,7 +44,6 @@ def on_both(sessions, query):
 
 def test_policies_change_on_all_nodes(sessions):
     first, second = sessions
-    # The copies get different IDs.
     ok(second, "CREATE PROCEDURE idle(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('idle', '1 day', scheduled => false)")
     (job,), = ok(first, "SELECT orochi.add_retention_policy('readings', INTERVAL '30 years', initial_start => now() + '1 day')")
     ok(first, f"""SET datestyle = 'SQL, DMY'; SELECT orochi.alter_job({job}, '-1 day 49 hours', max_retries => 2, next_start => '03/02/2100',
@@ -54,7 +53,7 @@ def test_policies_change_on_all_nodes(sessions):
     ok(first, f"BEGIN; SELECT orochi.delete_job({job}); ROLLBACK")
     assert all(on_both(sessions, policy))
     ok(first, f"SELECT orochi.delete_job({job})")
-    assert on_both(sessions, "SELECT proc FROM orochi.jobs") == [[], [("app.idle",)]]
+    assert on_both(sessions, "SELECT proc FROM orochi.jobs") == [[("app.idle",)]] * 2
 
 
 @pytest.mark.slow
@@ -87,10 +86,9 @@ def test_job_moves_between_its_runs(sessions):
     ok(first, "CREATE PROCEDURE nap(int, jsonb) LANGUAGE sql AS 'SELECT pg_sleep(2)'")
     (job,), = ok(first, """SELECT orochi.add_job('nap', '1 day', '{"a": 1}')""")
     wait_for(first, "SELECT last_run_status FROM orochi.jobs", [("running",)], TIMEOUT)
-    for node, sqlstate in (1, "22023"), (9, "42704"):
-        assert perform(first, f"SELECT orochi.move_job({job}, {node})").error[0] == sqlstate
+    assert perform(first, f"SELECT orochi.move_job({job}, 9)").error[0] == "42704"
     (moved,), = ok(first, f"SELECT orochi.move_job({job}, 2)")
-    assert on_both(sessions, "SELECT job_id, owner, config, next_start > now() FROM orochi.jobs") == [[], [(moved, "app", '{"a": 1}', "t")]]
+    assert on_both(sessions, "SELECT job_id, node, owner, config, next_start > now() FROM orochi.jobs") == [[(moved, "2", "app", '{"a": 1}', "t")]] * 2
     (policy,), = ok(second, "SELECT orochi.add_retention_policy('readings', INTERVAL '30 years')")
     assert perform(second, f"SELECT orochi.move_job({policy}, 1)").error[0] == "0A000"
     ok(first, "CREATE TABLE mine (); CREATE PROCEDURE only_here(int, jsonb) BEGIN ATOMIC TABLE mine; END")
@@ -107,14 +105,17 @@ def test_file_pipeline_moves_with_checkpoints_and_dead_letters(pair):
     wait_for(first, f"SELECT messages FROM orochi.pipeline_stats({pipeline})", [("1250",)], TIMEOUT)
     letters = "SELECT source, position, message, error, rejected_at FROM orochi.pipeline_dead_letters ORDER BY letter_id"
     before = ok(first, letters)
-    assert "pipeline p" in perform(first, "SELECT orochi.drain_node(1)").detail
     ok(first, f"BEGIN; SELECT orochi.move_pipeline({pipeline}, 2); ROLLBACK")
-    (moved,), = ok(first, f"SELECT orochi.move_pipeline({pipeline}, 2)")
+    assert "pipeline p is paused" in str(perform(first, "SELECT orochi.drain_node(1)").notices)
+    assert "its node was drained" in str(ok(first, "SELECT detail FROM orochi.health()"))
+    assert ok(first, "SELECT node, status FROM orochi.pipelines") == [("2", "paused")]
+    ok(first, "SELECT orochi.undrain_node(1)")
+    ok(first, f"SELECT orochi.resume_pipeline({pipeline})")
     write(folder / "b.json", json_lines({"id": 50}))
-    wait_for(second, f"SELECT messages, rows FROM orochi.pipeline_stats({moved})", [("1251", "51")], TIMEOUT)
-    assert ok(first, "SELECT count(*), count(DISTINCT id), (SELECT count(*) FROM orochi.pipelines) FROM lines") == [("51", "51", "0")]
+    wait_for(second, f"SELECT messages, rows FROM orochi.pipeline_stats({pipeline})", [("1251", "51")], TIMEOUT)
+    assert ok(first, "SELECT count(*), count(DISTINCT id), (SELECT count(*) FROM orochi.pipelines) FROM lines") == [("51", "51", "1")]
     assert ok(second, letters) == before and len(before) == 1200
-    ok(second, f"SELECT orochi.drop_pipeline({moved}); DROP TABLE lines")
+    ok(second, f"SELECT orochi.drop_pipeline({pipeline}); DROP TABLE lines")
 
 
 @pytest.mark.slow
@@ -133,7 +134,7 @@ def test_drain_node_moves_a_running_kafka_pipeline_and_jobs(pair):
         broker.produce("events", [json.dumps({"id": number}) for number in range(20_000, 20_100)])
         wait_for(first, "SELECT messages FROM orochi.pipelines, orochi.pipeline_stats(pipeline_id)", [("20100",)], TIMEOUT)
         assert ok(first, "SELECT count(*), count(DISTINCT id) FROM events") == [("20100", "20100")]
-        assert on_both([first, second], "SELECT proc FROM orochi.jobs UNION ALL SELECT name FROM orochi.pipelines") == [[("public.tidy",), ("p",)], []]
+        assert on_both([first, second], "SELECT node FROM orochi.jobs UNION ALL SELECT node FROM orochi.pipelines") == [[("1",), ("1",)]] * 2
         ok(first, "SELECT orochi.drop_pipeline(pipeline_id) FROM orochi.pipelines; SELECT orochi.delete_job(job_id) FROM orochi.jobs; DROP TABLE events")
         ok(first, "SELECT orochi.undrain_node(2)")
     finally:
