@@ -533,7 +533,7 @@ CREATE VIEW timescaledb_information.jobs AS
         CASE WHEN stored.hypertable IS NULL THEN j.config ELSE j.config - 'hypertable' || jsonb_build_object(
             CASE j.proc WHEN 'orochi.policy_refresh_continuous_aggregate' THEN 'mat_hypertable_id' ELSE 'hypertable_id' END, stored.hypertable::oid::int) END AS config,
         j.next_start, j.initial_start, r.schema_name AS hypertable_schema, r.name AS hypertable_name, NULL::name AS check_schema, NULL::name AS check_name
-    FROM orochi.jobs j JOIN orochi_internal.job stored USING (job_id)
+    FROM orochi.jobs j LEFT JOIN orochi_internal.job stored ON stored.job_id = j.job_id AND j.node = orochi_internal.host_node()
     LEFT JOIN orochi_internal.list_continuous_aggregates() a ON a.storage = stored.hypertable
     LEFT JOIN _timescaledb_internal.relations r ON r.oid = COALESCE(a.view, stored.hypertable)
     WHERE a.view IS NULL OR NOT stored.config ? 'default';

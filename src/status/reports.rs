@@ -1,6 +1,7 @@
 //! The rows behind gauges and the status page, as JSON objects. Only [`health`] contacts other nodes.
 
 use super::role::Role;
+use crate::cluster::hosted;
 use crate::cluster::map;
 use crate::cluster::map::moves::{Move, MoveResult};
 use crate::pg::catalog;
@@ -146,7 +147,7 @@ pub fn pipelines() -> Vec<Value> {
         FROM orochi.pipelines p, orochi.pipeline_stats(p.pipeline_id) s, LATERAL ({lag}) l(lag) WHERE {} ORDER BY failing DESC, p.name",
         visible_to_user("p.owner")
     );
-    server::as_superuser(|| query(&sql))
+    server::as_superuser(|| hosted::locally(|| query(&sql)))
 }
 
 pub fn health() -> Vec<Value> {

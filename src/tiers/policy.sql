@@ -77,7 +77,7 @@ COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of c
 CREATE FUNCTION orochi.set_tiering_policy(hypertable regclass, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
     initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET orochi.job_scope = node AS $$
 DECLARE
     thresholds jsonb := jsonb_strip_nulls(jsonb_build_object('hot_threshold_hours', hot_threshold_hours, 'warm_threshold_days', warm_threshold_days,
         'cold_threshold_days', cold_threshold_days, 'frozen_threshold_days', frozen_threshold_days));
@@ -107,7 +107,7 @@ COMMENT ON FUNCTION orochi.set_tiering_policy(regclass, int, int, int, int, inte
 CREATE FUNCTION orochi.set_idle_tiering_policy(hypertable regclass, min_idle interval, hot_threshold_hours int DEFAULT NULL, warm_threshold_days int DEFAULT NULL,
     cold_threshold_days int DEFAULT NULL, frozen_threshold_days int DEFAULT NULL, schedule_interval interval DEFAULT '1 hour',
     initial_start timestamptz DEFAULT NULL, timezone text DEFAULT NULL) RETURNS int
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET orochi.job_scope = node AS $$
 DECLARE
     idle jsonb := jsonb_build_object('min_idle_seconds', ceil(extract(epoch FROM min_idle)));
     job int;

@@ -53,7 +53,8 @@ def describe(server):
     """Everything that PostgreSQL's own tools say about the schema and the roles, and the jobs."""
     text = server.run("pg_dump", "--schema-only", "--create", "-d", server.dsn()).stdout
     text += server.run("pg_dumpall", "--roles-only", "--no-role-passwords", "-d", server.dsn()).stdout
-    return {line for line in text.splitlines() if not line.startswith(("\\", "--"))} | set(server.query("SELECT proc, scheduled, config FROM orochi.jobs"))
+    jobs = set(server.query("SELECT job_id, proc, scheduled, config FROM orochi.jobs"))
+    return {line for line in text.splitlines() if not line.startswith(("\\", "--"))} | jobs
 
 
 def test_new_nodes_equal_the_first(servers):
@@ -70,7 +71,7 @@ def test_new_nodes_equal_the_first(servers):
         CREATE PROCEDURE tidy(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('tidy', '1 day', scheduled => false);
         INSERT INTO orders SELECT generate_series(1, 50)""")
     refused = perform(session, "SELECT orochi.drain_node(3)")
-    assert refused.error[0] == "55006" and all(name in refused.detail for name in ("table public.notes", "pipeline feed")) and "tidy" not in refused.detail
+    assert refused.error[0] == "55006" and refused.detail == "Only that node has table public.notes."
     removed = perform(session, "SELECT orochi.remove_node(3)")
     assert removed.error is None and "table public.notes" in str(removed.notices)
     assert ok(session, "SELECT nextval('orders_id_seq') > max(id) FROM orders") == [("t",)]

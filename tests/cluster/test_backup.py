@@ -170,7 +170,7 @@ def test_scheduled_points(cluster):
     assert len(cluster.query(scheduled, node=3)) == 1
     assert "COPY public.purse" in cluster.servers[1].run("pg_dump", cluster.servers[1].dsn()).stdout
     moved = cluster.scalar(f"SELECT orochi.move_job({job}, 2)")
-    assert not cluster.query("TABLE orochi.jobs")
+    assert cluster.query("SELECT node FROM orochi.jobs") == [("2",)]
     cluster.query(f"SELECT orochi.delete_job({moved})", node=2)
 
 

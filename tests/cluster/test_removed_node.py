@@ -98,7 +98,7 @@ def test_pipelines_and_jobs(make_cluster):
         SELECT orochi.add_job('fill', '1 day'); SELECT orochi.alter_job(job_id, next_start => now()) FROM orochi.jobs""")
     failed = "SELECT count(DISTINCT job_id) FROM orochi.job_runs WHERE message = %s"
     process.wait_until(lambda: last.scalar(failed, (MESSAGE,)) == "2", TIMEOUT, "both jobs fail")
-    process.wait_until(lambda: MESSAGE in str(last.query("SELECT detail FROM orochi.pipeline_status(1)")), TIMEOUT, "the pipeline stops")
+    process.wait_until(lambda: MESSAGE in str(last.query("SELECT detail FROM orochi.pipelines")), TIMEOUT, "the pipeline stops")
     process.wait_until(lambda: last.query("TABLE notes"), TIMEOUT, "the local pipeline continues")
     assert last.query("TABLE kinds") == [("1",)]
     last.query(FORGET)

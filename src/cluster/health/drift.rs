@@ -4,9 +4,9 @@
 //! checksums are unchanged afterwards, since nodes commit DDL at slightly different times.
 
 use super::probe::{self, Probe, Rows};
-use super::{Membership, Session, label};
+use super::{Membership, Session, duplicates, label};
 use crate::cluster::fence::peers::{Peer, Role};
-use crate::cluster::map;
+use crate::cluster::{hosted, map};
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::{check_for_interrupts, server};
 use pgrx::spi::quote_literal;
@@ -82,6 +82,10 @@ pub fn check(cluster: &Membership, sessions: Vec<Session>, rows: &mut Vec<Health
     let deadline = Instant::now() + TIMEOUT;
     for inventory in INVENTORIES {
         rows.extend(compare(&mut nodes, inventory, deadline).unwrap_or_default());
+    }
+    if hosted::cluster().is_some() {
+        let keys = query(nodes.iter_mut().collect(), duplicates::QUERY, deadline);
+        rows.extend(duplicates::findings(nodes.iter().zip(keys).filter_map(|(node, keys)| node.peer.node.zip(keys))));
     }
     for node in nodes.iter().filter(|node| node.probe.as_ref().is_some_and(|probe| probe.failure().is_some())) {
         let row = HealthRow::new(CHECK, Status::Warn, "The node did not return its catalog in time.");

@@ -4,6 +4,7 @@
 //! ([`drift`]), the [`managed_settings`] and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
 
 mod drift;
+mod duplicates;
 mod index_builds;
 mod login;
 mod managed_settings;

@@ -1,6 +1,7 @@
 //! Local objects: the tables, pipelines and jobs that exist on one node only, and that the cluster loses with it.
 
 use super::{RPC_TIMEOUT, connect_to_node, refuse};
+use crate::cluster::hosted;
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
 use crate::pg::client::remote::Failure;
 use crate::pg::error::OrochiError;
@@ -12,11 +13,14 @@ use std::time::{Duration, Instant};
 
 pub const QUERY: &str = include_str!("local_objects.sql");
 
-/// The calls that move a node's jobs and pipelines to node `$1`. Files may exist on one machine only, so their pipelines are not among them.
-const MOVES: &CStr = c"SELECT pg_catalog.format('pipeline %I', name), pg_catalog.format('SELECT orochi.move_pipeline(%s, %s)', pipeline_id, $1::int)
-        FROM orochi.pipelines WHERE source_type <> 'file'
-    UNION ALL SELECT pg_catalog.format('job %s (%s)', job_id, proc), pg_catalog.format('SELECT orochi.move_job(%s, %s)', job_id, $1::int)
+/// The statements that move a node's jobs and pipelines to node `$1`, and whether they pause it. Files may exist on one machine only.
+const MOVES: &CStr = c"SELECT pg_catalog.format('pipeline %I', name), pg_catalog.format($$
+            WITH paused AS (UPDATE orochi_internal.pipeline SET state = 'paused', trouble = 'its node was drained, and node %2$s may not have its files'
+                WHERE pipeline_id = %1$s AND source_type = 'file' AND state = 'running' RETURNING 1)
+            SELECT orochi.move_pipeline(%1$s, %2$s), pg_catalog.count(*) > 0 FROM paused$$, pipeline_id, $1::int) FROM orochi.pipelines
+    UNION ALL SELECT pg_catalog.format('job %s (%s)', job_id, proc), pg_catalog.format('SELECT orochi.move_job(%s, %s), false', job_id, $1::int)
         FROM orochi_internal.job WHERE hypertable IS NULL";
+const NODE_SCOPE: &CStr = c"SET orochi.job_scope = node";
 /// Each waits up to a minute for its worker.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -44,12 +48,15 @@ fn list(node: NodeId, omits_movable: bool) -> Result<Option<String>, OrochiError
     let omits_large_objects = crate::cluster::session::large_objects::cluster().is_some().to_string();
     let arguments = ["", if omits_movable { "true" } else { "false" }, &omits_large_objects];
     let ask = |node| {
-        let rows =
-            connect_to_node(node).ok()?.query(&CString::new(QUERY).ok()?, &arguments, Instant::now() + RPC_TIMEOUT);
+        let (session, deadline) = (connect_to_node(node).ok()?, Instant::now() + RPC_TIMEOUT);
+        if map.cluster_version >= Version::V2 {
+            session.query(NODE_SCOPE, &[], deadline).ok()?;
+        }
+        let rows = session.query(&CString::new(QUERY).ok()?, &arguments, deadline);
         rows.ok()?.concat().pop()?
     };
     Ok(match node == map.me {
-        true => server::with_system_names(|| select::one(QUERY, &arguments.map(Into::into)))
+        true => server::with_system_names(|| hosted::locally(|| select::one(QUERY, &arguments.map(Into::into))))
             .map_err(|error| OrochiError::Internal(error.to_string()))?,
         false => map.node(node).and_then(ask),
     })
@@ -90,12 +97,18 @@ pub fn move_local_objects(map: &ClusterMap, node: NodeId) -> Result<(), OrochiEr
             "Repair the cause and repeat the call, or SET orochi.ignore_local_objects = on.",
         )
     };
-    let moves = session.query(MOVES, &[&heir.to_string()], Instant::now() + RPC_TIMEOUT);
+    let deadline = Instant::now() + RPC_TIMEOUT;
+    let moves =
+        session.query(NODE_SCOPE, &[], deadline).and_then(|_| session.query(MOVES, &[&heir.to_string()], deadline));
     for row in moves.map_err(|cause| not_moved("its jobs and pipelines", cause))? {
         let [Some(name), Some(call)] = &row[..] else { continue };
         let moved = session.query(&CString::new(call.as_str()).unwrap_or_default(), &[], Instant::now() + MOVE_TIMEOUT);
-        let id = moved.map_err(|cause| not_moved(name, cause))?.concat().pop().flatten().unwrap_or_default();
+        let moved = moved.map_err(|cause| not_moved(name, cause))?.concat();
+        let [Some(id), Some(is_paused)] = &moved[..] else { continue };
         pgrx::notice!("moved {name} to node {heir}, where its ID is {id}");
+        if is_paused == "t" {
+            pgrx::warning!("{name} is paused: call orochi.resume_pipeline({id}) once node {heir} has its files");
+        }
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use super::{Layout, layout, transaction_start};
 use crate::cluster::definition::{self, Distribution};
-use crate::cluster::map;
 use crate::cluster::raft::membership::local_objects;
+use crate::cluster::session::large_objects;
 use crate::cluster::settings;
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, is_here};
 use crate::cluster::tables::{maintenance::name_of, named};
+use crate::cluster::{hosted, map};
 use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -128,22 +129,15 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
 
 fn check_other_nodes() -> Result<(), OrochiError> {
     let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
-    let omits_large_objects =
-        if crate::cluster::session::large_objects::cluster().is_some() { c"true" } else { c"false" };
-    nodes.others().try_for_each(|link| {
-        match ask(
-            link,
-            local_objects::QUERY,
-            &[Some(RESTORE_POINT_JOB.into()), Some(c"false".into()), Some(omits_large_objects.into())],
-        )?
-        .pop()
-        {
-            None => Ok(()),
-            Some(names) => Err(unsupported(
-                format!("the dump would lack the local objects of node {}", link.node().id),
-                &format!("Only that node has {names}."),
-                "Run pg_dump on that node, or omit them with PGOPTIONS='-c orochi.ignore_local_objects=on'.",
-            )),
-        }
+    let is_dumped = [hosted::in_scope().is_some(), large_objects::cluster().is_some()];
+    let [jobs, objects] = is_dumped.map(|is_dumped| Some(if is_dumped { c"true" } else { c"false" }.into()));
+    let parameters = [Some(RESTORE_POINT_JOB.into()), jobs, objects];
+    nodes.others().try_for_each(|link| match ask(link, local_objects::QUERY, &parameters)?.pop() {
+        None => Ok(()),
+        Some(names) => Err(unsupported(
+            format!("the dump would lack the local objects of node {}", link.node().id),
+            &format!("Only that node has {names}."),
+            "Run pg_dump on that node, or omit them with PGOPTIONS='-c orochi.ignore_local_objects=on'.",
+        )),
     })
 }

@@ -15,6 +15,7 @@ use super::table_ddl::TableDdl;
 use super::unsharded::{self, Rows};
 use super::{SYSTEM, attachments, grantors, obstacles, relocation, sequences, waiting};
 use crate::cluster::definition::Distribution;
+use crate::cluster::hosted;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::{connection, raft, settings};
@@ -33,7 +34,7 @@ use std::collections::BTreeSet;
 
 /// The statements that give a node the policies of distributed hypertables, with job numbers that are free there.
 const POLICIES: &str = "SELECT string_agg(format($$SELECT orochi_internal.restore_job((%L::jsonb
-        || jsonb_build_object('live', true, 'job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi_internal.job)))::text);$$, dumped), '')
+        || jsonb_build_object('live', true, 'job_id', coalesce((SELECT max(job_id) + 1 FROM orochi_internal.job HAVING bool_or(job_id = %s)), %2$s)))::text);$$, dumped, j.job_id), '')
     FROM orochi_internal.jobs_to_dump() dumped JOIN orochi_internal.job j ON j.job_id = (dumped::jsonb -> 'job_id')::int
     WHERE j.hypertable IN (SELECT table_name FROM orochi.distributed_tables)";
 
@@ -148,7 +149,7 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     if settings::ddl_propagation() {
         grantors::restore_all(node);
     }
-    if let Some(policies) = done(server::with_portable_settings(|| one(POLICIES, &[]))) {
+    if let Some(policies) = done(server::with_portable_settings(|| hosted::locally(|| one(POLICIES, &[])))) {
         run_on(&link, &policies, SYSTEM)?;
     }
     definitions.report(node);
