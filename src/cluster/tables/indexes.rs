@@ -44,8 +44,12 @@ pub unsafe extern "C-unwind" fn create(
         let is_whole = distribution == Some(Distribution::Reference) || unsharded::is(table);
         let is_ours = match distribution {
             _ if is_whole => !maintenance::is_for_one(text) && map::current().or_raise().is_some(),
-            // Shards and chunks that have partitions of their own would need indexes in between.
-            Some(_) => (*asked.relation).inh && !is_hypertable && definition::has_own_shards(table),
+            // Older nodes do not create the indexes of partitioned shards.
+            Some(_) => {
+                (*asked.relation).inh
+                    && (!is_hypertable || map::cluster_version() >= map::Version::V2)
+                    && definition::has_own_shards(table)
+            }
             None => (*asked.relation).inh && is_hypertable && partition::below(table) == partition::leaves(table),
         };
         if !is_ours || ddl_propagation::is_here() {
@@ -129,7 +133,7 @@ unsafe fn create_partitioned(
     let in_progress = Lock::object(pg_sys::IndexRelationId, index);
     in_progress.acquire_for_session(pg_sys::AccessShareLock);
     // Without partitions it would be valid at once.
-    partition_index::set_valid(index, false)?;
+    partition_index::prepare(index)?;
     let others: Vec<_> = nodes.map_or_else(Vec::new, |nodes| nodes.others().map(|link| link.node().id).collect());
     let elsewhere = (!others.is_empty()).then(|| building(index));
     if !others.is_empty() {
@@ -202,5 +206,6 @@ CREATE FUNCTION orochi_internal.set_index_valid(index_name regclass, is_valid bo
 "#)]
 fn set_index_valid(index_name: RegClass, is_valid: bool) {
     server::forbid_if_read_only(c"orochi_internal.set_index_valid()");
-    partition_index::set_valid(index_name.0, is_valid).or_raise();
+    if is_valid { partition_index::set_valid(index_name.0, true) } else { partition_index::prepare(index_name.0) }
+        .or_raise();
 }

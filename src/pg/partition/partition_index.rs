@@ -6,6 +6,7 @@
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::memory::stack::check_depth;
 use crate::pg::pg_sys::{self, IndexStmt, Oid};
 use crate::pg::{OpenRel, partition, server};
 use std::ffi::c_char;
@@ -34,16 +35,52 @@ pub unsafe fn commit_and_go_on() {
     }
 }
 
+/// The partitions of an index's table that are partitioned themselves, each with the result of [`of_partition`].
+fn intermediate_levels(index: Oid, lock: u32) -> Vec<(Oid, Oid)> {
+    check_depth();
+    // SAFETY: a catalog lookup that tolerates a dropped relation.
+    let is_partitioned =
+        |part: &Oid| unsafe { pg_sys::get_rel_relkind(*part) } as u8 == pg_sys::RELKIND_PARTITIONED_TABLE;
+    let parts = partition::own(open(index).0.rel()).into_iter().filter(is_partitioned);
+    parts.filter_map(|part| Some((part, of_partition(part, index, lock)?))).collect()
+}
+
+/// Marks a new index as invalid, and gives each intermediate level an invalid index too.
+pub fn prepare(index: Oid) -> Result<(), OrochiError> {
+    set_valid(index, false)?;
+    for (part, _) in
+        intermediate_levels(index, pg_sys::ShareLock).into_iter().filter(|(_, own)| *own == pg_sys::InvalidOid)
+    {
+        // SAFETY: the partition and the index are locked, and the parsed statement names a relation.
+        unsafe {
+            let only = statement(index, part);
+            ((*only).concurrent, (*(*only).relation).inh) = (false, false);
+            compat::define_partition_index(part, only, index);
+            pg_sys::CommandCounterIncrement();
+        }
+        of_partition(part, index, pg_sys::ShareLock).map_or(Ok(()), prepare)?;
+    }
+    Ok(())
+}
+
+/// The leaf partitions, each with the index of its direct parent.
+fn leaves(index: Oid) -> Vec<(Oid, Oid)> {
+    let levels = intermediate_levels(index, pg_sys::AccessShareLock);
+    let direct =
+        partition::own(open(index).0.rel()).into_iter().filter(|part| levels.iter().all(|level| level.0 != *part));
+    direct.map(|part| (part, index)).chain(levels.iter().flat_map(|(_, own)| leaves(*own))).collect()
+}
+
 /// Builds an index on all partitions that lack it, each in transactions of its own. Partitions that come meanwhile get it from PostgreSQL.
 ///
 /// # Safety
 /// As for [`commit_and_go_on`].
 pub unsafe fn build(index: Oid) {
-    let parts = partition::leaves(open(index).0.rel().oid());
+    let parts = leaves(index);
     // SAFETY: the caller's promise; nothing is open between the steps. A build takes the snapshot away when it commits.
     unsafe {
         let memory = pg_sys::CurrentMemoryContext;
-        for part in parts {
+        for (part, index) in parts {
             commit_and_go_on();
             pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
             drop(open(index));
@@ -100,6 +137,10 @@ unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
 
 /// Says whether queries may rely on an index, which they may only if each partition has a valid one.
 pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
+    if is_valid {
+        let levels = intermediate_levels(index, pg_sys::AccessShareLock).into_iter();
+        levels.filter(|(_, own)| *own != pg_sys::InvalidOid).try_for_each(|(_, own)| set_valid(own, true))?;
+    }
     let (table, open) = open(index);
     // SAFETY: the index of a partition is there as long as its table's is.
     let is_built = |own: Oid| own != pg_sys::InvalidOid && unsafe { pg_sys::get_index_isvalid(own) };
