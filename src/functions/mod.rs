@@ -9,6 +9,7 @@ pub mod gapfill;
 mod grid;
 mod histogram;
 mod histogram_state;
+mod remote_sizes;
 mod sizes;
 mod time_bucket;
 
