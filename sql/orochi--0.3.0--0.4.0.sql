@@ -586,10 +586,160 @@ COMMENT ON FUNCTION @extschema@.reset_cluster_setting(text) IS 'removes a settin
 COMMENT ON FUNCTION @extschema@.cluster_settings(text) IS 'the values of cluster-wide and pending settings, or of one setting, on every server';
 COMMENT ON FUNCTION @extschema@.pending_restarts() IS 'the servers whose settings need a restart, in the order in which to restart them';
 
+CREATE FUNCTION orochi_internal.remote_sizes(relation regclass, in_bytes boolean) RETURNS SETOF json
+    LANGUAGE c STABLE STRICT ROWS 3 AS 'MODULE_PATHNAME', 'remote_sizes_wrapper';
+CREATE OR REPLACE FUNCTION orochi.approximate_row_count(relation regclass) RETURNS bigint
+    LANGUAGE sql STABLE
+    RETURN (SELECT CASE t.relkind WHEN 'r' THEN COALESCE(remote.rows, own.rows) ELSE COALESCE(remote.rows, 0) + own.rows END
+        FROM pg_catalog.pg_class t,
+            (SELECT COALESCE(sum(greatest(c.reltuples, 0)), 0)::bigint FROM orochi_internal.leaves(relation) l JOIN pg_catalog.pg_class c ON c.oid = l) own (rows),
+            (SELECT sum(r::text::bigint)::bigint FROM orochi_internal.remote_sizes(orochi_internal.aggregate_storage(relation), false) r) remote (rows)
+        WHERE t.oid = relation);
+CREATE OR REPLACE FUNCTION orochi.hypertable_detailed_size(hypertable regclass)
+    RETURNS TABLE (table_bytes bigint, index_bytes bigint, toast_bytes bigint, total_bytes bigint)
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT s.* FROM pg_catalog.pg_class t,
+        LATERAL (SELECT COALESCE(sum(s.table_bytes), 0)::bigint, COALESCE(sum(s.index_bytes), 0)::bigint, COALESCE(sum(s.toast_bytes), 0)::bigint,
+            COALESCE(sum(s.total_bytes), 0)::bigint
+            FROM (SELECT c.table_bytes, c.index_bytes, c.toast_bytes, c.total_bytes FROM orochi.chunks_detailed_size(hypertable) c
+                UNION ALL SELECT r.* FROM orochi_internal.remote_sizes(orochi_internal.aggregate_storage(hypertable), true) remote,
+                    json_to_record(remote) r (table_bytes bigint, index_bytes bigint, toast_bytes bigint, total_bytes bigint)) s) s
+    WHERE t.oid = hypertable;
+END;
+ALTER FUNCTION orochi.hypertable_size PARALLEL UNSAFE;
+
 -- An untyped argument resolves to text, and would otherwise be ambiguous between a digest and the summaries.
 CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
     LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);
 COMMENT ON FUNCTION orochi.num_vals(text) IS 'number of values in a digest that is given as text';
+
+-- Jobs and pipelines of other nodes.
+CREATE FUNCTION orochi_internal.host_node() RETURNS int
+    LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'host_node_wrapper';
+CREATE FUNCTION orochi_internal.remote_job_rows(view_name text) RETURNS SETOF json
+    LANGUAGE c STABLE STRICT ROWS 10 AS 'MODULE_PATHNAME', 'remote_job_rows_wrapper';
+CREATE FUNCTION orochi_internal.lock_idle_job(job_id int) RETURNS void
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'lock_idle_job_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.lock_idle_job(int) FROM PUBLIC;
+CREATE FUNCTION orochi_internal.reserve_pipeline_name(name text) RETURNS boolean
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'reserve_pipeline_name_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.reserve_pipeline_name(text) FROM PUBLIC;
+CREATE FUNCTION orochi_internal.remote_pipeline_rows(view_name text, pipeline_id bigint) RETURNS SETOF json
+    LANGUAGE c STABLE ROWS 10 AS 'MODULE_PATHNAME', 'remote_pipeline_rows_wrapper';
+CREATE FUNCTION orochi_internal.lock_idle_pipeline(pipeline_id bigint) RETURNS void
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'lock_idle_pipeline_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.lock_idle_pipeline(bigint) FROM PUBLIC;
+CREATE FUNCTION orochi_internal.dead_letter_offset() RETURNS bigint
+    LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'dead_letter_offset_wrapper';
+CREATE FUNCTION orochi_internal.delete_dead_letter(node int, letter_id bigint) RETURNS boolean
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'delete_dead_letter_wrapper';
+
+CREATE OR REPLACE VIEW orochi.jobs AS
+    SELECT j.job_id, j.proc, o.owner, j.schedule_interval, j.fixed_schedule, j.initial_start, j.timezone, j.scheduled, j.max_runtime, j.max_retries, j.retry_period,
+        CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN orochi_internal.job_config(j) END AS config,
+        CASE WHEN j.scheduled THEN j.next_start END AS next_start, j.failures,
+        l.status AS last_run_status, l.started_at AS last_run_started_at, orochi_internal.host_node() AS node
+    FROM orochi_internal.job j
+    CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o
+    LEFT JOIN LATERAL (SELECT r.status, r.started_at FROM orochi_internal.job_run r WHERE r.job_id = j.job_id ORDER BY r.started_at DESC LIMIT 1) l ON true
+    WHERE j.hypertable IS NULL OR pg_catalog.pg_table_is_visible(j.hypertable) IS NOT NULL
+    UNION ALL SELECT r.job_id, r.proc, to_regrole(quote_ident(r.owner_name)), r.schedule_interval, r.fixed_schedule, r.initial_start, r.timezone, r.scheduled,
+        r.max_runtime, r.max_retries, r.retry_period, r.config, r.next_start, r.failures, r.last_run_status, r.last_run_started_at, r.node
+    FROM orochi_internal.remote_job_rows('jobs') remote, json_to_record(remote) r (job_id int, proc text, owner_name text, schedule_interval interval,
+        fixed_schedule boolean, initial_start timestamptz, timezone text, scheduled boolean, max_runtime interval, max_retries int, retry_period interval, config jsonb,
+        next_start timestamptz, failures int, last_run_status text, last_run_started_at timestamptz, node int);
+
+CREATE OR REPLACE VIEW orochi.job_runs AS
+    SELECT r.run_id, r.job_id, j.proc, r.status, r.started_at, r.finished_at, r.pid, r.sqlstate,
+        CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.message END AS message,
+        CASE WHEN pg_catalog.pg_has_role(o.owner, 'USAGE') THEN r.detail END AS detail, orochi_internal.host_node() AS node
+    FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id)
+    CROSS JOIN LATERAL (SELECT orochi_internal.job_owner(j) AS owner) o
+    UNION ALL SELECT r.* FROM orochi_internal.remote_job_rows('job_runs') remote, json_to_record(remote) r (run_id bigint, job_id int, proc text, status text,
+        started_at timestamptz, finished_at timestamptz, pid int, sqlstate text, message text, detail text, node int);
+
+CREATE OR REPLACE VIEW orochi.pipelines AS
+    SELECT p.pipeline_id, p.name, p.owner, p.source_type, p.target, p.format,
+        CASE WHEN s.mine THEN p.options END AS options, p.missing,
+        CASE WHEN p.state <> 'running' THEN p.state WHEN p.missing <> '{}' THEN 'incomplete' WHEN p.trouble IS NOT NULL AND p.waiting THEN 'waiting'
+            WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives AND NOT pg_catalog.pg_is_in_recovery() THEN 'starting' ELSE 'running' END AS status,
+        CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN p.trouble END AS detail,
+        CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at, orochi_internal.host_node() AS node
+    FROM orochi_internal.pipeline p
+    CROSS JOIN LATERAL (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') AS mine, orochi_internal.pipeline_lives(p.pid, p.started_at) AS lives) s
+    WHERE pg_catalog.pg_table_is_visible(p.target) IS NOT NULL
+    UNION ALL SELECT r.pipeline_id, r.name, to_regrole(quote_ident(r.owner_name)), r.source_type,
+        (SELECT c.oid::regclass FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = r.nspname AND c.relname = r.relname),
+        r.format, r.options, r.missing, r.status, r.detail, r.pid, r.created_at, r.started_at, r.node
+    FROM orochi_internal.remote_pipeline_rows('pipelines', NULL) remote, json_to_record(remote) r (pipeline_id bigint, name text, owner_name text, source_type text,
+        nspname name, relname name, format text, options jsonb, missing text[], status text, detail text, pid int, created_at timestamptz, started_at timestamptz, node int);
+
+CREATE OR REPLACE VIEW orochi.pipeline_dead_letters WITH (security_barrier) AS
+    SELECT d.shown_id AS letter_id, d.pipeline_id, d.source, d.position, d.message, d.raw, d.sqlstate, d.error, d.detail, d.rejected_at, d.key, d.replay,
+        orochi_internal.host_node() AS node
+    FROM (SELECT letter_id AS shown_id, * FROM orochi_internal.pipeline_dead_letter WHERE orochi_internal.dead_letter_offset() = 0
+        UNION ALL SELECT letter_id + (SELECT orochi_internal.dead_letter_offset()), * FROM orochi_internal.pipeline_dead_letter WHERE orochi_internal.dead_letter_offset() <> 0) d
+    WHERE EXISTS (SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id AND pg_catalog.pg_has_role(p.owner, 'USAGE'))
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_dead_letters', NULL) remote, json_to_record(remote) r (letter_id bigint, pipeline_id bigint,
+        source text, "position" bigint, message text, raw bytea, sqlstate text, error text, detail text, rejected_at timestamptz, key bytea, replay text, node int);
+
+CREATE OR REPLACE FUNCTION orochi.pipeline_checkpoints(pipeline_id bigint, OUT source text, OUT "position" bigint, OUT messages bigint, OUT rows bigint, OUT rejected bigint,
+        OUT updated_at timestamptz) RETURNS SETOF record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT c.source, c.position, c.messages, c.rows, c.rejected, c.updated_at
+        FROM orochi_internal.pipeline_progress c WHERE c.pipeline_id = pipeline_checkpoints.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_checkpoints', pipeline_checkpoints.pipeline_id) remote,
+        json_to_record(remote) r (source text, "position" bigint, messages bigint, rows bigint, rejected bigint, updated_at timestamptz)
+    ORDER BY 1;
+END;
+
+CREATE OR REPLACE FUNCTION orochi.pipeline_stats(pipeline_id bigint, OUT messages bigint, OUT rows bigint, OUT rejected bigint, OUT bytes bigint, OUT last_message_at timestamptz)
+    RETURNS record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT COALESCE(sum(c.messages), 0)::bigint, COALESCE(sum(c.rows), 0)::bigint, COALESCE(sum(c.rejected), 0)::bigint, COALESCE(sum(c.bytes), 0)::bigint,
+            max(c.updated_at) FILTER (WHERE c.messages > 0)
+        FROM (SELECT p.messages, p.rows, p.rejected, p.bytes, p.updated_at FROM orochi_internal.pipeline_progress p WHERE p.pipeline_id = pipeline_stats.pipeline_id
+            UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_stats', pipeline_stats.pipeline_id) remote,
+                json_to_record(remote) r (messages bigint, rows bigint, rejected bigint, bytes bigint, last_message_at timestamptz)) c;
+END;
+
+CREATE OR REPLACE FUNCTION orochi.pipeline_lag(pipeline_id bigint, OUT source text, OUT "position" bigint, OUT end_position bigint, OUT lag bigint) RETURNS SETOF record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT p.source, p.position, p.end_position, p.end_position - LEAST(p.position, p.end_position)
+        FROM orochi_internal.pipeline_positions p WHERE p.pipeline_id = pipeline_lag.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_lag', pipeline_lag.pipeline_id) remote,
+        json_to_record(remote) r (source text, "position" bigint, end_position bigint, lag bigint)
+    ORDER BY 1;
+END;
+
+CREATE VIEW orochi_internal.deletable_dead_letters WITH (security_barrier) AS
+    SELECT d.letter_id FROM orochi_internal.pipeline_dead_letter d
+    WHERE pg_catalog.has_table_privilege('orochi.pipeline_dead_letters'::regclass, 'DELETE')
+        AND (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') FROM orochi_internal.pipeline p WHERE p.pipeline_id = d.pipeline_id);
+GRANT SELECT, DELETE ON orochi_internal.deletable_dead_letters TO PUBLIC;
+
+CREATE FUNCTION orochi_internal.on_delete_dead_letter() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stored_id bigint := OLD.letter_id - orochi_internal.dead_letter_offset();
+BEGIN
+    IF OLD.node <> orochi_internal.host_node() THEN
+        RETURN CASE WHEN orochi_internal.delete_dead_letter(OLD.node, OLD.letter_id) THEN OLD END;
+    END IF;
+    DELETE FROM orochi_internal.deletable_dead_letters WHERE letter_id = stored_id;
+    RETURN CASE WHEN FOUND THEN OLD END;
+END $$;
+CREATE TRIGGER delete INSTEAD OF DELETE ON orochi.pipeline_dead_letters FOR EACH ROW EXECUTE FUNCTION orochi_internal.on_delete_dead_letter();
+
+ALTER FUNCTION orochi_internal.policy_job SET orochi.job_scope = node;
+ALTER FUNCTION orochi_internal.remove_policy SET orochi.job_scope = node;
+ALTER FUNCTION orochi_internal.add_refresh_policy SET orochi.job_scope = node;
+ALTER FUNCTION orochi.set_tiering_policy SET orochi.job_scope = node;
+ALTER FUNCTION orochi.set_idle_tiering_policy SET orochi.job_scope = node;
 
 CREATE FUNCTION orochi.move_job(job_id int, node int) RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'move_job_wrapper';
