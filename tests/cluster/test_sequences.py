@@ -15,7 +15,8 @@ from harness.session import ok, perform
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.slow]
 
 SINGLE_SHARD = "SET orochi.default_table_type = single_shard"
-STATE = "SELECT sequencename, data_type, start_value, min_value, max_value, increment_by, cycle, last_value FROM pg_sequences WHERE schemaname = current_schema ORDER BY 1"
+STATE = """SELECT sequencename, data_type, start_value, min_value, max_value, increment_by, cycle, last_value
+    FROM pg_sequences WHERE schemaname = current_schema ORDER BY 1"""
 SCHEMAS = itertools.count()
 #: One statement per line. `COPY ... < n` loads n rows.
 SCRIPTS = {
@@ -33,6 +34,7 @@ SCRIPTS = {
         ALTER TABLE t ALTER b TYPE int
         ALTER TABLE t ALTER b RESTART WITH 9000
         ALTER TABLE t ADD c bigserial
+        ALTER TABLE t ADD d int NOT NULL DEFAULT 0; ALTER TABLE t ALTER d DROP DEFAULT, ALTER d ADD GENERATED ALWAYS AS IDENTITY (MAXVALUE 3 CYCLE)
         INSERT INTO t DEFAULT VALUES RETURNING *
         BEGIN; TRUNCATE t RESTART IDENTITY; INSERT INTO t DEFAULT VALUES; ROLLBACK
         TRUNCATE t RESTART IDENTITY
@@ -222,6 +224,35 @@ def test_growing_dumping_and_shrinking(installation):
     finally:
         cluster.destroy()
         restored.destroy()
+
+
+def test_lost_home(installation):
+    cluster = Cluster(installation)
+    try:
+        cluster.start().query(f"{SINGLE_SHARD}; CREATE SEQUENCE used; CREATE SEQUENCE unknown")
+        cluster.query("CREATE TABLE own (id int DEFAULT nextval('used')); INSERT INTO own SELECT FROM generate_series(1, 5)")
+        cluster.query("SELECT orochi_internal.adopt_sequence(s, true, false) FROM unnest('{used,unknown}'::regclass[]) s", node=3)
+        cluster.servers[2].crash()
+        cluster.query("SELECT orochi.remove_node(3)")
+        session = cluster.connect(2)
+        assert value(session, "nextval('used')") == 6 and run(session, "SELECT nextval('unknown')") == "2200H"
+        assert value(session, "nextval('unknown') FROM setval('unknown', 9)") == 10
+    finally:
+        cluster.destroy()
+
+
+def test_restored_node_learns_that_the_counter_has_moved(installation, copies):
+    cluster = Cluster(installation)
+    try:
+        cluster.start().query(f"{SINGLE_SHARD}; CREATE SEQUENCE moved; CREATE SEQUENCE kept START 40")
+        cluster.query("SELECT orochi_internal.adopt_sequence(s, true, false), nextval(s) FROM unnest('{moved,kept}'::regclass[]) s", node=3)
+        copies.append(copy := cluster.servers[2].backup("copy"))
+        cluster.query("SELECT orochi_internal.adopt_sequence('moved', true, false), nextval('moved')")
+        cluster.servers[2].crash()
+        copy.start().query("SELECT orochi.resume_node()")
+        assert copy.query("SELECT nextval('moved'), nextval('kept') > 40") == [("3", "t")]
+    finally:
+        cluster.destroy()
 
 
 @pytest.mark.once

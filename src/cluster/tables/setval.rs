@@ -7,6 +7,7 @@ use crate::cluster::session::redirect::builtins::{Builtin, Family, SETVAL};
 use crate::cluster::session::sequences::{counter, not_redirected};
 use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::access::sequence;
+use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Oid};
 use pgrx::prelude::*;
@@ -72,6 +73,7 @@ CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is
 fn local_setval(counter: Oid, number: i64, is_called: bool) -> i64 {
     error_fields::keep(|| {
         Builtin::authorize(Family::Setval, SETVAL).or_raise();
+        relations::class(counter).ok_or(OrochiError::NoSuchRelation { oid: counter }).or_raise();
         if counter::lock(counter).is_some() {
             not_redirected(counter).raise();
         }

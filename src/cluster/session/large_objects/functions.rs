@@ -21,6 +21,8 @@ const DESCRIPTOR_BITS: u32 = 20;
 /// New OIDs are random, because the nodes' OID counters run through the same values. Some clients take them for signed integers.
 const NEW_OIDS: Range<u32> = 1 << 24..1 << 31;
 const MAX_OID_ATTEMPTS: u32 = 100;
+/// The largest `bytea`.
+const MAX_READ: i32 = (1 << 30) - 5;
 /// Of libpq/libpq-fs.h.
 const INV_WRITE: usize = 0x20000;
 
@@ -46,6 +48,9 @@ fn redirected_large_object(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
         // The replacements are strict.
         let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
         let call = Call { builtin, definition, arguments };
+        if builtin.oid == pg_sys::F_LOREAD && call.arguments[1].value() as i32 > MAX_READ {
+            OrochiError::TooMuch { what: "large object read request is too large".into() }.raise();
+        }
         match cluster() {
             None => call.run_here(),
             Some(map) if creates(builtin) => call.create(&map).or_raise(),

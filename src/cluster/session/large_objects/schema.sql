@@ -76,7 +76,7 @@ BEGIN
         END;
     END LOOP;
     deadline := clock_timestamp() + interval '1 second';
-    FOR object IN SELECT oid, lomowner, coalesce(lomacl, acldefault('L', lomowner)) AS acl FROM pg_largeobject_metadata m
+    FOR object IN SELECT oid, lomowner FROM pg_largeobject_metadata m
         WHERE NOT EXISTS (SELECT FROM pg_seclabel WHERE classoid = 'pg_largeobject'::regclass AND objoid = m.oid) LIMIT 100
     LOOP
         PERFORM orochi.run_on_nodes(statement, target) FROM unnest(ARRAY[format('SELECT lo_create(%s)', object.oid),
@@ -90,17 +90,18 @@ BEGIN
         -- lo_truncate can leave an empty last page.
         PERFORM orochi.run_on_nodes(format('SELECT lo_truncate64(lo_open(%s, x''20000''::int), %s)',
             object.oid, lo_lseek64(lo_open(object.oid, x'20000'::int), 0, 2)), target);
-        PERFORM orochi_internal.copy_large_object_privileges(object.oid, object.acl, target), lo_unlink(object.oid);
+        PERFORM orochi_internal.copy_large_object_privileges(object.oid, target), lo_unlink(object.oid);
         EXIT WHEN clock_timestamp() > deadline;
     END LOOP;
     RETURN FOUND;
 END $$;
 
 -- Grants each privilege as its grantor.
-CREATE FUNCTION orochi_internal.copy_large_object_privileges(object oid, wanted aclitem[], target int[]) RETURNS void
+CREATE FUNCTION orochi_internal.copy_large_object_privileges(object oid, target int[]) RETURNS void
     LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     query text := format('SELECT coalesce(lomacl, acldefault(''L'', lomowner)) FROM pg_largeobject_metadata WHERE oid = %s', object);
+    wanted aclitem[] := coalesce(lomacl, acldefault('L', lomowner)) FROM pg_largeobject_metadata WHERE oid = object;
     actual aclitem[] := result[1] FROM orochi.run_on_nodes(query, target);
     own_role text := current_setting('role');
     item record;
