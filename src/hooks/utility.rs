@@ -495,7 +495,9 @@ unsafe fn copies(
 /// # Safety
 /// `completion` must be the hook's.
 unsafe fn copies_with_sequences(statement: Statement, completion: *mut QueryCompletion) -> bool {
-    if write::is_alone() || owner_code::is_confined() {
+    // An auditing library must see the statement.
+    let is_audited = PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions);
+    if write::is_alone() || owner_code::is_confined() || is_audited {
         return false;
     }
     let Ok(rows) = u64::try_from(cluster::session::sequences::copy::execute(statement)) else { return false };

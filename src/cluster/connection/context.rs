@@ -157,7 +157,7 @@ impl Link {
         self.sent_session.replace(Some(state));
         self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
         let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
-        Message::Context(origin, level, timestamps, session, sequences).to_sql()
+        Message::Context(origin, level, timestamps, session, sequences.map(Box::new)).to_sql()
     }
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.

@@ -42,7 +42,7 @@ pub enum Message {
         i32,
         Timestamps,
         Option<Session>,
-        #[serde(default, skip_serializing_if = "Option::is_none")] Option<Changes>,
+        #[serde(default, skip_serializing_if = "Option::is_none")] Option<Box<Changes>>,
     ),
     /// Prepares a deparsed statement.
     Prepare { name: String, text: String, target_role: Option<String>, source_role: Option<String>, drop_others: bool },

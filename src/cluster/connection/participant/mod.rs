@@ -139,7 +139,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             ORIGIN.set(Some(origin));
             notify::set_statement_level(level);
             timestamps.adopt();
-            crate::cluster::sequence_values::adopt(sequences);
+            crate::cluster::sequence_values::adopt(sequences.map(|changes| *changes));
             session::apply(changed, origin)
         }
         Message::Prepare { name, text, target_role, source_role, drop_others } => {
