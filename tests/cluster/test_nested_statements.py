@@ -173,7 +173,8 @@ def test_policies_see_the_transaction(db, condition):
 
 @pytest.mark.parametrize("handler", ["", "EXCEPTION WHEN OTHERS THEN RETURN false;"])
 def test_policy_that_writes(db, handler):
-    db.define(f"""{FILL}; CREATE FUNCTION logged(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES ($1 + 100); RETURN true; {handler} END';
+    db.define(f"""{FILL}; CREATE FUNCTION logged(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES ($1 + 100) ON CONFLICT DO NOTHING;
+        RETURN true; {handler} END';
         GRANT ALL ON t, log TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY logged ON t USING (logged(id))""")
     script = (f"SET LOCAL ROLE {ROLE}", "TABLE t", "TABLE log")
     for node in db.nodes:
