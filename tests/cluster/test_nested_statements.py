@@ -251,3 +251,17 @@ def test_prepare_after_remote_reads(db):
     assert attempt(client, "TABLE copied") == attempt(client, "TABLE t")
     for sql in ("TABLE t FOR SHARE", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; TABLE t"):
         assert attempt(client, sql, "PREPARE TRANSACTION 'locks'").sqlstate == "0A000"
+
+
+@pytest.mark.parametrize("styles", [("German, MDY", "sql_standard"), ("SQL, YMD", "iso_8601")])
+def test_output_styles(db, styles):
+    """Code sees the client's styles, and values still travel exactly. IST is an ambiguous abbreviation."""
+    text = "concat(NEW.at, NEW.span, current_setting('DateStyle'))"
+    for table in ("t", "log"):
+        db.define(f"ALTER TABLE {table} ADD at timestamptz DEFAULT '2001-02-03 04:05Z', ADD span interval DEFAULT '-1 day +2 hours'")
+    trigger(db, f"INSERT INTO log SELECT NEW.id + 100, {text}, max(at), max(span) FROM t WHERE id = NEW.id + 1", deferred=True)
+    trigger(db, f"NEW.note := NEW.note || {text}", table="log", event="BEFORE INSERT")
+    db.define(f"GRANT ALL ON t TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY styled ON t USING (span::text !~ 'day')")
+    script = ("SET LOCAL TimeZone = 'Asia/Kolkata'; SET LOCAL DateStyle = {}; SET LOCAL IntervalStyle = {}".format(*styles), FILL + " RETURNING *")
+    check(db, *script, "SELECT n % 2, array_agg(at), min(at), avg(span), sum(span) FROM t GROUP BY 1", "UPDATE t SET n = -n RETURNING t")
+    check(db, *script, "SET CONSTRAINTS ALL IMMEDIATE", f"SET LOCAL ROLE {ROLE}", "TABLE t")

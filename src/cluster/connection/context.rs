@@ -5,6 +5,7 @@ use super::protocol::{Message, Origin, Session, Setting};
 use super::relay::visibility::Caller;
 use super::{notices, participant, relay};
 use crate::cluster::map::{self, Version};
+use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
 use crate::pg::server::replication;
@@ -61,6 +62,7 @@ pub struct SessionState {
     search_path: String,
     always_forwarded: [String; ALWAYS_FORWARDED.len()],
     date_order: u32,
+    styles: Option<Styles>,
     consistent_reads: bool,
     serialized_settings: Vec<u8>,
 }
@@ -75,6 +77,7 @@ impl SessionState {
             always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
             // SAFETY: only the main thread changes settings.
             date_order: unsafe { pg_sys::DateOrder } as u32,
+            styles: Styles::current(),
             consistent_reads: participant::wants_consistent_reads(),
             serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
         }
@@ -112,6 +115,7 @@ impl SessionState {
             security_context: self.identity.current.context,
             search_path: self.search_path.clone(),
             settings,
+            styles: self.styles,
         }
     }
 }

@@ -7,6 +7,7 @@
 use super::relay::visibility::Caller;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
+use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::timestamps::Timestamps;
 use orochi_raft::version::Range;
 use serde::{Deserialize, Serialize};
@@ -115,6 +116,9 @@ pub struct Session {
     /// The role to which a conversion confines user-defined code. Versions before 0.4.0 ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code_owner: Option<String>,
+    /// The client's output formats, unless they are the portable ones. Versions before 0.4.0 ignore them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub styles: Option<Styles>,
 }
 
 #[derive(Serialize, Deserialize)]

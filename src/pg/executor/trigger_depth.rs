@@ -3,25 +3,17 @@
 //! PostgreSQL's counter is private, and only calling a trigger raises it. So the executor is called from within stand-in triggers.
 //! These frames own nothing and are unguarded, so that errors keep all their fields.
 
-use crate::pg::ffi::unguarded;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, QueryDesc, ScanDirection};
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
 use std::cell::Cell;
 
 unsafe extern "C-unwind" {
     fn pg_trigger_depth(call: FunctionCallInfo) -> Datum;
     fn check_stack_depth();
     fn ExecBSTruncateTriggers(estate: *mut pg_sys::EState, relation: *mut pg_sys::ResultRelInfo);
-    fn standard_ExecutorRun(
-        query: *mut QueryDesc,
-        direction: ScanDirection::Type,
-        count: u64,
-        #[cfg(not(feature = "pg18"))] once: bool,
-    );
 }
 
 thread_local! {
     static MINIMUM: Cell<u32> = const { Cell::new(0) };
-    static PREVIOUS_HOOKS: Cell<Option<(pg_sys::ExecutorRun_hook_type, pg_sys::ExecutorFinish_hook_type)>> = const { Cell::new(None) };
 }
 
 pub fn current() -> u32 {
@@ -31,19 +23,13 @@ pub fn current() -> u32 {
 
 /// Queries run at this depth or deeper from now on. Returns the previous minimum.
 pub fn set_minimum(depth: u32) -> u32 {
-    if depth > 0 && PREVIOUS_HOOKS.get().is_none() {
-        // SAFETY: installed once by the main thread, and chained to their predecessors.
-        PREVIOUS_HOOKS.set(Some(unsafe {
-            (
-                std::ptr::replace(&raw mut pg_sys::ExecutorRun_hook, Some(executor_run)),
-                std::ptr::replace(&raw mut pg_sys::ExecutorFinish_hook, Some(executor_finish)),
-            )
-        }));
+    if depth > 0 {
+        super::inherited::install_hooks();
     }
     MINIMUM.replace(depth)
 }
 
-fn at_minimum(mut body: &dyn Fn()) {
+pub(super) fn at_minimum(mut body: &dyn Fn()) {
     if current() >= MINIMUM.get() {
         return body();
     }
@@ -82,26 +68,4 @@ unsafe extern "C-unwind" fn stand_in(call: FunctionCallInfo) -> Datum {
     // SAFETY: `at_minimum` has stored its argument, and is still running.
     at_minimum(unsafe { *(*(*call).flinfo).fn_extra.cast::<&dyn Fn()>() });
     Datum::null()
-}
-
-unsafe extern "C-unwind" fn executor_run(
-    query: *mut QueryDesc,
-    direction: ScanDirection::Type,
-    count: u64,
-    #[cfg(not(feature = "pg18"))] once: bool,
-) {
-    let next = PREVIOUS_HOOKS.get().and_then(|(run, _)| run).unwrap_or(standard_ExecutorRun);
-    // SAFETY: the arguments are passed on unchanged.
-    at_minimum(&|| unsafe {
-        #[cfg(feature = "pg18")]
-        next(query, direction, count);
-        #[cfg(not(feature = "pg18"))]
-        next(query, direction, count, once);
-    });
-}
-
-unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
-    let next = PREVIOUS_HOOKS.get().and_then(|(_, finish)| finish).unwrap_or(unguarded::standard_ExecutorFinish);
-    // SAFETY: the argument is passed on unchanged.
-    at_minimum(&|| unsafe { next(query) });
 }

@@ -8,6 +8,7 @@ use crate::pg::executor::nested_query::Receiver;
 use crate::pg::executor::values::attributes;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CachedPlanSource, Oid, ParamListInfo, TupleTableSlot};
+use crate::pg::types::exact_text::ExactText;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr::{null, null_mut};
 
@@ -161,7 +162,7 @@ unsafe fn add_row(slot: *mut TupleTableSlot, result: &mut TextResult) -> Result<
     // SAFETY: each value is printed by the output function of its column, and copied before the scratch memory is freed.
     unsafe {
         pg_sys::slot_getallattrs(slot);
-        let _scratch = ScratchContext::enter();
+        let (_scratch, _exact) = (ScratchContext::enter(), ExactText::begin());
         result.push(attributes((*slot).tts_tupleDescriptor).iter().enumerate().map(|(index, column)| {
             (!*(*slot).tts_isnull.add(index)).then(|| {
                 let mut output = Oid::INVALID;

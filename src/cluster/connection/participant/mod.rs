@@ -17,6 +17,7 @@ use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::output_styles;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::plan_tree;
 use crate::pg::pg_sys::{self, Node, NodeTag};
@@ -152,7 +153,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         }
         Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
         Message::FireDeferred => {
-            relay::deferred::fire_here();
+            output_styles::with_adopted(&relay::deferred::fire_here);
             Ok(())
         }
         Message::Certify => serializable::certify_for_coordinator(),

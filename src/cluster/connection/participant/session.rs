@@ -6,6 +6,7 @@
 use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
+use crate::pg::executor::output_styles::{self, Styles};
 use crate::pg::pg_sys;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
 use crate::pg::server::owner_code;
@@ -19,6 +20,7 @@ struct Desired {
     identity: Option<Identity>,
     code_owner: Option<CString>,
     search_path: CString,
+    styles: Option<Styles>,
     /// Every setting that the coordinator has ever sent.
     settings: BTreeMap<CString, Value>,
 }
@@ -48,6 +50,7 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
             .adopt();
         // SAFETY: a catalog lookup by a terminated name, within the control message's transaction.
         owner_code::adopt(desired.code_owner.as_ref().map(|name| unsafe { pg_sys::get_role_oid(name.as_ptr(), true) }));
+        output_styles::adopt(desired.styles.filter(|_| origin == Origin::Client));
         let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
         if !session_settings::equals(c"search_path", path) {
             session_settings::set(c"search_path", Some(path), false);
@@ -73,6 +76,7 @@ impl Desired {
             current: CurrentUser { role: find(&session.current_user), context: session.security_context },
         });
         self.code_owner = session.code_owner.map(to_c);
+        self.styles = session.styles;
         self.search_path = to_c(session.search_path);
         let mut previous = std::mem::take(&mut self.settings);
         for setting in session.settings {

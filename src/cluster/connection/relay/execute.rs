@@ -93,7 +93,7 @@ pub fn run(request: &Request) -> Result<TextResult, OrochiError> {
     }
     let is_internal = request.origin == Origin::Internal;
     let result = session_settings::scoped(!is_internal, || {
-        adopt_settings(&session, is_here, is_internal);
+        adopt_settings(&session, is_internal);
         match &session.code_owner {
             Some(owner) => owner_code::confine(role_oid(Some(owner)), execute),
             None => execute(),
@@ -121,7 +121,7 @@ pub fn concurrent_write(node: NodeId) -> OrochiError {
     }
 }
 
-fn adopt_settings(session: &Session, is_here: bool, is_internal: bool) {
+fn adopt_settings(session: &Session, is_internal: bool) {
     let text = |text: &str| CString::new(text).unwrap_or_default();
     let ensure = |name: &CStr, value: &CStr, is_privileged| {
         if !session_settings::equals(name, value) {
@@ -137,8 +137,9 @@ fn adopt_settings(session: &Session, is_here: bool, is_internal: bool) {
         ensure(&text(&setting.name), &text(&setting.value), setting.is_privileged);
     }
     ensure(c"search_path", &text(if is_internal { "pg_catalog, pg_temp" } else { &session.search_path }), false);
-    if is_here {
-        PORTABLE_SETTINGS.iter().for_each(|(name, value)| ensure(name, value, false));
+    PORTABLE_SETTINGS.iter().for_each(|(name, value)| ensure(name, value, false));
+    if let Some(styles) = session.styles.filter(|_| !is_internal) {
+        styles.set_scoped();
     }
 }
 
