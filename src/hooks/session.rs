@@ -150,6 +150,7 @@ pub unsafe extern "C-unwind" fn process_utility(
         }
         timestamps::restore();
         match (*node).type_ {
+            NodeTag::T_ConstraintsSetStmt => crate::pg::executor::output_styles::with_adopted(&next),
             NodeTag::T_NotifyStmt => notify::execute(node.cast()),
             // A rollback restores the savepoint's security context and then `role`, for which that context must be clear.
             NodeTag::T_TransactionStmt
