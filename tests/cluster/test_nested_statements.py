@@ -136,11 +136,21 @@ def test_deferred_trigger_writes_columnar_table(db):
     check(db, FILL)
 
 
+def test_deferred_exception_block_creates_chunks(db):
+    db.define("DROP TABLE log; CREATE TABLE log (id int CHECK (id % 4 > 0), at timestamptz NOT NULL)")
+    ok(db.nodes[0], "SELECT orochi.create_hypertable('log', 'at'); SELECT orochi.create_distributed_table('log', 'id', 3)")
+    trigger(db, "BEGIN INSERT INTO log VALUES (NEW.id + 100, to_timestamp(NEW.id % 3 * 1e7)); EXCEPTION WHEN check_violation THEN NULL; END", deferred=True)
+    # Not in a transaction block: PostgreSQL itself fails an assertion if a deferred trigger catches an error during COMMIT.
+    db.define(FILL)
+    assert attempt(db.nodes[1], "TABLE log") == attempt(db.plain, "TABLE log")
+
+
 def test_utility_statements(db):
     db.define("ALTER TABLE log ADD FOREIGN KEY (id) REFERENCES t DEFERRABLE")
     trigger(db, "LOCK log; TRUNCATE log; SET CONSTRAINTS ALL DEFERRED; INSERT INTO log SELECT generate_series(21, 26)", event="AFTER UPDATE")
     for key in range(1, 5):
-        check(db, "SET LOCAL DateStyle = German", FILL, f"UPDATE t SET n = 0 WHERE id = {key}", "INSERT INTO t SELECT generate_series(21, 26)", "SHOW DateStyle")
+        check(db, "SET LOCAL DateStyle = German", FILL, f"UPDATE t SET n = 0 WHERE id = {key}",
+              "INSERT INTO t SELECT generate_series(21, 26)", "SHOW DateStyle")
 
 
 def test_roles_and_settings(db):

@@ -80,7 +80,7 @@ pub(super) fn open(id: NodeId) -> Result<Link, OrochiError> {
 pub(super) enum Request {
     Script(String),
     Statement(CString, Vec<Option<CString>>),
-    Deparsed { name: CString, prepare: Message, parameters: Vec<Option<CString>> },
+    Deparsed { name: CString, prepare: Box<Message>, parameters: Vec<Option<CString>> },
 }
 
 /// All that is needed to send a statement on a new connection.

@@ -122,13 +122,13 @@ impl Link {
                 (format!("{STATEMENT_PREFIX}{UNCACHED}"), target_role.clone(), source_role.clone());
             Request::Deparsed {
                 name: CString::new(name.as_str()).unwrap_or_default(),
-                prepare: Message::Prepare {
+                prepare: Box::new(Message::Prepare {
                     name,
                     text: statement.text.into(),
                     target_role,
                     source_role,
                     drop_others: false,
-                },
+                }),
                 parameters: parameters.to_vec(),
             }
         });
