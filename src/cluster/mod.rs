@@ -9,6 +9,7 @@
 //!   receive it.
 //! - [`parameters`], [`codec`]: serialization of values.
 //! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
+//! - [`colocation`]: proves that a node has the rows for a query.
 //! - [`tables`]: table distribution and DDL propagation.
 //! - [`placement`]: checks that a statement sees all of the shards that it should.
 //! - [`moves`]: online shard moves and the rebalancer.
@@ -23,6 +24,7 @@
 //! - [`health`]: extends `orochi.health()` to all servers.
 
 mod codec;
+mod colocation;
 pub mod connection;
 pub mod deadlock;
 pub mod definition;

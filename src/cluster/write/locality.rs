@@ -1,13 +1,13 @@
 //! Which of a statement's relations a node can read locally for the rows that it modifies.
 //!
-//! Those are reference tables, and co-located tables that are joined with the target on their distribution columns.
+//! Those are reference tables, and the tables for which [`Analysis`] proves co-location with the target.
 
 use super::tree;
+use crate::cluster::colocation::Analysis;
 use crate::cluster::definition::Distribution;
 use crate::cluster::shard_pruning::DistributionKey;
-use crate::pg::compat;
-use crate::pg::node::{NodeRef, Ref, children, field};
-use crate::pg::pg_sys::{self, NodeTag, Oid, OpExpr, Query, RTEKind, RangeTblEntry, Var};
+use crate::pg::node::{NodeRef, Planner, Ref, field};
+use crate::pg::pg_sys::{self, Oid, Query, RTEKind, RangeTblEntry};
 
 /// A relation that only the coordinator can read.
 #[derive(Clone, Copy)]
@@ -19,97 +19,55 @@ pub struct NonLocal {
 
 /// The relations of all query levels that are not local.
 pub fn non_local(statement: Ref<Query>) -> Vec<NonLocal> {
-    let group = match Distribution::of(tree::target(statement).relid) {
-        Some(Distribution::Hash { group, .. }) => group,
-        _ => String::new(),
+    let (mut found, target) = (Vec::new(), tree::target(statement).relid);
+    collect(statement.node(), &mut found);
+    let Some((key, group)) = (!found.is_empty()).then(|| DistributionKey::of(target).zip(group_of(target))).flatten()
+    else {
+        return found;
     };
-    let is_single_shard = DistributionKey::of(tree::target(statement).relid).is_some_and(|key| key.is_single_shard());
-    let mut search = Search { group, is_single_shard, levels: Vec::new(), found: Vec::new() };
-    search.visit_query(statement);
-    search.found
-}
-
-struct Search {
-    group: String,
-    /// All rows of the group are on one node, so no join condition is needed.
-    is_single_shard: bool,
-    /// The co-located entries of each enclosing query, innermost last.
-    levels: Vec<Vec<(i32, Oid)>>,
-    found: Vec<NonLocal>,
-}
-
-impl Search {
-    fn visit(&mut self, node: NodeRef) {
-        match node.cast::<Query>() {
-            Some(query) => self.visit_query(query),
-            None => node.for_each_child(|child| self.visit(child)),
+    let is_candidate = |&NonLocal { query, entry, .. }: &NonLocal| {
+        entry.rtekind == RTEKind::RTE_RELATION
+            && group_of(entry.relid).as_ref() == Some(&group)
+            && is_local(query, entry, true)
+    };
+    if key.is_single_shard() {
+        // All rows of the group are on one node, so no join condition is needed.
+        found.retain(|relation| !is_candidate(relation));
+        return found;
+    }
+    let candidates = Vec::from_iter(found.iter().copied().filter(is_candidate).map(|relation| relation.entry));
+    let tables = candidates.iter().map(|entry| entry.relid).chain([target]);
+    let keys = tables.filter_map(|table| Some((table, DistributionKey::of(table)?))).collect();
+    let analysis = Analysis::new(key, keys, Planner::for_folding(None));
+    // Each table stays local if the proof succeeds without the coordinator supplying it.
+    for candidate in candidates {
+        let others = found.iter().map(|relation| relation.entry).filter(|entry| *entry != candidate);
+        if analysis.is_complete_write(statement, others.collect()) {
+            found.retain(|relation| relation.entry != candidate);
         }
     }
+    found
+}
 
-    fn visit_query(&mut self, query: Ref<Query>) {
-        let colocated = self.enter(query);
-        // Nodes apply policies themselves, and do not see what is inside a relation that the coordinator reads.
-        let rest = tree::shallow_copy(query);
-        let remaining = tree::entries(query).map(|(index, entry)| {
-            let is_colocated = colocated.contains(&index) || self.is_single_shard && self.is_in_group(entry.relid);
-            let is_local = index == query.resultRelation || is_local(query, entry, is_colocated);
-            self.found.extend((!is_local).then_some(NonLocal { query, index, entry }));
-            if is_local && entry.rtekind != RTEKind::RTE_RELATION { entry } else { tree::blank_entry() }
-        });
-        tree::set!(rest, rtable = Vec::from_iter(remaining));
-        rest.node().for_each_child(|child| self.visit(child));
-        self.levels.pop();
-    }
-
-    /// Adds a query's level, and returns the indexes of its co-located entries.
-    fn enter(&mut self, query: Ref<Query>) -> Vec<i32> {
-        let mut conditions = tree::inner_joins(query).1;
-        conditions.extend(compat::merge_join_condition(query).into_iter().flat_map(NodeRef::conjuncts));
-        let pairs = conditions.into_iter().filter_map(column_comparison);
-        let pairs: Vec<_> =
-            pairs.flat_map(|(operator, left, right)| [(operator, left, right), (operator, right, left)]).collect();
-        let own = self.levels.len();
-        self.levels
-            .push(Vec::from_iter(query.entry(query.resultRelation).map(|entry| (query.resultRelation, entry.relid))));
-        loop {
-            let next = pairs.iter().find_map(|(operator, known, new)| {
-                let is_key = |table, column: &Var| self.is_key(table, column.varattno, *operator);
-                let table = query
-                    .entry(new.varno)
-                    .filter(|entry| {
-                        entry.rtekind == RTEKind::RTE_RELATION && new.varlevelsup == 0 && self.table_of(new).is_none()
-                    })?
-                    .relid;
-                (is_key(self.table_of(known)?, known) && is_key(table, new)).then_some((new.varno, table))
-            });
-            let Some(next) = next else { return self.levels[own].iter().map(|(index, _)| *index).collect() };
-            self.levels[own].push(next);
-        }
-    }
-
-    fn is_in_group(&self, table: Oid) -> bool {
-        matches!(Distribution::of(table), Some(Distribution::Hash { group, .. }) if group == self.group)
-    }
-
-    /// Whether a column is the distribution column of a table in the target's group, and the operator is its equality.
-    fn is_key(&self, table: Oid, column: i16, operator: Oid) -> bool {
-        self.is_in_group(table)
-            && DistributionKey::of(table)
-                .is_some_and(|key| key.column == column && key.is_equality(operator, pg_sys::InvalidOid))
-    }
-
-    /// The table of a column, if it is known to be co-located.
-    fn table_of(&self, column: &Var) -> Option<Oid> {
-        let level = self.levels.iter().nth_back(column.varlevelsup as usize)?;
-        level.iter().find(|(index, _)| *index == column.varno).map(|(_, table)| *table)
+fn group_of(table: Oid) -> Option<String> {
+    match Distribution::of(table)? {
+        Distribution::Hash { group, .. } => Some(group),
+        Distribution::Reference => None,
     }
 }
 
-fn column_comparison(condition: NodeRef) -> Option<(Oid, Ref<Var>, Ref<Var>)> {
-    let call = condition.cast::<OpExpr>().filter(|_| condition.tag() == NodeTag::T_OpExpr)?;
-    let [left, right] = children!(call.args)[..] else { return None };
-    let is_exact = crate::pg::catalog::is_deterministic(call.inputcollid) || left.collation() == right.collation();
-    is_exact.then_some((call.opno, left.without_relabeling().cast()?, right.without_relabeling().cast()?))
+/// Finds the relations that are not local, unless they are co-located.
+fn collect(node: NodeRef, found: &mut Vec<NonLocal>) {
+    let Some(query) = node.cast::<Query>() else { return node.for_each_child(|child| collect(child, found)) };
+    // Nodes apply policies themselves, and do not see what is inside a relation that the coordinator reads.
+    let rest = tree::shallow_copy(query);
+    let remaining = tree::entries(query).map(|(index, entry)| {
+        let is_local = index == query.resultRelation || is_local(query, entry, false);
+        found.extend((!is_local).then_some(NonLocal { query, index, entry }));
+        if is_local && entry.rtekind != RTEKind::RTE_RELATION { entry } else { tree::blank_entry() }
+    });
+    tree::set!(rest, rtable = Vec::from_iter(remaining));
+    rest.node().for_each_child(|child| collect(child, found));
 }
 
 fn is_local(query: Ref<Query>, entry: Ref<RangeTblEntry>, is_colocated: bool) -> bool {

@@ -4,14 +4,14 @@
 //! - Windows, DISTINCT ON, LATERAL and scalar subqueries on the distribution column run on all nodes. The coordinator keeps the clauses
 //!   that need rows of several nodes ([`split`]).
 //!
-//! [`locality`] proves that a node has all rows that it needs, and a [`placeholder`] takes the query's place.
+//! [`Analysis`] proves that a node has all rows that it needs, and a [`placeholder`] takes the query's place.
 
-mod locality;
 pub mod placeholder;
 mod split;
 mod union_limit;
 
 use super::remote_query::RemoteQuery;
+use crate::cluster::colocation::{Analysis, Scope};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::expression::column_name;
 use crate::cluster::deparse::template;
@@ -24,7 +24,6 @@ use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, child, field, items};
 use crate::pg::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
 use crate::pg::{OpenRel, compat, server};
-use locality::{Analysis, Scope};
 use std::collections::HashMap;
 
 /// Replaces the largest queries of a statement that gain from running on the nodes.

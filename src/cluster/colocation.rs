@@ -3,9 +3,12 @@
 //! A column is *local* if, in every row that can affect the result, its value hashes to a shard of the executing node. The proof starts from
 //! one value (a router query) or from the distribution column of one *driving* table, whose rows each node has its share of. Equalities
 //! make further columns local. Every other distributed table must then be filtered by a local distribution column.
+//!
+//! The driving table of a write is its target.
 
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
 use crate::pg::pg_sys::{
@@ -80,6 +83,8 @@ pub struct Analysis {
     key: DistributionKey,
     keys: HashMap<Oid, DistributionKey>,
     folding: Planner,
+    /// Entries whose rows the coordinator supplies, so that nothing has to be proven for them.
+    supplied: RefCell<Vec<Ref<RangeTblEntry>>>,
     router_value: Cell<Option<NodeRef>>,
     /// The recursive CTEs being visited, each with what is assumed of its own rows.
     recursion: RefCell<Vec<(Ref<Query>, Outputs)>>,
@@ -88,7 +93,15 @@ pub struct Analysis {
 
 impl Analysis {
     pub fn new(key: DistributionKey, keys: HashMap<Oid, DistributionKey>, folding: Planner) -> Self {
-        Self { key, keys, folding, router_value: Cell::new(None), recursion: RefCell::default(), steps: Cell::new(0) }
+        Self {
+            key,
+            keys,
+            folding,
+            supplied: RefCell::default(),
+            router_value: Cell::new(None),
+            recursion: RefCell::default(),
+            steps: Cell::new(0),
+        }
     }
 
     /// The value of the distribution column that a query is confined to.
@@ -114,6 +127,31 @@ impl Analysis {
         self.steps.set(0);
         let facts = self.rows(query, &Facts::default(), &[], true)?;
         Some(if self.keeps_partitioning(query, &facts) { Scope::BelowSort } else { Scope::Joins })
+    }
+
+    /// Whether each node has all rows that a write needs for its share of the target, apart from those of the `supplied` entries.
+    pub fn is_complete_write(&self, statement: Ref<Query>, supplied: Vec<Ref<RangeTblEntry>>) -> bool {
+        self.steps.set(0);
+        self.supplied.replace(supplied);
+        let target = (0, statement.resultRelation, self.key.column);
+        let mut facts = Facts { levels: vec![statement], columns: [(target, Locality::Local)].into() };
+        let on = compat::merge_join_condition(statement).map_or_else(Vec::new, NodeRef::conjuncts);
+        self.propagate(&Vec::from_iter(on.into_iter().filter_map(|condition| self.key.equated(condition))), &mut facts);
+        let Some(mut facts) = child!(statement.jointree).and_then(|from| self.inner_joins(from, facts, false)) else {
+            return false;
+        };
+        if statement.commandType == pg_sys::CmdType::CMD_MERGE {
+            // ON does not hold for unmatched rows, of which only the place of storage is known.
+            facts.columns.retain(|(_, index, number), _| {
+                let stored = statement.entry(*index).filter(|entry| !self.is_supplied(*entry));
+                stored.and_then(|entry| self.keys.get(&entry.relid)).is_some_and(|key| key.column == *number)
+            });
+        }
+        self.has_complete_clauses(statement, &facts)
+    }
+
+    fn is_supplied(&self, entry: Ref<RangeTblEntry>) -> bool {
+        self.supplied.borrow().contains(&entry)
     }
 
     fn is_router_value(&self, value: NodeRef) -> bool {
@@ -159,15 +197,19 @@ impl Analysis {
             }
         }
         let facts = self.inner_joins(child!(query.jointree)?, facts, drives)?;
+        self.has_complete_clauses(query, &facts).then_some(facts)
+    }
+
+    /// For the subqueries in expressions outside FROM and WHERE.
+    fn has_complete_clauses(&self, query: Ref<Query>, facts: &Facts) -> bool {
         // Nodes evaluate policies on whole tables.
         let mut skipped: Vec<_> = items!(query.rtable, RangeTblEntry)
             .flat_map(|entry| [entry.securityQuals.cast(), entry.subquery.cast()])
             .collect();
         skipped.extend([query.jointree.cast::<()>(), query.cteList.cast()]);
-        let is_incomplete = query
+        !query
             .node()
-            .any_child(&mut |clause| !skipped.contains(&clause.raw()) && !self.has_complete_subqueries(clause, &facts));
-        (!is_incomplete).then_some(facts)
+            .any_child(&mut |clause| !skipped.contains(&clause.raw()) && !self.has_complete_subqueries(clause, facts))
     }
 
     fn keeps_partitioning(&self, query: Ref<Query>, facts: &Facts) -> bool {
@@ -269,6 +311,7 @@ impl Analysis {
             .map(|((.., number), _)| *number)
             .collect();
         let outputs = match (entry.rtekind, self.keys.get(&entry.relid)) {
+            _ if self.is_supplied(entry) => Outputs::new(),
             (RTEKind::RTE_RELATION, Some(key)) => {
                 let is_proven = key.family == self.key.family && (drives || filtered.contains(&key.column));
                 is_proven.then(|| [(key.column, Locality::Local)].into())?
