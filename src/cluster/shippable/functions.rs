@@ -3,6 +3,7 @@
 use super::Shippability::{self, *};
 use super::{extensions, objects};
 use crate::pg::catalog::{self, Aggregate, Function};
+use crate::pg::node::build::orochi_function_name;
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -23,6 +24,8 @@ const FORMATTING: &str = "concat concat_ws format array_to_string textanycat any
 const RANDOM: &str = "random random_normal gen_random_uuid uuidv4 uuidv7 clock_timestamp";
 /// Immutable, but computed from OIDs.
 const BY_OID: &str = "hashenum hashenumextended satisfies_hash_partition";
+/// Functions of Orochi that trust any call in a deparsed statement.
+const RESERVED: [&str; 3] = ["exchange_add", "exchange_request", "exchange_rows"];
 
 thread_local! {
     /// The planner asks again for each join order.
@@ -39,7 +42,8 @@ pub fn of_function(function: Oid) -> Shippability {
 
 fn classify(function: Oid) -> Shippability {
     let definition = Function::get(function);
-    if !objects::is_on_all_nodes((pg_sys::ProcedureRelationId, function)) {
+    let is_reserved = RESERVED.contains(&definition.name.as_str()) && orochi_function_name(function).is_some();
+    if is_reserved || !objects::is_on_all_nodes((pg_sys::ProcedureRelationId, function)) {
         return CoordinatorOnly;
     }
     // Every aggregate is declared immutable.

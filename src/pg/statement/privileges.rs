@@ -36,7 +36,8 @@ impl CheckAs {
     }
 }
 
-/// Whether the `Query` or `PlannedStmt` with this `stmt_location` is a deparsed statement of a coordinator.
+/// Whether the `Query` or `PlannedStmt` with this `stmt_location` is a deparsed statement of a coordinator. For the `location` of a function
+/// call: whether it stands in the text of one, and not in a policy, view or inlined function.
 pub fn is_deparsed(stmt_location: c_int) -> bool {
     stmt_location == DEPARSED
 }
@@ -96,6 +97,10 @@ fn mark_tables(node: NodeRef, check_as: CheckAs, is_read: bool) -> bool {
                 }
             }
         }
+    }
+    if let Some(call) = node.cast::<pg_sys::FuncExpr>() {
+        // SAFETY: the node belongs to the new query, and any negative location means unknown.
+        unsafe { (*call.raw()).location = DEPARSED };
     }
     node.any_child(&mut |child| mark_tables(child, check_as, is_read))
 }
