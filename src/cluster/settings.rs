@@ -21,6 +21,7 @@ static MAX_NODE_CONNECTIONS: GucSetting<i32> = GucSetting::<i32>::new(0);
 /// On, because correct results matter more than two round trips.
 static CONSISTENT_READS: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
+static ENABLE_EXCHANGE: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Off, because an incomplete dump goes unnoticed until it is restored.
 static DUMP_OWN_SHARDS: GucSetting<bool> = GucSetting::<bool>::new(false);
 /// Migration tools and job queues assume one lock space.
@@ -86,6 +87,15 @@ pub fn init() {
     );
     boolean(
         text(
+            c"orochi.enable_exchange",
+            c"Enables broadcast and repartition joins.",
+            c"When off, the coordinator joins relations that are not co-located.",
+        ),
+        &ENABLE_EXCHANGE,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
             c"orochi.dump_own_shards",
             c"Makes pg_dump write only this node's shards.",
             c"When off, pg_dump writes whole distributed tables, or fails if it cannot.",
@@ -130,6 +140,11 @@ pub fn consistent_reads() -> bool {
 /// `orochi.enable_ddl_propagation`.
 pub fn ddl_propagation() -> bool {
     ENABLE_DDL_PROPAGATION.get()
+}
+
+/// `orochi.enable_exchange`.
+pub fn exchange() -> bool {
+    ENABLE_EXCHANGE.get()
 }
 
 /// `orochi.dump_own_shards`.

@@ -40,7 +40,7 @@ fn is_forwarded(name: &str) -> bool {
         // The coordinator takes the consistent snapshots for all nodes, and issues their notifications.
         "orochi.consistent_reads" | "orochi.notify_scope" => false,
         // Older nodes would reject it.
-        "orochi.advisory_lock_scope" | "orochi.large_object_scope" | "orochi.job_scope" => {
+        "orochi.advisory_lock_scope" | "orochi.large_object_scope" | "orochi.job_scope" | "orochi.enable_exchange" => {
             map::cluster_version() >= Version::V2
         }
         _ => name.contains('.') || FORWARDED_IF_SET.contains(&name),
