@@ -9,7 +9,7 @@
 //!   receive it.
 //! - [`parameters`], [`codec`]: serialization of values.
 //! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
-//! - [`colocation`]: proves that a node has the rows for a query.
+//! - [`colocation`]: proves that a node has the rows for a query. [`exchange`]: broadcasts and repartitions rows for joins.
 //! - [`tables`]: table distribution and DDL propagation.
 //! - [`placement`]: checks that a statement sees all of the shards that it should.
 //! - [`moves`]: online shard moves and the rebalancer.
@@ -29,6 +29,7 @@ pub mod connection;
 pub mod deadlock;
 pub mod definition;
 mod deparse;
+pub mod exchange;
 pub mod fence;
 mod health;
 pub mod hosted;

@@ -1,0 +1,87 @@
+//! A consumer plans its statement when the rows have arrived, so it knows their number and can sample them. Without a count of
+//! distinct values, PostgreSQL would avoid hashing them.
+
+use super::sql::is_authorized;
+use super::store::{self, Store};
+use crate::pg::catalog::statistic::{self, Scalars, Subject, Summary};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{NodeRef, Ref, build, child, children, items};
+use crate::pg::pg_sys::{self, RangeTblEntry};
+use pgrx::{Internal, pg_extern};
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::rc::Rc;
+
+pub use store::is_any as may_concern;
+
+const SAMPLE_ROWS: usize = 10_000;
+/// As for ANALYZE: above this fraction of the rows, the distinct values grow with the rows.
+const PROPORTIONAL: f64 = 0.1;
+
+fn store_of(call: NodeRef) -> Option<Rc<RefCell<Store>>> {
+    let call = call.cast::<pg_sys::FuncExpr>().filter(|_| is_authorized(call))?;
+    build::orochi_function_name(call.funcid).filter(|name| name == "exchange_rows")?;
+    store::find(children!(call.args).first()?.constant_value()?).ok()
+}
+
+#[pg_extern(sql = false)]
+fn exchange_rows_support(request: Internal) -> Internal {
+    // SAFETY: the argument is a request node, whose tag proves its type.
+    let answer = request.unwrap().filter(|request| unsafe {
+        NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>())
+            .filter(|node| node.tag() == pg_sys::NodeTag::T_SupportRequestRows)
+            .map(|node| Ref::<pg_sys::SupportRequestRows>::of(node.raw()))
+            .and_then(|request| Some((request, store_of(child!(request.node)?)?)))
+            .map(|(request, store)| (*request.raw()).rows = store.borrow().incoming.rows as f64)
+            .is_some()
+    });
+    Some(answer.unwrap_or(pg_sys::Datum::null())).into()
+}
+
+/// Returns false for other functions.
+///
+/// # Safety
+/// Arguments as core passes them to `get_relation_stats_hook`, for a function in FROM.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn describe_column(
+    entry: *mut RangeTblEntry,
+    attribute: i16,
+    variable: *mut pg_sys::VariableStatData,
+) -> bool {
+    // SAFETY: the entry belongs to the query that is being planned.
+    let entry = unsafe { Ref::of(entry) };
+    let Some(function) = items!(entry.functions, RangeTblFunction).next().filter(|_| attribute > 0) else {
+        return false;
+    };
+    let Some(store) = child!(function.funcexpr).and_then(store_of) else { return false };
+    let store = &mut *store.borrow_mut();
+    if !store.statistics.contains_key(&attribute) {
+        let scalars = sample(store, attribute as usize - 1, function.funccolcount as usize).or_raise();
+        store.statistics.insert(attribute, scalars);
+    }
+    let none = pg_sys::InvalidOid;
+    let subject = Subject { relation: none, attribute, type_oid: none, collation: none };
+    // SAFETY: the row has no values, and the planner frees it through `freefunc`.
+    unsafe {
+        (*variable).statsTuple = Summary::form(subject, &store.statistics[&attribute], &[]).copy();
+        (*variable).freefunc = Some(statistic::free);
+    }
+    true
+}
+
+fn sample(store: &mut Store, column: usize, columns: usize) -> Result<Scalars, OrochiError> {
+    let (mut hashes, mut rows, mut nulls) = (HashSet::new(), 0, 0u32);
+    store.incoming.rewind();
+    while rows < SAMPLE_ROWS
+        && let Some((_, batch)) = store.incoming.read()?
+    {
+        for value in batch.values().skip(column).step_by(columns).take(SAMPLE_ROWS - rows) {
+            hashes.extend(value.map(|value| BuildHasherDefault::<DefaultHasher>::new().hash_one(value)));
+            (rows, nulls) = (rows + 1, nulls + u32::from(value.is_none()));
+        }
+    }
+    let (rows, count) = (rows.max(1) as f64, hashes.len() as f64);
+    let distinct = if count > PROPORTIONAL * rows { -count / rows } else { count };
+    Ok(Scalars { null_fraction: f64::from(nulls) / rows, width: 0, distinct })
+}
