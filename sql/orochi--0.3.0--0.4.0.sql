@@ -609,6 +609,15 @@ BEGIN ATOMIC
     WHERE t.oid = hypertable;
 END;
 ALTER FUNCTION orochi.hypertable_size PARALLEL UNSAFE;
+CREATE FUNCTION orochi_internal.exchange_request(exchange bigint, request text, batch text) RETURNS text
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'exchange_request_wrapper';
+CREATE FUNCTION orochi_internal.exchange_add(exchange bigint, VARIADIC "any") RETURNS boolean
+    LANGUAGE c PARALLEL RESTRICTED AS 'MODULE_PATHNAME', 'exchange_add_wrapper';
+CREATE FUNCTION orochi_internal.exchange_rows_support(internal) RETURNS internal
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'exchange_rows_support_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.exchange_rows_support(internal) FROM PUBLIC;
+CREATE FUNCTION orochi_internal.exchange_rows(exchange bigint) RETURNS SETOF record
+    LANGUAGE c STABLE STRICT PARALLEL RESTRICTED SUPPORT orochi_internal.exchange_rows_support AS 'MODULE_PATHNAME', 'exchange_rows_wrapper';
 
 -- An untyped argument resolves to text, and would otherwise be ambiguous between a digest and the summaries.
 CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint

@@ -235,6 +235,9 @@ pub unsafe extern "C-unwind" fn get_relation_stats(
         if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && cluster::read::is_in_use() {
             return cluster::read::describe_key(root, entry, attribute, variable);
         }
+        if (*entry).rtekind == RTEKind::RTE_FUNCTION && cluster::exchange::statistics::may_concern() {
+            return cluster::exchange::statistics::describe_column(entry, attribute, variable);
+        }
         let relation = (*entry).relid;
         let described = match (*entry).rtekind {
             RTEKind::RTE_CTE | RTEKind::RTE_SUBQUERY => execution::planning::has_scans(),

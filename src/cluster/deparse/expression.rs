@@ -18,6 +18,24 @@ pub fn column_name(number: usize) -> String {
     format!("orochi_column_{number}")
 }
 
+/// An entry for a [`Namespace`] whose columns have the types of these expressions.
+pub fn derived_table(columns: impl Iterator<Item = NodeRef>) -> Ref<RangeTblEntry> {
+    let outputs =
+        Vec::from_iter(columns.zip(1..).map(|(column, number)| column.as_null().as_target(number, "column").node()));
+    // SAFETY: both nodes have their tags, and their lists are new.
+    unsafe {
+        let names = list((1..=outputs.len()).map(|number| plan_tree::string(&column_name(number))));
+        let query = pg_sys::Query { type_: NodeTag::T_Query, targetList: list_of(outputs), ..Default::default() };
+        Ref::alloc(RangeTblEntry {
+            type_: NodeTag::T_RangeTblEntry,
+            rtekind: RTEKind::RTE_SUBQUERY,
+            subquery: Ref::alloc(query).raw(),
+            eref: pg_sys::makeAlias(c"derived".as_ptr(), names),
+            ..Default::default()
+        })
+    }
+}
+
 /// The tables and subqueries that expressions may refer to, with their range table indexes. Columns are qualified by [`table_name`] if
 /// there are several.
 pub struct Namespace(pub Vec<(i32, Ref<RangeTblEntry>)>);
