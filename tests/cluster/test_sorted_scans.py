@@ -124,6 +124,7 @@ def test_every_row_arrives_once(pair, order):
 
 
 def test_merge_join_with_duplicates(pair):
+    ok(pair[1], "SET orochi.enable_exchange = off")
     query = "SELECT count(*), sum(p.id + q.id) FROM posts p JOIN posts q ON p.score = q.id"
     compare(pair, "SET enable_hashjoin = off; SET enable_nestloop = off; SET enable_sort = off", query)
     assert "Merge Join" in plan(pair[1], query) and is_merged(pair[1], query)

@@ -23,6 +23,7 @@ use std::ffi::{CStr, c_char};
 /// Registers the plan nodes. Once, in `_PG_init`.
 pub fn register() {
     crate::cluster::snapshot::register(executor::participants::reads);
+    crate::cluster::exchange::register(executor::scan::produce);
     executor::scan::register();
     executor::row_locks::register();
     executor::recheck::register();

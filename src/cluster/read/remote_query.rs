@@ -117,6 +117,26 @@ pub struct MergeOrder {
     pub is_repeatable: bool,
 }
 
+/// The rows of a child plan, which the query reads from an exchange.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ExchangeInput {
+    /// Unique within the query.
+    pub name: i32,
+    /// The column by which they are repartitioned, counted from 0; `None` if they are broadcast.
+    pub key: Option<usize>,
+}
+
+impl ExchangeInput {
+    /// Stands for the ID of the exchange in a template.
+    pub fn placeholder(&self) -> String {
+        format!("{0}exchange {1}{0}", template::DELIMITER, self.name)
+    }
+
+    pub fn bind(&self, template: &str, id: i64) -> String {
+        template.replace(&self.placeholder(), &id.to_string())
+    }
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct RemoteQuery {
     /// The SELECT, as a [`template`].
@@ -140,6 +160,8 @@ pub struct RemoteQuery {
     pub recheck: Option<RowFetch>,
     pub bulk: Option<BulkFetch>,
     pub order: Option<MergeOrder>,
+    /// If there are any, each has a child plan, and `includes_coordinator` is set.
+    pub inputs: Vec<ExchangeInput>,
     /// The values of `$1` and the following.
     #[serde(skip)]
     pub parameters: Vec<NodeRef>,
@@ -165,6 +187,12 @@ impl RemoteQuery {
     pub fn text(&self, version: u64, by_snapshot: bool) -> String {
         let alias = if by_snapshot { part::alias_by_snapshot } else { part::alias };
         template::render(&self.template, |number| alias(version, number))
+    }
+
+    /// For EXPLAIN, which numbers the exchanges.
+    pub fn text_for_display(&self, version: u64) -> String {
+        let bound = self.inputs.iter().zip(1..).fold(self.template.clone(), |text, (input, id)| input.bind(&text, id));
+        template::render(&bound, |number| part::alias(version, number))
     }
 
     /// The scan of a single table, restricted to one of its shards.

@@ -1,11 +1,12 @@
 //! The plan nodes that read and lock rows on other nodes.
 //!
 //! - [`scan`] is DistributedScan. It [`fetch`]es [`rows`] from other nodes and from [`local`] execution, with [`numeric_state`]s.
-//!   A [`lookup_cache`] replaces repeated fetches. A sorted scan [`merge`]s one [`stream`] per node.
+//!   A [`lookup_cache`] replaces repeated fetches. A sorted scan [`merge`]s one [`stream`] per node. [`inputs`] are sent to the nodes first.
 //! - [`row_locks`] is ClusterLock, which locks each [`remote_row`]. [`recheck`] evaluates the query again for one that has changed.
 //! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
 
 mod fetch;
+mod inputs;
 mod local;
 pub mod lookup_cache;
 mod merge;

@@ -28,8 +28,11 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
             match plan.as_ref().map(|plan| plan.type_) {
                 None => continue,
                 Some(T_CustomScan) if std::ptr::eq((*custom).methods, &raw const SCAN_METHODS.0) => {
-                    add_scan(&mut reads, &RemoteQuery::of_plan(Ref::of(custom)), Ref::of(query), &map);
-                    continue;
+                    let remote = RemoteQuery::of_plan(Ref::of(custom));
+                    add_scan(&mut reads, &remote, Ref::of(query), &map);
+                    if remote.inputs.is_empty() {
+                        continue;
+                    }
                 }
                 Some(T_CustomScan) => reads.here |= (*custom).scan.scanrelid > 0,
                 Some(
@@ -64,7 +67,8 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
     let mut nodes = shards.nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {
-        reads.scans += 1;
+        // An input may call functions that write before the query is sent.
+        reads.scans += 1 + remote.inputs.len();
         reads.repeats |= !remote.executor_parameters().is_empty() || remote.order.is_some() || remote.recheck.is_some();
         reads.nodes.extend(nodes.into_iter().map(|node| (node, remote.reader.to_u32())));
     }

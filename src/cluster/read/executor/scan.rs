@@ -2,18 +2,20 @@
 //! Without a child plan, all nodes run the remote query at once. A sorted scan fetches and merges their rows as it is read.
 
 use super::fetch::Fetcher;
+use super::inputs::Inputs;
 use super::lookup_cache::LookupCache;
 use super::merge::Merge;
 use super::recheck::Source;
 use super::remote_explain::{property, show};
 use super::remote_row;
 use super::rows::RowBuffer;
+use crate::cluster::exchange::Exchange;
 use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{custom_scan, pointers};
-use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::{Ref, field, relids};
 use crate::pg::pg_sys::{
@@ -36,6 +38,7 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 pub struct State {
     fetcher: Fetcher,
     child: Option<*mut PlanState>,
+    inputs: Inputs,
     has_local_rows: bool,
     is_child_done: bool,
     /// Created by the first fetch.
@@ -62,15 +65,21 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
-    // SAFETY: core has initialised the node from a CustomScan, which has at most one child.
+    // SAFETY: core has initialised the node from a CustomScan, whose children are plans.
     unsafe {
         custom_scan::apply_slot_ops(node, estate, &raw const pg_sys::TTSOpsMinimalTuple);
         let children = pointers::<pg_sys::Plan>((*(*node).ss.ps.plan.cast::<CustomScan>()).custom_plans);
-        let child = children.first().map(|child| pg_sys::ExecInitNode(*child, estate, flags));
-        (*node).custom_ps = crate::pg::compat::list(child);
+        let fetcher = Fetcher::new(node.cast());
+        let has_inputs = !fetcher.query.inputs.is_empty();
+        // Inputs are read once, forward.
+        let unneeded = pg_sys::EXEC_FLAG_BACKWARD | pg_sys::EXEC_FLAG_MARK | pg_sys::EXEC_FLAG_REWIND;
+        let child_flags = if has_inputs { flags & !(unneeded as i32) } else { flags };
+        let mut children =
+            Vec::from_iter(children.into_iter().map(|child| pg_sys::ExecInitNode(child, estate, child_flags)));
+        (*node).custom_ps = crate::pg::compat::list(children.clone());
+        let child = children.pop_if(|_| !has_inputs);
         // Rows come in the child's slots or in our own.
         ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
-        let fetcher = Fetcher::new(node.cast());
         if fetcher.query.order.is_some() {
             open_tables(Ref::of((*node).ss.ps.plan.cast()), Ref::of(estate), flags);
         }
@@ -81,6 +90,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
             State {
                 fetcher,
                 child,
+                inputs: Inputs::new(children.into_iter().map(|child| Ref::of(child))),
                 has_local_rows: false,
                 is_child_done: false,
                 rows: None,
@@ -154,6 +164,16 @@ extern "C-unwind" fn refuse_recheck() {
     remote_row::concurrent_update("The row is joined with rows on other nodes.").raise();
 }
 
+/// A [`crate::cluster::exchange::RemoteProducer`].
+pub fn produce(node: Ref<PlanState>, exchange: &mut Exchange) -> Result<bool, OrochiError> {
+    // SAFETY: the methods prove a DistributedScan. Only its consumer runs it, so there is no other reference to its state.
+    let (State { fetcher, inputs, .. }, scan) = unsafe {
+        let Some(scan) = custom_node::with_methods(node.raw(), &raw const EXEC_METHODS.0) else { return Ok(false) };
+        (state(scan), Ref::of(scan.cast()))
+    };
+    inputs.produce(fetcher, scan, exchange)
+}
+
 /// The scan of a table at or below `node`, if the other nodes limit its rows.
 ///
 /// # Safety
@@ -184,7 +204,7 @@ pub unsafe fn raise_limit(node: *mut CustomScanState, consumed: usize) -> bool {
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, rows, is_fetched, cache, merge, recheck, .. }, slot) =
+        let (State { fetcher, inputs, rows, is_fetched, cache, merge, recheck, .. }, slot) =
             (state(scan.cast()), (*scan).ss_ScanTupleSlot);
         let is_forward = (*(*scan).ps.state).es_direction >= 0;
         if fetcher.query.order.is_some() {
@@ -204,7 +224,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
             match (map::current().or_raise(), recheck.and_then(|(source, relation)| source.remote_row(relation))) {
                 (Some(map), Some(row)) => fetcher.fetch_row(&map, row, rows).or_raise(),
                 (Some(map), None) if !cache.serve(fetcher, &map, rows, slot).or_raise() => {
-                    fetcher.fetch(&map, rows).or_raise()
+                    inputs.fetch(fetcher, &map, rows).or_raise()
                 }
                 _ => {}
             }
@@ -228,7 +248,9 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
             !changed.is_null()
                 && executor_parameters(*value).into_iter().any(|number| pg_sys::bms_is_member(number, changed))
         };
+        let has_new_input = state.inputs.note_changes(Ref::of(node.cast()));
         let is_stale = std::mem::take(&mut state.is_limit_raised)
+            || has_new_input
             || state.recheck.is_some()
             || query.expressions().iter().any(has_changed);
         if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
@@ -262,11 +284,12 @@ unsafe extern "C-unwind" fn explain(
     const LOCAL_PLAN: &str = "Plan Here";
     let Some(map) = map::current().or_raise() else { return };
     // SAFETY: the node has begun and is not running, and `out` is core's.
-    let (State { fetcher, cache, .. }, out) = unsafe { (state(node), Ref::of(out)) };
+    let (State { fetcher, inputs, cache, .. }, out) = unsafe { (state(node), Ref::of(out)) };
     let mut nodes = fetcher.expected_nodes(&map);
     let runs_here = nodes.remove(&map.me) && fetcher.query.includes_coordinator;
     property("Nodes", &nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), out);
-    property("Remote Statement", &fetcher.query.text(map.version, false), out);
+    property("Remote Statement", &fetcher.query.text_for_display(map.version), out);
+    inputs.explain(&fetcher.query.inputs, out);
     if let Some(bulk) = fetcher.query.bulk.as_ref().filter(|_| cache.is_filled()) {
         property("Hashed After Lookups", &bulk.after_lookups.to_string(), out);
     }
@@ -281,7 +304,7 @@ unsafe extern "C-unwind" fn explain(
         show(&if *id == map.me { LOCAL_PLAN.into() } else { format!("Plan on Node {id}") }, plan, out);
     }
     // Otherwise the plan would depend on values that do not exist yet.
-    if !out.analyze && runs_here && fetcher.query.parameters.is_empty() {
+    if !out.analyze && runs_here && fetcher.query.parameters.is_empty() && fetcher.query.inputs.is_empty() {
         let mut local = fetcher.local_query(&fetcher.query, &map);
         local.text.extend(fetcher.query.order.as_ref().map(|order| format!(" LIMIT {}", order.first_batch)));
         show(LOCAL_PLAN, &local.explain(out.costs).or_raise(), out);

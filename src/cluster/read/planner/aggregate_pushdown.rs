@@ -83,7 +83,10 @@ impl Aggregation {
             cost,
         };
         let query = select::of_groups(&grouping, &outputs, Vec::new())?;
-        Annotation::Grouped(Rc::new(grouping)).attach(output);
+        // The plan of an outer query cannot have paths of this one as its children.
+        if self.input.inputs.is_empty() {
+            Annotation::Grouped(Rc::new(grouping)).attach(output);
+        }
         let rows = root.group_count(&self.keys, self.input.rel.rows) * root.selectivity(self.having.clone());
         let groups = self.scan(root.target(outputs.into_iter().map(|output| (output, 0))), rows, query);
         // SAFETY: the scan returns every ingredient of the target.
@@ -156,12 +159,20 @@ impl Aggregation {
         query.includes_coordinator = true;
         query.is_cached |= self.cost < CACHED_BELOW;
         let round_trip = if query.has_single_key() { estimate::lookup_cost() } else { estimate::fan_out_cost() };
-        let mut cost = self.cost + round_trip + estimate::transfer_cost(rows * (1.0 - self.fraction).max(0.5));
+        let mut cost = self.cost
+            + input.exchange_cost()
+            + round_trip
+            + estimate::transfer_cost(rows * (1.0 - self.fraction).max(0.5));
         // Fetching groups is never slower than fetching their rows.
-        if rel.paths().into_iter().any(path::is_distributed) || input.has_spurious_nulls && rows * 2.0 < rel.rows {
+        let is_pushed_down = match input.inputs.is_empty() {
+            true => rel.paths().into_iter().any(path::is_distributed),
+            false => field!(rel.cheapest_total_path).is_some_and(path::is_distributed),
+        };
+        if is_pushed_down || input.has_spurious_nulls && rows * 2.0 < rel.rows {
             cost = field!(rel.cheapest_total_path).map_or(cost, |all_rows| cost.min(all_rows.total_cost * 0.95));
         }
-        ScanPath { target, rows, ..ScanPath::new(self.output, None) }.with_blocking_cost(cost).build(move |chosen| {
+        let path = ScanPath { target, rows, ..ScanPath::new(self.output, None) }.with_blocking_cost(cost);
+        path.build_with_inputs(input.input_paths(), move |chosen| {
             input.keep_privilege_checks();
             Scan { query: query.clone(), columns: Some(chosen.outputs), filter: Vec::new() }
         })

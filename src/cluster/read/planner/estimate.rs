@@ -25,6 +25,16 @@ pub fn transfer_cost(rows: f64) -> Cost {
     rows * 10.0 * unsafe { pg_sys::cpu_tuple_cost }
 }
 
+/// Delivering so many rows to nodes in batches, and planning a query for them there.
+pub fn exchange_cost(rows: f64, width: i32) -> Cost {
+    3.0 * fan_out_cost() + 2.0 * tuple_cost(rows) * width_factor(width)
+}
+
+/// How much more it costs to send a row of so many bytes than an empty one.
+pub fn width_factor(width: i32) -> f64 {
+    1.0 + f64::from(width) / 100.0
+}
+
 pub fn tuple_cost(rows: f64) -> Cost {
     // SAFETY: reads a setting of this process.
     rows * unsafe { pg_sys::cpu_tuple_cost }

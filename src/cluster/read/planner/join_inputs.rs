@@ -95,12 +95,12 @@ fn union_all(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
     })
 }
 
-/// The coordinator's part of a subquery, with a path that only carries estimates.
-fn estimated(rel: PlannerRel, rows: f64, cost: pg_sys::Cost) -> PlannerRel {
+/// The coordinator's part of a subquery or an exchange, with a path that only carries estimates.
+pub fn estimated(rel: PlannerRel, rows: f64, cost: pg_sys::Cost) -> PlannerRel {
     let local = relation::local_copy(rel);
     local.set_rows(rows);
     let estimate = ScanPath::new(local, None).with_blocking_cost(cost);
-    local.set_paths([estimate.build(|_| unreachable!("a join with a subquery has no child plan"))], []);
+    local.set_paths([estimate.build(|_| unreachable!("an estimate has become a child plan"))], []);
     local.adopt_paths();
     local
 }

@@ -7,7 +7,7 @@ use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Filter, KeyColumn, Sharding, ShippedRel, Source};
 use super::select::Select;
 use super::sorted_scan::{self, Order};
-use super::{deduplication, estimate, join_inputs, limit_pushdown, partial_aggregates};
+use super::{deduplication, estimate, exchange_join, join_inputs, limit_pushdown, partial_aggregates};
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::cluster::shippable;
 use crate::pg::error::OrochiError;
@@ -36,7 +36,11 @@ impl Join {
         if !is_plain || matches!(Annotation::of(output), Some(Annotation::Unshippable)) {
             return;
         }
-        let local_paths = self.annotate(sides).unwrap_or_default();
+        let shipped = sides.map(|side| join_inputs::shipped(root, side));
+        let local_paths = self.annotate(&shipped).unwrap_or_default();
+        if self.colocated().is_none() {
+            return exchange_join::add_path(self, sides, &shipped);
+        }
         let Some(join) = ShippedRel::of(output).filter(|join| !join.is_replicated() && !join.has_spurious_nulls) else {
             return;
         };
@@ -68,8 +72,13 @@ impl Join {
         sorted.into_iter().for_each(|(path, order)| self.offer(path, join.clone(), true, Some(order)));
     }
 
-    fn offer(self, path: ScanPath, join: Rc<ShippedRel>, includes_coordinator: bool, order: Option<Order>) {
-        let path = path.build(move |chosen| {
+    /// What is known of the join, if nodes can compute it without an exchange.
+    fn colocated(self) -> Option<Rc<ShippedRel>> {
+        ShippedRel::of(self.output).filter(|join| join.inputs.is_empty())
+    }
+
+    pub(super) fn offer(self, path: ScanPath, join: Rc<ShippedRel>, includes_coordinator: bool, order: Option<Order>) {
+        let path = path.build_with_inputs(join.input_paths(), move |chosen| {
             let query = remote_query(&chosen, &join, order.as_ref())
                 .unwrap_or_else(|| OrochiError::Internal("could not deparse a pushed down join".into()).raise());
             join.keep_privilege_checks();
@@ -84,13 +93,11 @@ impl Join {
     }
 
     /// Records that nodes can compute the join, if these two sides show it. Returns the paths that join their local rows.
-    fn annotate(self, sides: [PlannerRel; 2]) -> Option<Vec<Ref<Path>>> {
-        let [outer, inner] = [join_inputs::shipped(self.root, sides[0])?, join_inputs::shipped(self.root, sides[1])?];
-        let mut join = match self.kind {
-            JOIN_RIGHT => Self { kind: JOIN_LEFT, ..self }.combine(&inner, &outer),
-            _ => self.combine(&outer, &inner),
-        }?;
-        if Annotation::of(self.output).is_none() {
+    fn annotate(self, sides: &[Option<Rc<ShippedRel>>; 2]) -> Option<Vec<Ref<Path>>> {
+        let [outer, inner] = sides.clone().map(|side| side.filter(|side| side.inputs.is_empty()));
+        let (outer, inner) = outer.zip(inner)?;
+        let mut join = self.combine_sides(&outer, &inner)?;
+        if self.colocated().is_none() {
             if !join.is_replicated() {
                 join.local = relation::local_copy(self.output);
                 join.local.set_paths([], []);
@@ -99,6 +106,14 @@ impl Join {
         }
         let join = ShippedRel::of(self.output).filter(|join| !join.is_replicated())?;
         self.plan_local_shards(join.local, [&outer, &inner]).map(PlannerRel::paths)
+    }
+
+    /// The join as a shipped relation, if nodes can compute it from these sides.
+    pub(super) fn combine_sides(self, outer: &Rc<ShippedRel>, inner: &Rc<ShippedRel>) -> Option<ShippedRel> {
+        match self.kind {
+            JOIN_RIGHT => Self { kind: JOIN_LEFT, ..self }.combine(inner, outer),
+            _ => self.combine(outer, inner),
+        }
     }
 
     fn combine(self, left: &Rc<ShippedRel>, right: &Rc<ShippedRel>) -> Option<ShippedRel> {
@@ -164,6 +179,7 @@ impl Join {
             source,
             filters: [left.filters.clone(), filters].concat(),
             has_spurious_nulls,
+            inputs: [&left.inputs[..], &right.inputs].concat(),
         })
     }
 
@@ -181,7 +197,7 @@ impl Join {
 
     /// Has PostgreSQL join the coordinator's rows of both sides, and keeps the result in `best` if it is cheaper than what that has.
     /// Returns a relation with all paths that it has found.
-    fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) -> Option<PlannerRel> {
+    pub(super) fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) -> Option<PlannerRel> {
         let Self { root, output, kind, extra } = self;
         let preserved = match kind {
             JOIN_LEFT | JOIN_ANTI => &sides[..1],

@@ -80,6 +80,11 @@ impl ScanPath {
 
     /// `plan` is called if the planner chooses the path.
     pub fn build(self, plan: impl Fn(Chosen) -> Scan + 'static) -> Ref<Path> {
+        self.build_with_inputs(Vec::new(), plan)
+    }
+
+    /// The same for a query that reads the rows of other paths from exchanges. If there are any, `local` must be `None`.
+    pub fn build_with_inputs(self, inputs: Vec<Ref<Path>>, plan: impl Fn(Chosen) -> Scan + 'static) -> Ref<Path> {
         let path = Path {
             type_: NodeTag::T_CustomPath,
             pathtype: NodeTag::T_CustomScan,
@@ -96,7 +101,7 @@ impl ScanPath {
         unsafe {
             let custom_private =
                 crate::pg::compat::list([Ref::alloc(ContextOwned::<Plan>::bind(Box::new(plan))).raw()]);
-            let custom_paths = list_of(self.local.map(Ref::node));
+            let custom_paths = list_of(self.local.into_iter().chain(inputs).map(Ref::node));
             Ref::of(
                 Ref::alloc(CustomPath {
                     path,
@@ -149,10 +154,10 @@ unsafe extern "C-unwind" fn create_plan(
     let [custom_private, custom_exprs] = query.encode();
     let plan =
         pg_sys::Plan { type_: NodeTag::T_CustomScan, targetlist: targets, qual: list_of(filter), ..Default::default() };
-    let custom_plans = if query.includes_coordinator { null_mut() } else { children };
+    let custom_plans = if query.includes_coordinator && query.inputs.is_empty() { null_mut() } else { children };
     // SAFETY: the list holds the plans of the path's children.
-    let is_scrollable =
-        unsafe { NodeRef::members(custom_plans).iter().all(|child| pg_sys::ExecSupportsBackwardScan(child.raw())) };
+    let is_scrollable = !query.inputs.is_empty()
+        || unsafe { NodeRef::members(custom_plans).iter().all(|child| pg_sys::ExecSupportsBackwardScan(child.raw())) };
     let scan = CustomScan {
         scan: pg_sys::Scan { plan, scanrelid: if columns.is_some() { 0 } else { relation } },
         flags: if is_scrollable { pg_sys::CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 },

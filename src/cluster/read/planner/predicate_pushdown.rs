@@ -4,15 +4,17 @@
 //! A stable `my_check(v)` stays a local filter. Nodes apply row security themselves, before any condition that could leak a row.
 
 use super::estimate;
-use crate::cluster::deparse::expression::Namespace;
+use super::relation::{Input, ShippedRel};
+use crate::cluster::deparse::expression::{Namespace, derived_table};
 use crate::cluster::read::remote_query::executor_parameters;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::hoisting::{Hoisting, Origin};
 use crate::cluster::shippable::{self, Shippability};
-use crate::pg::node::{NodeRef, Planner, Relids};
-use crate::pg::pg_sys::{Param, ParamKind, Var};
+use crate::pg::node::{NodeRef, Planner, Ref, Relids};
+use crate::pg::pg_sys::{Param, ParamKind, RangeTblEntry, Var};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 /// With fewer pages on this node, fetching a subquery's tables once is faster than a round trip for each outer row.
 const FEW_PAGES: f64 = 16.0;
@@ -21,6 +23,8 @@ const FEW_PAGES: f64 = 16.0;
 pub struct Deparser {
     root: Planner,
     relations: Relids,
+    /// Each takes the place of its tables.
+    inputs: Vec<Rc<Input>>,
     /// The outer side of a nested loop, whose columns become parameters.
     outer: Relids,
     runs_per_outer_row: OnceCell<bool>,
@@ -37,12 +41,17 @@ impl Deparser {
         Self {
             root,
             relations,
+            inputs: Vec::new(),
             outer: Relids::default(),
             runs_per_outer_row: OnceCell::new(),
             has_system_columns: false,
             parameters: Vec::new(),
             columns: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn of(root: Planner, rel: &ShippedRel) -> Self {
+        Self { inputs: rel.inputs.clone(), ..Self::new(root, rel.tables) }
     }
 
     pub fn with_outer(self, outer: Relids) -> Self {
@@ -87,8 +96,30 @@ impl Deparser {
         let shipped = Hoisting(&|leaf| self.origin(leaf)).replace(expression, &mut parameters);
         self.parameters = parameters;
         shipped.walk(|node| self.columns.extend(node.cast::<Var>().map(|column| (column.varno, column.varattno))));
-        let entries = self.relations.iter().filter_map(|index| Some((index, self.root.query().entry(index)?)));
-        Some(Namespace(entries.collect()).deparse(shipped))
+        let entries = self.relations.iter().filter_map(|index| Some((index, self.entry(index)?)));
+        let mut is_complete = true;
+        let shipped = if self.inputs.is_empty() { shipped } else { self.over_inputs(shipped, &mut is_complete) };
+        is_complete.then(|| Namespace(entries.collect()).deparse(shipped))
+    }
+
+    fn input(&self, index: i32) -> Option<&Rc<Input>> {
+        self.inputs.iter().find(|input| input.tables().contains(index))
+    }
+
+    fn entry(&self, index: i32) -> Option<Ref<RangeTblEntry>> {
+        let Some(input) = self.input(index) else { return self.root.query().entry(index) };
+        (input.index() == index).then(|| derived_table(input.columns.iter().map(|column| column.node())))
+    }
+
+    /// A copy that refers to the columns of inputs instead of those of their tables. Clears the flag if an input lacks one.
+    fn over_inputs(&self, node: NodeRef, is_complete: &mut bool) -> NodeRef {
+        let Some((column, input)) = node.cast::<Var>().and_then(|column| Some((column, self.input(column.varno)?)))
+        else {
+            return node.map_children(&mut |child| self.over_inputs(child, is_complete));
+        };
+        let position = input.columns.iter().position(|it| (it.varno, it.varattno) == (column.varno, column.varattno));
+        *is_complete &= position.is_some();
+        position.map_or(node, |position| node.as_column(input.index(), position as i16 + 1))
     }
 
     pub fn deparse_all(&mut self, expressions: &[NodeRef]) -> Option<Vec<String>> {

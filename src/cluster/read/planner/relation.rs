@@ -1,12 +1,13 @@
 //! Planner state of a shippable relation, which every node can compute from its own shards.
 
 use crate::cluster::map;
+use crate::cluster::read::remote_query::ExchangeInput;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::pg::OpenRel;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
-use crate::pg::pg_sys::{self, Cost, Oid, Var};
+use crate::pg::pg_sys::{self, Cost, Oid, Path, Var};
 use std::rc::Rc;
 
 /// A table or join whose conditions are all shippable.
@@ -28,6 +29,36 @@ pub struct ShippedRel {
     /// A LEFT JOIN of reference tables with distributed ones: each node null-extends the rows for which it has no match, although another
     /// node may have one. Only an aggregation that ignores such rows can use it.
     pub has_spurious_nulls: bool,
+    /// The relations in it that are broadcast or repartitioned.
+    pub inputs: Vec<Rc<Input>>,
+}
+
+/// A relation that the coordinator's plan computes, and sends to the nodes.
+pub struct Input {
+    pub rel: PlannerRel,
+    pub path: Ref<Path>,
+    /// The outputs of the path.
+    pub columns: Vec<Ref<Var>>,
+    /// The position of the column by which it is repartitioned; `None` if it is broadcast.
+    pub key: Option<usize>,
+    /// Of computing and delivering the rows.
+    pub cost: Cost,
+}
+
+impl Input {
+    pub fn tables(&self) -> Relids {
+        let rel = self.rel;
+        relids!(rel.relids)
+    }
+
+    /// The range table index that stands for all of its tables in SQL.
+    pub fn index(&self) -> i32 {
+        self.tables().iter().next().unwrap_or(0)
+    }
+
+    pub fn description(&self) -> ExchangeInput {
+        ExchangeInput { name: self.index(), key: self.key }
+    }
 }
 
 #[derive(Clone)]
@@ -60,6 +91,7 @@ pub enum Source {
     Table,
     Subquery(Rc<KeyGrouping>),
     UnionAll(Vec<Branch>),
+    Exchange(Rc<Input>),
     Join { sides: [Rc<ShippedRel>; 2], on: Vec<Filter>, is_outer: bool },
 }
 
@@ -122,6 +154,7 @@ impl ShippedRel {
             source,
             filters,
             has_spurious_nulls: false,
+            inputs: Vec::new(),
         }
     }
 
@@ -151,6 +184,20 @@ impl ShippedRel {
         if self.has_single_key() { 1.0 } else { Shards::All.nodes(&map, &sharding.group).len().max(1) as f64 }
     }
 
+    /// Of one node's share, once it has the inputs.
+    pub fn local_cost(&self) -> Cost {
+        let paths = self.local.paths().into_iter().filter(|path| path.param_info.is_null());
+        paths.map(|path| path.total_cost).min_by(f64::total_cmp).unwrap_or(0.0)
+    }
+
+    pub fn exchange_cost(&self) -> Cost {
+        self.inputs.iter().map(|input| input.cost).sum()
+    }
+
+    pub fn input_paths(&self) -> Vec<Ref<Path>> {
+        self.inputs.iter().map(|input| input.path).collect()
+    }
+
     pub fn is_empty_locally(&self) -> bool {
         self.local.pathlist.is_null() || self.local.is_dummy()
     }
@@ -165,7 +212,7 @@ impl ShippedRel {
     pub fn subqueries(&self) -> Vec<Rc<KeyGrouping>> {
         stack::check_depth();
         let (own, on) = match &self.source {
-            Source::Table | Source::UnionAll(_) => (Vec::new(), &[][..]),
+            Source::Table | Source::UnionAll(_) | Source::Exchange(_) => (Vec::new(), &[][..]),
             Source::Subquery(grouping) => (vec![grouping.clone()], &[][..]),
             Source::Join { sides, on, .. } => (sides.iter().flat_map(|side| side.subqueries()).collect(), &on[..]),
         };

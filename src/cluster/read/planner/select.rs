@@ -5,6 +5,7 @@ use super::predicate_pushdown::Deparser;
 use super::relation::{Branch, Filter, KeyGrouping, ShippedRel, Source};
 use crate::cluster::deparse::expression::{column_name, table_name};
 use crate::cluster::deparse::template;
+use crate::cluster::exchange;
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref};
@@ -30,7 +31,7 @@ pub(super) struct Select<'a> {
 
 impl<'a> Select<'a> {
     pub fn new(root: Planner, rel: &'a ShippedRel) -> Self {
-        Self { root, rel, deparser: Deparser::new(root, rel.tables) }
+        Self { root, rel, deparser: Deparser::of(root, rel) }
     }
 
     /// `tail` follows the WHERE clause.
@@ -48,6 +49,7 @@ impl<'a> Select<'a> {
             may_write: rel.has_policies,
             parameters: self.deparser.parameters,
             key_filter: sharding.key_filter,
+            inputs: rel.inputs.iter().map(|input| input.description()).collect(),
             ..RemoteQuery::default()
         })
     }
@@ -78,6 +80,14 @@ impl<'a> Select<'a> {
                 let on = conjunction("AND", &self.filters(on)?);
                 let keyword = if *is_outer { "LEFT JOIN" } else { "JOIN" };
                 return Some(format!("({} {keyword} {} ON true{on})", self.source(left)?, self.source(right)?));
+            }
+            Source::Exchange(input) => {
+                let columns = Vec::from_iter(input.columns.iter().map(|column| column.node()));
+                return Some(exchange::sql::consuming(
+                    &input.description().placeholder(),
+                    &table_name(index),
+                    &columns,
+                ));
             }
             Source::Subquery(grouping) => {
                 let query = of_groups(grouping, &grouping.outputs(), std::mem::take(&mut self.deparser.parameters))?;
