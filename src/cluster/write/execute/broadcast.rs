@@ -1,15 +1,19 @@
-//! Relations that a fragment needs and its node does not have. The coordinator reads them once, and sends their rows as VALUES.
+//! Relations that a fragment needs and its node does not have. The coordinator reads them once, and sends a few rows as VALUES,
+//! and more through an [`exchange`].
 
+use super::exchange::{self, Delivery};
 use super::subquery::Subqueries;
 use crate::cluster::shippable::{self, Shippability};
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::locality::{self, NonLocal};
+use crate::cluster::write::row_store::Row;
 use crate::cluster::write::{pushdown, tree, views};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, field};
-use crate::pg::pg_sys::Query;
+use crate::pg::pg_sys::{Query, RangeTblEntry};
 
+/// Of a relation for which no exchange is possible.
 pub const MAX_ROWS: usize = 100_000;
 
 /// Whether the statement uses only columns of a relation that have literals.
@@ -42,17 +46,33 @@ pub struct Rows {
     pub values: Vec<Vec<NodeRef>>,
 }
 
-/// Fails with [`OrochiError::TooMuch`] beyond [`MAX_ROWS`].
-pub fn read(relation: &NonLocal, subqueries: &Subqueries) -> Result<Rows, OrochiError> {
+/// How fragments get the rows of a relation.
+pub enum Sent {
+    Values(Rows),
+    /// The nodes have them, and this entry reads them.
+    Exchange(Ref<RangeTblEntry>),
+}
+
+impl Sent {
+    pub fn substitute(self, relation: &NonLocal) {
+        match self {
+            Self::Values(rows) => substitute(relation, &rows.columns, rows.values),
+            Self::Exchange(entry) => tree::replace_entry(relation.query, relation.index, entry),
+        }
+    }
+}
+
+/// Evaluates a relation once. `None` if it has more than [`MAX_ROWS`], and no exchange is possible.
+pub fn send(relation: &NonLocal, delivery: Delivery, subqueries: &Subqueries) -> Result<Option<Sent>, OrochiError> {
+    if delivery.is_possible(relation) {
+        return exchange::send(relation, delivery, subqueries).map(Some);
+    }
     let query = query(relation);
     let (columns, mut values) =
         (Vec::from_iter(query.outputs().map(|output| tree::base_null(output.value()))), Vec::new());
-    subqueries.run(query, |row| {
-        values.push(row.constants(&columns));
-        let what = || format!("cannot send more than {MAX_ROWS} rows of \"{}\" to other nodes", relation.entry.name());
-        if values.len() > MAX_ROWS { Err(OrochiError::TooMuch { what: what() }) } else { Ok(()) }
-    })?;
-    Ok(Rows { columns, values })
+    subqueries
+        .execute(query, |top| values.extend(Row::all_of(top).take(MAX_ROWS + 1).map(|row| row.constants(&columns))));
+    Ok((values.len() <= MAX_ROWS).then_some(Sent::Values(Rows { columns, values })))
 }
 
 pub fn substitute(relation: &NonLocal, columns: &[NodeRef], values: Vec<Vec<NodeRef>>) {
@@ -75,16 +95,21 @@ pub fn make_self_contained(
             "Compute the value in VALUES, SET or a separate statement.",
         ))
     };
+    let (target, mut all_sent) = (dispatcher.target, Vec::new());
     for relation in locality::non_local(statement) {
         if !is_possible(&relation) {
             return refuse(format!("whole rows of \"{}\"", relation.entry.name()));
         }
-        let Rows { columns, values } = read(&relation, subqueries)?;
-        substitute(&relation, &columns, values);
+        let what = format!("cannot send more than {MAX_ROWS} rows of \"{}\" to other nodes", relation.entry.name());
+        let sent = send(&relation, Delivery { target, nodes: &target.nodes(), key: None }, subqueries)?;
+        all_sent.push((relation, sent.ok_or(OrochiError::TooMuch { what })?));
+        // The call that reads an exchange would count as an obstacle.
+        tree::replace_entry(relation.query, relation.index, tree::blank_entry());
     }
     if let Some(what) = pushdown::obstacle(pushdown::shipped_part(statement, &[]).node(), Shippability::NodeDependent) {
         return refuse(what);
     }
+    all_sent.into_iter().for_each(|(relation, sent)| sent.substitute(&relation));
     finish(statement, dispatcher);
     Ok(())
 }

@@ -3,7 +3,8 @@
 //! If ON compares the distribution column with a source column, each node gets the source rows that belong to its shards. Otherwise every
 //! node gets all of them, which is only right without an INSERT action.
 
-use super::broadcast::{self, Rows};
+use super::broadcast::{self, Rows, Sent};
+use super::exchange::Delivery;
 use super::subquery::Subqueries;
 use crate::cluster::map::NodeId;
 use crate::cluster::shippable::Shippability;
@@ -74,27 +75,33 @@ fn restore_serial_defaults(statement: Ref<Query>, table: Rel) {
     }
 }
 
-/// For a statement without a [`pushdown_obstacle`].
+/// For a statement without a [`pushdown_obstacle`]. `None` if its source cannot be sent.
 pub fn fragments(
     statement: Ref<Query>,
     target: &Target,
     non_local: &[NonLocal],
     subqueries: &Subqueries,
-) -> Result<Vec<(NodeId, String)>, OrochiError> {
+) -> Result<Option<Vec<(NodeId, String)>>, OrochiError> {
     let (source, key) = source(statement)
         .zip(target.key.as_ref())
         .ok_or_else(|| OrochiError::Internal("MERGE cannot be pushed down".into()))?;
     restore_serial_defaults(statement, target.table);
     let for_all_nodes = || {
-        Ok(target.nodes().into_iter().zip(std::iter::repeat(fragment::sql(statement, target.map.version))).collect())
+        let sql = fragment::sql(statement, target.map.version);
+        Ok(Some(target.nodes().into_iter().zip(std::iter::repeat(sql)).collect()))
     };
     if non_local.is_empty() && fragment::is_distributed(source.entry) {
         return for_all_nodes();
     }
-    let Rows { columns, values } = broadcast::read(&source, subqueries)?;
-    let Some(routing) = routing_column(statement, key) else {
-        broadcast::substitute(&source, &columns, values);
-        return for_all_nodes();
+    let routing = routing_column(statement, key);
+    let sent = broadcast::send(&source, Delivery { target, nodes: &target.nodes(), key: routing }, subqueries)?;
+    let (Rows { columns, values }, routing) = match (sent, routing) {
+        (None, _) => return Ok(None),
+        (Some(Sent::Values(rows)), Some(routing)) => (rows, routing),
+        (Some(sent), _) => {
+            sent.substitute(&source);
+            return for_all_nodes();
+        }
     };
     let mut rows: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
     if items!(statement.mergeActionList, MergeAction)
@@ -111,5 +118,5 @@ pub fn fragments(
         broadcast::substitute(&source, &columns, rows);
         (node, fragment::sql(statement, target.map.version))
     };
-    Ok(rows.into_iter().map(fragment).collect())
+    Ok(Some(rows.into_iter().map(fragment).collect()))
 }

@@ -3,6 +3,7 @@
 mod broadcast;
 mod constants;
 mod coordinator;
+mod exchange;
 mod explain;
 pub mod insert;
 mod insert_buffer;

@@ -1,11 +1,14 @@
 //! UPDATE, DELETE and MERGE of a distributed table: pushed down if the nodes can find the rows, and otherwise left to [`coordinator`].
 
+use super::exchange::{self, Delivery};
 use super::subquery::Subqueries;
 use super::{broadcast, coordinator, merge};
+use crate::cluster::map::NodeId;
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
+use crate::cluster::write::target::Target;
 use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{distribution_key, fragment, pushdown};
 use crate::pg::Rel;
@@ -34,23 +37,33 @@ pub fn run(
     {
         broadcast::finish(pushed, dispatcher);
         let fragments = match pushed.commandType {
-            CmdType::CMD_MERGE => merge::fragments(pushed, target, &non_local, subqueries),
-            _ => broadcast_all(&non_local, subqueries).map(|()| {
-                let sql = fragment::sql(pushed, target.map.version);
-                distribution_key::nodes(pushed, target).into_iter().map(|node| (node, sql.clone())).collect()
-            }),
+            CmdType::CMD_MERGE => merge::fragments(pushed, target, &non_local, subqueries)?,
+            _ => fragments(pushed, target, &non_local, subqueries)?,
         };
-        if !matches!(fragments, Err(OrochiError::TooMuch { .. })) {
-            return dispatcher.write_each(&fragments?, returned);
+        if let Some(fragments) = fragments {
+            return dispatcher.write_each(&fragments, returned);
         }
     }
     coordinator::run(statement, dispatcher, subqueries, returned)
 }
 
-fn broadcast_all(relations: &[NonLocal], subqueries: &Subqueries) -> Result<(), OrochiError> {
-    relations.iter().try_for_each(|relation| {
-        broadcast::read(relation, subqueries).map(|rows| broadcast::substitute(relation, &rows.columns, rows.values))
-    })
+/// Those of an UPDATE or DELETE. `None` if a relation cannot be sent.
+fn fragments(
+    statement: Ref<Query>,
+    target: &Target,
+    non_local: &[NonLocal],
+    subqueries: &Subqueries,
+) -> Result<Option<Vec<(NodeId, String)>>, OrochiError> {
+    let nodes = distribution_key::nodes(statement, target);
+    for relation in non_local {
+        let key = target.key.as_ref().and_then(|key| exchange::partition_column(relation, key));
+        let Some(sent) = broadcast::send(relation, Delivery { target, nodes: &nodes, key }, subqueries)? else {
+            return Ok(None);
+        };
+        sent.substitute(relation);
+    }
+    let sql = fragment::sql(statement, target.map.version);
+    Ok(Some(nodes.into_iter().map(|node| (node, sql.clone())).collect()))
 }
 
 /// Why the nodes cannot execute a statement, even with its non-local relations broadcast.
@@ -81,7 +94,7 @@ fn is_broadcast_costly(statement: Ref<Query>, non_local: &[NonLocal], subqueries
         return false;
     }
     let conditions = tree::restrictions(statement, statement.resultRelation);
-    !conditions.is_empty()
+    (!conditions.is_empty() || rows > broadcast::MAX_ROWS as f64)
         && subqueries.estimate_rows(tree::select_from(statement, tree::target(statement), Vec::new(), conditions))
             * TARGET_ROW_COST
             < rows

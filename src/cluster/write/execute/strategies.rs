@@ -161,20 +161,22 @@ fn deparse_and_run(
         .iter()
         .enumerate()
         .fold(Subqueries::new(estate), |all, (position, rows)| all.with(&cte_name(position), rows));
-    returning::with_projection(statement, dispatcher, &subqueries, returned, |statement, dispatcher, returned| {
-        if plan.strategy != Strategy::Insert {
-            return modify::run(statement, dispatcher, &subqueries, returned);
-        }
-        broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
-        let sql = fragment::insert_sql(
-            table,
-            statement,
-            &fragment::supplied(statement),
-            &plan.omitted,
-            dispatcher.target.map.version,
-        )?;
-        insert(node, plan, sql, dispatcher, returned)
-    })
+    let count =
+        returning::with_projection(statement, dispatcher, &subqueries, returned, |statement, dispatcher, returned| {
+            if plan.strategy != Strategy::Insert {
+                return modify::run(statement, dispatcher, &subqueries, returned);
+            }
+            broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
+            let sql = fragment::insert_sql(
+                table,
+                statement,
+                &fragment::supplied(statement),
+                &plan.omitted,
+                dispatcher.target.map.version,
+            )?;
+            insert(node, plan, sql, dispatcher, returned)
+        })?;
+    subqueries.close_exchanges().map(|()| count)
 }
 
 fn materialize(scan: Ref<PlanState>) -> RowStore {

@@ -1,23 +1,30 @@
 //! SELECTs that the coordinator plans and runs during a write.
 
+use crate::cluster::exchange::Exchange;
 use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::tree::{self, set};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, field};
-use crate::pg::pg_sys::{self, EState, ParamListInfo, PlannedStmt, Query, QueryEnvironment, RTEKind, RangeTblEntry};
+use crate::pg::pg_sys::{
+    self, EState, ParamListInfo, PlanState, PlannedStmt, Query, QueryEnvironment, RTEKind, RangeTblEntry,
+};
+use std::cell::RefCell;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
+use std::rc::Rc;
 
 /// What such queries can use: the statement's parameters and transition tables, and stores of rows by name.
 #[derive(Clone)]
 pub struct Subqueries<'a> {
     estate: Ref<EState>,
     stores: Vec<(CString, &'a RowStore)>,
+    /// Those that the statement's fragments read.
+    exchanges: Rc<RefCell<Vec<Exchange>>>,
 }
 
 impl<'a> Subqueries<'a> {
     pub fn new(estate: Ref<EState>) -> Self {
-        Self { estate, stores: Vec::new() }
+        Self { estate, stores: Vec::new(), exchanges: Rc::default() }
     }
 
     pub fn with(&self, name: &str, rows: &'a RowStore) -> Self {
@@ -51,6 +58,15 @@ impl<'a> Subqueries<'a> {
         unsafe { pgrx::PgMemoryContexts::For(self.estate.es_query_cxt).switch_to(|_| query.copy()) }
     }
 
+    /// Keeps an exchange open until [`Self::close_exchanges`].
+    pub fn keep_open(&self, exchange: Exchange) {
+        self.exchanges.borrow_mut().push(exchange);
+    }
+
+    pub fn close_exchanges(&self) -> Result<(), OrochiError> {
+        self.exchanges.take().into_iter().try_for_each(Exchange::close)
+    }
+
     pub fn estimate_rows(&self, query: Ref<Query>) -> f64 {
         let (plan, _) = self.plan(query);
         field!(plan.planTree).map_or(0.0, |top| top.plan_rows)
@@ -58,6 +74,11 @@ impl<'a> Subqueries<'a> {
 
     /// Passes rows to `each` until it fails.
     pub fn run(&self, query: Ref<Query>, each: impl FnMut(Row) -> Result<(), OrochiError>) -> Result<(), OrochiError> {
+        self.execute(query, |top| Row::all_of(top).try_for_each(each))
+    }
+
+    /// Starts a query, and lets `run` read its top node.
+    pub fn execute<R>(&self, query: Ref<Query>, run: impl FnOnce(Ref<PlanState>) -> R) -> R {
         let (plan, environment) = self.plan(query);
         // SAFETY: the executor's usual sequence, under the active snapshot. The stores outlive it.
         unsafe {
@@ -73,7 +94,7 @@ impl<'a> Subqueries<'a> {
                 0,
             );
             pg_sys::ExecutorStart(running, 0);
-            let result = Row::all_of(Ref::of((*running).planstate)).try_for_each(each);
+            let result = run(Ref::of((*running).planstate));
             pg_sys::ExecutorFinish(running);
             pg_sys::ExecutorEnd(running);
             pg_sys::FreeQueryDesc(running);
