@@ -2,10 +2,12 @@
 
 import random
 import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
-from harness import settings
+from harness import process, settings
 from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.slow
@@ -270,3 +272,16 @@ def test_same_writes(pair, statement):
 
 def test_commit(pair):
     compare(pair, "SET work_mem = 64", WRITES[0], f"INSERT INTO codes SELECT 'new' || kind, count FROM ({LARGE}) s WHERE kind > 0", *CHECKSUMS)
+
+
+def test_update_rechecks_concurrently_changed_rows(pair, running_cluster):
+    statement = "UPDATE items i SET kind = i.kind + f.kind FROM facts f WHERE i.id = f.id AND i.kind < 110"
+    waits = "SELECT FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'"
+    for session, schema in zip(pair, ("plain", "spread"), strict=True):
+        with ThreadPoolExecutor(1) as pool, closing(running_cluster.connect(2)) as other:
+            ok(other, f"BEGIN; UPDATE {schema}.items SET kind = kind + 100 WHERE id < 30")
+            waiting = pool.submit(ok, session, f"BEGIN; {statement}")
+            process.wait_until(lambda: any(server.query(waits) for server in running_cluster.servers), 120, "the UPDATE waits")
+            ok(other, "COMMIT")
+            waiting.result()
+    compare(pair, *CHECKSUMS)
