@@ -124,6 +124,8 @@ impl Call {
                 return self.pass_on(statement);
             }
         }
+        // Propagated statements are edited in place, and one within a function has a cached tree.
+        let statement = if self.read_only && is_here() { private_copy(statement) } else { statement };
         if self.intercept(statement) {
             return;
         }
@@ -571,4 +573,9 @@ unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
         partitions::after_alter_table(&*statement);
         columnar::statements::after_alter_table(statement);
     }
+}
+
+fn private_copy(statement: Planned) -> Planned {
+    // SAFETY: copies a valid tree. The call is unguarded, like the hook's frames.
+    unsafe { Ref::of(unguarded::copyObjectImpl(statement.raw().cast()).cast()) }
 }

@@ -119,6 +119,13 @@ def test_serial_columns_are_drawn_in_order(app):
 
 
 @pytest.mark.slow
+def test_cached_statement_within_propagated_ddl(app):
+    app.create("""CREATE TABLE t AS SELECT generate_series(1, 5) AS k; CREATE FUNCTION fails() RETURNS void LANGUAGE sql AS 'GRANT clerk TO clerk';
+        CREATE FUNCTION survives(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM app.fails(); EXCEPTION WHEN OTHERS THEN RETURN $1; END'""")
+    compare(app, "CREATE INDEX ON t (survives(k))", check="TABLE t")
+
+
+@pytest.mark.slow
 def test_migrations(app):
     app.create(SCHEMA)
     app.run(

@@ -13,6 +13,7 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::OpenRel;
 use crate::pg::access::row_scan;
+use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values;
 use crate::pg::node::{Ref, items};
@@ -131,7 +132,7 @@ pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, O
 /// Whether this transaction is the cutover, which sees its own record when it replays changes into an unsharded table.
 fn is_own_transaction() -> bool {
     let Some(table) = internal_table(c"shard_cutover", pg_sys::AccessShareLock) else { return false };
-    locks::holds_row_exclusive(table.rel().oid())
+    holds_row_exclusive(table.rel().oid())
 }
 
 /// The cluster map, once it reflects every cutover in a group that has committed on this node.

@@ -60,7 +60,7 @@ fn is_received() -> bool {
 /// The first step, before anything looks up the statement's roles. Returns false if nothing of it is left for this node.
 ///
 /// # Safety
-/// `node` must be a valid utility statement. A propagated one is executed once, from a tree of its own.
+/// `node` must be a valid utility statement. A propagated one must be a private copy.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn omit_missing(node: *mut Node) -> bool {
     // SAFETY: only this frame uses the statement meanwhile.

@@ -6,7 +6,7 @@ use super::sequences::{self, Sequence};
 use super::unsharded;
 use super::unsharded::reshape;
 use super::waiting;
-use super::{attachments, dependents, key, obstacles, others, partitions, relocation, storage, table_ddl};
+use super::{attachments, dependents, key, others, partitions, relocation, storage, table_ddl};
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::partitioning::convert::{oids, one};
 use crate::partitioning::obstacles::{Aim, Obstacle, check_all};

@@ -44,6 +44,8 @@ unsafe extern "C-unwind" {
     pub fn FlushErrorState();
     /// Raises an ERROR that was copied (utils/elog.h).
     pub fn ReThrowError(report: *mut pg_sys::ErrorData) -> !;
+    /// Copies a tree into the current memory context (nodes/nodes.h).
+    pub fn copyObjectImpl(tree: *const std::ffi::c_void) -> *mut std::ffi::c_void;
     /// Copies a value into the current memory context (utils/datum.h).
     pub fn datumCopy(value: pg_sys::Datum, by_value: bool, len: c_int) -> pg_sys::Datum;
     /// Allocates memory (utils/palloc.h).
