@@ -144,6 +144,13 @@ def test_currval_and_lastval_span_triggers(sessions):
                     assert run(node, query) == run(plain, query), (statement, query)
 
 
+def test_concurrent_batches_do_not_overlap(sessions):
+    ok(sessions[1], "CREATE SEQUENCE s")
+    with ThreadPoolExecutor() as pool:
+        drawn = list(pool.map(lambda node: [row for _ in range(10) for row in ok(node, "SELECT nextval('s') FROM generate_series(1, 3000)")], sessions[1:]))
+    assert len(set(itertools.chain(*drawn))) == 90000
+
+
 def test_parked_copies_are_never_used(sessions):
     ok(sessions[1], """CREATE TABLE t (a serial, b int GENERATED ALWAYS AS IDENTITY); CREATE SEQUENCE c CYCLE;
         CREATE FUNCTION inlined() RETURNS SETOF bigint STABLE LANGUAGE sql AS 'SELECT last_value FROM c'""")
