@@ -29,7 +29,7 @@ pub fn drop_orphan(name: &str, id: Option<i64>) {
     owners::cascade("drop_pipeline", statement, &[name.into(), id.into()], json!({"cause": "target dropped"}));
 }
 
-/// Keeps the pipelines of a table that `make_local` drops on the other nodes, and may recreate with another OID here.
+/// Refuses to drop other nodes' pipelines with their copies of a table, and restarts this node's.
 pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMut()) {
     if kind != Conversion::ToLocal || !is_installed() {
         return make_local();
@@ -46,8 +46,8 @@ pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMu
         .raise();
     }
     make_local();
-    let statement = "UPDATE orochi_internal.pipeline SET target = $2::regclass, pid = NULL WHERE target::oid = $1";
-    catalog::execute(statement, &[table.into(), name.into()]);
+    let statement = "UPDATE orochi_internal.pipeline SET pid = NULL WHERE target::oid = $1";
+    catalog::execute(statement, &[table.into()]);
 }
 
 pub fn follow(statement: NodeRef, work: &mut FollowUp) {

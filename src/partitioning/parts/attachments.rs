@@ -32,7 +32,7 @@ impl Attachment {
 pub enum Conversion {
     /// Any change of distribution, for the table that the user has named.
     Distribution,
-    /// A table or partition is dropped on the other nodes, and may get a new OID on this one.
+    /// A table or partition is dropped on the other nodes.
     ToLocal,
 }
 
