@@ -141,17 +141,33 @@ fn gather(table: Oid, name: &str, nodes: Option<&AllNodes>) -> Result<(), spi::E
     let is_columnar = others::has_columnar_shards(table);
     let parameters =
         one(storage::PARAMETERS, &[name.into()])?.or_else(|| others::ask(table, storage::PARAMETERS, &[]).pop());
-    // No policy may hide a row.
-    let privileged =
-        |statement: &str| server::as_superuser(|| owner_code::confine_table(table, || Spi::run(statement)));
-    privileged(&format!("CREATE TEMPORARY TABLE orochi_undistributed USING heap AS SELECT {columns} FROM {name}"))?;
+    let restore = allow_reading(table, name)?;
+    // A policy that would still hide rows is an error.
+    server::with_setting(c"row_security", Some(c"off"), || {
+        Spi::run(&format!("CREATE TEMPORARY TABLE orochi_undistributed USING heap AS SELECT {columns} FROM {name}"))
+    })?;
     keep_local_copy(table, name, nodes);
     here(|| {
         reshape::remove_shards(table, is_columnar, c"orochi.undistribute_table()")?;
         parameters.iter().try_for_each(|parameters| Spi::run(&format!("ALTER TABLE {name} SET ({parameters})")))?;
-        for rows in server::as_superuser(|| oids("SELECT 'pg_temp.orochi_undistributed'::regclass::oid", &[]))? {
+        for rows in oids("SELECT 'pg_temp.orochi_undistributed'::regclass::oid", &[])? {
             relocation::copy_locally(OpenRel::table(rows, pg_sys::AccessShareLock).rel(), table).or_raise();
         }
-        privileged("DROP TABLE pg_temp.orochi_undistributed")
+        Spi::run(&format!("DROP TABLE pg_temp.orochi_undistributed; {restore}"))
     })
+}
+
+/// Lifts the restrictions that an owner has put on itself, and returns the statements that restore them.
+fn allow_reading(table: Oid, name: &str) -> Result<String, spi::Error> {
+    let holds = |condition: &str| Spi::get_one_with_args::<bool>(&format!("SELECT {condition}"), &[table.into()]);
+    let mut restore = String::new();
+    if holds("row_security_active($1)")? == Some(true) {
+        Spi::run(&format!("ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY"))?;
+        restore += &format!("ALTER TABLE {name} FORCE ROW LEVEL SECURITY;");
+    }
+    if holds("has_table_privilege($1, 'SELECT')")? == Some(false) {
+        Spi::run(&format!("GRANT SELECT ON {name} TO CURRENT_USER"))?;
+        restore += &format!("REVOKE SELECT ON {name} FROM CURRENT_USER;");
+    }
+    Ok(restore)
 }

@@ -3,21 +3,25 @@
 use super::{Loader, column_list, with_exact_text};
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, server};
 
 /// Appends the rows that a reference or unsharded table has on `source` to this node's copy, which must be locked.
 pub fn fetch_table(source: NodeId, table: Oid) -> Result<(), OrochiError> {
     with_exact_text(|| {
         let (name, columns) =
             (relations::sql_name(table), column_list(OpenRel::table(table, pg_sys::NoLock).rel(), ""));
+        let owner = OpenRel::table(table, pg_sys::NoLock).rel().owner();
         let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
         let reply = link.query(&format!("SELECT {columns} FROM ONLY {name}"), &[])?;
         while let Some(answer) = reply.next()? {
             for row in 0..answer.rows() {
-                loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))?;
+                // Input functions evaluate the checks of domains.
+                server::as_user(owner, || {
+                    loader.push_text((0..answer.columns()).map(|column| answer.value(row, column)))
+                })?;
             }
         }
         loader.finish();
