@@ -126,6 +126,14 @@ def test_cached_statement_within_propagated_ddl(app):
 
 
 @pytest.mark.slow
+def test_serializable_counts_only_the_owner(app):
+    app.create("CREATE TABLE t (k int)")
+    for node in app.nodes:
+        ok(node, "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO t VALUES (1)")
+    assert [perform(node, "COMMIT").error for node in app.nodes] == [None] * 3
+
+
+@pytest.mark.slow
 def test_migrations(app):
     app.create(SCHEMA)
     app.run(
@@ -195,7 +203,7 @@ def test_new_node_move_and_dump(two, make_server):
         first.query("SELECT orochi.move_shard('base', 0, 3)")
         assert perform(old, "TABLE base").error[0] == "40001"
     moves.settle([*two.servers, third])
-    assert first.query("SELECT node, state FROM orochi.shard_status('hashed')") == [(3, "active")]
+    assert first.query("SELECT node, state FROM orochi.shard_status('hashed')") == [("3", "active")]
     assert not first.query("SELECT * FROM orochi.health() h WHERE h::text ~ 'distributed tables|drift' AND status <> 'ok'")
 
     def restore(source, target):
@@ -205,7 +213,7 @@ def test_new_node_move_and_dump(two, make_server):
     restore(first, alone)
     for server in (*two.servers, third, alone):
         assert (server.query(CONTENTS), server.query(RELATIONS)) == (expected, relations)
-        assert server.query("SELECT count(*), (SELECT i FROM wide WHERE i = 7) FROM wide") == [(30000, 7)]
+        assert server.query("SELECT count(*), (SELECT i FROM wide WHERE i = 7) FROM wide") == [("30000", "7")]
     first.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     restore(alone, first)
     assert (third.query(CONTENTS), third.query(RELATIONS)) == (expected, relations)
@@ -216,7 +224,7 @@ def test_moves_under_load(two):
     two.query(f"""{DEFAULT}; CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL DEFAULT 0, filler text);
         CREATE TABLE entries (account int NOT NULL REFERENCES accounts ON DELETE CASCADE, token bigint, amount int);
         INSERT INTO accounts SELECT generate_series(1, 2000)""")
-    with moves.Transfers(two.servers, 50, 4) as load:
+    with moves.Transfers(two.servers, 2000, 4) as load:
         for round_number in range(1, 5):
             process.wait_until(lambda least=20 * round_number: len(load.acknowledged) > least, 120, "transfers commit")
             two.query("SELECT orochi.move_shard('accounts', 0, %s)", (3 - moves.placement(two.servers[0], "accounts", 0),))
@@ -235,4 +243,4 @@ def test_subscription_needs_the_owner(two, make_server):
     two.query("CREATE SUBSCRIPTION s CONNECTION %s PUBLICATION p", (source.dsn(),), node=other)
     process.wait_until(lambda: "cannot replicate into single-shard" in two.servers[other - 1].log_path.read_text(), 60, "the copy fails")
     two.query("SELECT orochi.move_shard('t', 0, %s)", (other,))
-    process.wait_until(lambda: two.query("TABLE t", node=3 - other) == [(1,)], 60, "the copy succeeds")
+    process.wait_until(lambda: two.query("TABLE t", node=3 - other) == [("1",)], 60, "the copy succeeds")

@@ -12,6 +12,7 @@
 
 use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, NodeId};
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
@@ -67,7 +68,9 @@ pub unsafe extern "C-unwind" fn note_plan(plan: *const pg_sys::PlannedStmt) {
     // SAFETY: a range table is a list of entries.
     let mut entries = unsafe { pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter().map(|entry| &*entry) };
     if entries.any(|entry| {
-        entry.relkind as u8 == pg_sys::RELKIND_RELATION && entry.relid.to_u32() >= pg_sys::FirstNormalObjectId
+        entry.relkind as u8 == pg_sys::RELKIND_RELATION
+            && entry.relid.to_u32() >= pg_sys::FirstNormalObjectId
+            && !unsharded::is_remote(entry.relid)
     }) {
         set_uses_local_rows(true);
     }

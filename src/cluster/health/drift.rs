@@ -6,6 +6,7 @@
 use super::probe::{self, Probe, Rows};
 use super::{Membership, Session, duplicates, label};
 use crate::cluster::fence::peers::{Peer, Role};
+use crate::cluster::tables::canonical;
 use crate::cluster::{hosted, map};
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::{check_for_interrupts, server};
@@ -152,7 +153,10 @@ fn query_locally(text: &str, settings: &[(&CStr, &CStr)]) -> Option<Rows> {
 fn parse(values: Vec<Option<String>>) -> Option<(String, Object)> {
     let [name, parent, definition, is_required, create_sql, alter_sql, drop_sql] = <[_; 7]>::try_from(values).ok()?;
     let is_required = is_required? == "true";
-    Some((name?, Object { parent, definition: definition?, is_required, create_sql, alter_sql, drop_sql }))
+    Some((
+        name?,
+        Object { parent, definition: canonical::text(&definition?), is_required, create_sql, alter_sql, drop_sql },
+    ))
 }
 
 /// One row for each node that deviates from the most common definition. The lowest node ID breaks a tie.

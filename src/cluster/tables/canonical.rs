@@ -10,7 +10,7 @@ pub fn statements(all: &[String]) -> Vec<String> {
     all
 }
 
-fn text(mut rest: &str) -> String {
+pub fn text(mut rest: &str) -> String {
     let (mut output, mut starts, mut quote) = (String::new(), Vec::new(), None);
     while let Some(next) = rest.chars().next() {
         rest = &rest[next.len_utf8()..];

@@ -31,7 +31,7 @@ mod added;
 mod alter_index;
 pub mod alter_table;
 mod attachments;
-mod canonical;
+pub mod canonical;
 mod cascade;
 pub mod classification;
 mod column_types;

@@ -40,7 +40,7 @@ def distribute(s):
 
 @when(lambda s: _can_be_shared(s) and not s.distribution)
 def make_single_shard(s):
-    _convert(s, f"create_distributed_table('{s.table}', NULL)", "single-shard", 1)
+    _convert(s, f"create_distributed_table('{s.table}', NULL)", "single-shard", int(s.is_hypertable))
 
 
 @when(lambda s: _can_be_shared(s) and not s.is_hypertable)

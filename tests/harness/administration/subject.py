@@ -58,7 +58,7 @@ class Subject:
 
     @property
     def has_parts(self):
-        return self.has_shards or self.is_hypertable
+        return self.distribution == "distributed" or self.is_hypertable
 
     @property
     def holders(self):
