@@ -90,6 +90,7 @@ def pair(installation, copies):
     return tuple(copies)
 
 
+@pytest.mark.slow
 def test_shared_tablespace_is_reported_and_separated(pair):
     primary, standby = pair
     start_following(primary, create_standby(primary, standby))

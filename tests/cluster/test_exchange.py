@@ -10,7 +10,7 @@ import pytest
 from harness import process, settings
 from harness.session import ok, perform, perform_within
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
 #: Created twice: as plain tables in schema `plain` of the second node, and distributed in `spread`.
 TABLES = """
@@ -149,6 +149,7 @@ def test_same_rows(pair, query):
     assert re.fullmatch(QUERIES[query], exchanges(pair[1], query)), plan(pair[1], query)
 
 
+@pytest.mark.slow
 def test_random_joins(pair):
     choice, used = random.Random(settings.SEED).choice, 0
     # Without a fixed cost, exchanges pay for all sizes.
@@ -175,6 +176,7 @@ def test_random_joins(pair):
     assert used >= 10
 
 
+@pytest.mark.slow
 def test_types(pair):
     values = ["id % 2 = 0", "-id::int2", "id * -1e15::int8", "id / 7::float4", "id / -7::float8", "date '1999-12-01' + id", "to_timestamp(id)",
               "id * interval '-1 mon 1 s'", "md5(code)::uuid", "code::char(6)", "code::name", "repeat(code, id * 9)", "int4send(id)", "''::text",
@@ -186,6 +188,7 @@ def test_types(pair):
     assert exchanges(pair[1], query) == "B"
 
 
+@pytest.mark.slow
 def test_collations(pair):
     if not ok(pair[0], "SELECT FROM pg_collation WHERE collname = 'und-x-icu'"):
         pytest.skip("needs ICU")
@@ -200,6 +203,7 @@ def test_collations(pair):
     assert exchanges(pair[1], query) == "B"
 
 
+@pytest.mark.slow
 def test_nodes_partition_their_own_rows(pair):
     text = plan(pair[1], LARGE, "ANALYZE, COSTS OFF, TIMING OFF")
     assert 8000 < int(re.search(r"rows sent: (\d+)", text).group(1)) < 12000, text
@@ -209,6 +213,7 @@ def test_nodes_partition_their_own_rows(pair):
     assert not exchanges(pair[1], LARGE)
 
 
+@pytest.mark.slow
 def test_cached_plans(pair):
     query = f"{SUMS} FROM facts f JOIN items i ON i.id = f.item WHERE f.kind <> $1 AND i.kind <> $2"
     compare(pair, f"SET plan_cache_mode = force_generic_plan; PREPARE q (int, int) AS {query}", "EXECUTE q (1, 2)", "EXECUTE q (NULL, 2)", "EXECUTE q (5, 6)")
@@ -216,6 +221,7 @@ def test_cached_plans(pair):
 
 
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
+@pytest.mark.slow
 def test_spills_in_cursors_and_savepoints(pair, running_cluster, isolation):
     compare(pair, f"BEGIN ISOLATION LEVEL {isolation}; SET LOCAL work_mem = 64", "UPDATE facts SET item = 1 WHERE id < 99", LARGE,
             f"DECLARE c SCROLL CURSOR FOR {LARGE} ORDER BY 2, 1", "DELETE FROM facts WHERE id < 500", "DELETE FROM items WHERE id < 500",
@@ -229,6 +235,7 @@ def test_spills_in_cursors_and_savepoints(pair, running_cluster, isolation):
     assert [running_cluster.scalar("SELECT count(*) FROM pg_ls_tmpdir()", node=node) for node in (1, 2, 3)] == ["0"] * 3
 
 
+@pytest.mark.slow
 def test_input_with_its_own_exchanges_and_subtransactions(pair):
     compare(pair, f"""CREATE FUNCTION attempts() RETURNS SETOF bigint ROWS 3 LANGUAGE plpgsql AS $$ BEGIN
         FOR n IN 0..2 LOOP BEGIN
@@ -240,6 +247,7 @@ def test_input_with_its_own_exchanges_and_subtransactions(pair):
     compare(pair, "BEGIN", query, *CHECKSUMS)
 
 
+@pytest.mark.slow
 def test_cancellation(pair):
     for milliseconds in (2, 5, 10, 20, 40, 80):
         outcome = perform_within(pair[1], milliseconds, LARGE)
@@ -247,6 +255,7 @@ def test_cancellation(pair):
     compare(pair, LARGE)
 
 
+@pytest.mark.slow
 def test_privileges_and_policies(pair):
     compare(pair, "BEGIN", "GRANT SELECT, UPDATE ON items TO exchange_reader", "CREATE VIEW all_facts AS TABLE facts", "GRANT SELECT ON all_facts TO PUBLIC")
     for table in ("facts", "items"):
@@ -260,20 +269,24 @@ def test_privileges_and_policies(pair):
 @pytest.mark.parametrize("call", [
     "orochi_internal.exchange_add(1, id)", "orochi_internal.exchange_request(id, '\"Take\"', '')",
     "(SELECT a FROM orochi_internal.exchange_rows(id) t (a int))"])
+@pytest.mark.slow
 def test_functions_are_reserved(pair, call):
     for statement in (f"SELECT {call} FROM kinds", f"UPDATE kinds SET kind = kind RETURNING {call}"):
         assert perform(pair[1], statement).error[0] == "42501"
 
 
 @pytest.mark.parametrize("statement", WRITES)
+@pytest.mark.slow
 def test_same_writes(pair, statement):
     compare(pair, "BEGIN; SET LOCAL work_mem = 256", statement, *CHECKSUMS, "SELECT count(*) FROM events WHERE id IN (7, 14, 700)")
 
 
+@pytest.mark.slow
 def test_commit(pair):
     compare(pair, "SET work_mem = 64", WRITES[0], f"INSERT INTO codes SELECT 'new' || kind, count FROM ({LARGE}) s WHERE kind > 0", *CHECKSUMS)
 
 
+@pytest.mark.slow
 def test_update_rechecks_concurrently_changed_rows(pair, running_cluster):
     statement = "UPDATE items i SET kind = i.kind + f.kind FROM facts f WHERE i.id = f.id AND i.kind < 110"
     waits = "SELECT FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'"

@@ -9,7 +9,7 @@ from harness import process, settings
 from harness.mirror import KINDS, ROLE, attempt, mirror
 from harness.session import ok
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 each_kind = pytest.mark.parametrize("kind", KINDS)
 FILL = "INSERT INTO t SELECT g, g FROM generate_series(1, 12) g"
 WAITERS = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
@@ -53,6 +53,7 @@ def check(db, *script, error=None):
 
 
 @each_kind
+@pytest.mark.slow
 def test_audit_trigger(db):
     trigger(db, """INSERT INTO log VALUES (coalesce(NEW.id, OLD.id) + 100, TG_OP || (SELECT sum(n) FROM t))
         ON CONFLICT (id) DO UPDATE SET note = log.note || excluded.note""", event="AFTER INSERT OR UPDATE OR DELETE")
@@ -63,12 +64,14 @@ def test_audit_trigger(db):
     check(db, FILL, "SELECT 1 / 0", error="22012")
 
 
+@pytest.mark.slow
 def test_statement_does_not_see_what_its_triggers_write(db):
     trigger(db, "INSERT INTO t VALUES (NEW.id + 100, (SELECT count(*) * 0 FROM t))", event="BEFORE UPDATE")
     check(db, FILL, "UPDATE t SET n = -n RETURNING *")
 
 
 @each_kind
+@pytest.mark.slow(unless="^distributed$")
 def test_errors_and_exception_blocks(db):
     trigger(db, """BEGIN
             INSERT INTO log VALUES (NEW.id + 200);
@@ -82,6 +85,7 @@ def test_errors_and_exception_blocks(db):
         assert attempt(db.nodes[0], f"INSERT INTO log VALUES ({300 + key})", FILL).report.count("function on_t()") == 1
 
 
+@pytest.mark.slow
 def test_random_call_trees(db):
     """Each row inserts two more, and may fail or catch their errors."""
     def choice(number, modulus):
@@ -97,11 +101,13 @@ def test_random_call_trees(db):
 
 
 @pytest.mark.parametrize("event", ["BEFORE INSERT", "AFTER INSERT"])
+@pytest.mark.slow
 def test_trigger_depth(db, event):
     trigger(db, "INSERT INTO t SELECT NEW.id * 2 + g, pg_trigger_depth() FROM generate_series(0, 1) g WHERE pg_trigger_depth() < 5", event=event)
     check(db, "INSERT INTO t VALUES (1, 0)", "SELECT pg_trigger_depth()", "INSERT INTO t VALUES (100, 0)")
 
 
+@pytest.mark.slow
 def test_foreign_key_actions(db):
     add_table(db, "parent", "(id int PRIMARY KEY)", "reference")
     db.define("ALTER TABLE t ADD FOREIGN KEY (n) REFERENCES parent ON DELETE CASCADE")
@@ -112,6 +118,7 @@ def test_foreign_key_actions(db):
     assert attempt(db.nodes[0], *script).sqlstate == "0A000"
 
 
+@pytest.mark.slow
 def test_nesting_is_bounded(db):
     trigger(db, "INSERT INTO t SELECT NEW.id + 1, NEW.n - 1 WHERE NEW.n <> 0")
     assert attempt(db.nodes[0], "INSERT INTO t VALUES (1, -1)").sqlstate == "54001"
@@ -119,6 +126,7 @@ def test_nesting_is_bounded(db):
 
 
 @each_kind
+@pytest.mark.slow
 def test_deferred_triggers(db):
     trigger(db, "INSERT INTO log SELECT NEW.id + 100, count(*) FROM t", deferred=True)
     trigger(db, "UPDATE t SET n = n + 100 / (NEW.id - 199) WHERE id = NEW.id - 99", table="log", deferred=True)
@@ -129,6 +137,7 @@ def test_deferred_triggers(db):
         check(db, f"INSERT INTO t VALUES ({key}, 0)")
 
 
+@pytest.mark.slow
 def test_deferred_trigger_writes_columnar_table(db):
     db.define("DROP TABLE log")
     add_table(db, "log", "(id int) USING columnar")
@@ -136,6 +145,7 @@ def test_deferred_trigger_writes_columnar_table(db):
     check(db, FILL)
 
 
+@pytest.mark.slow
 def test_deferred_exception_block_creates_chunks(db):
     db.define("DROP TABLE log; CREATE TABLE log (id int CHECK (id % 4 > 0), at timestamptz NOT NULL)")
     ok(db.nodes[0], "SELECT orochi.create_hypertable('log', 'at'); SELECT orochi.create_distributed_table('log', 'id', 3)")
@@ -145,6 +155,7 @@ def test_deferred_exception_block_creates_chunks(db):
     assert attempt(db.nodes[1], "TABLE log") == attempt(db.plain, "TABLE log")
 
 
+@pytest.mark.slow
 def test_utility_statements(db):
     db.define("ALTER TABLE log ADD FOREIGN KEY (id) REFERENCES t DEFERRABLE")
     trigger(db, "LOCK log; TRUNCATE log; SET CONSTRAINTS ALL DEFERRED; INSERT INTO log SELECT generate_series(21, 26)", event="AFTER UPDATE")
@@ -153,6 +164,7 @@ def test_utility_statements(db):
               "INSERT INTO t SELECT generate_series(21, 26)", "SHOW DateStyle")
 
 
+@pytest.mark.slow
 def test_roles_and_settings(db):
     state = "concat_ws(' ', current_user, session_user, current_setting('app.who'), current_setting('search_path'))"
     trigger(db, "INSERT INTO log VALUES (NEW.id + 100)", options="SET app.who = 'trigger' SET search_path = mirror, public")
@@ -170,6 +182,7 @@ def test_roles_and_settings(db):
 
 
 @pytest.mark.parametrize("condition", ["id + 100 IN (SELECT id FROM log)", "listed(id)", "guarded(id)"])
+@pytest.mark.slow
 def test_policies_see_the_transaction(db, condition):
     """The nodes of a query evaluate their policies at the same time, and need each other."""
     body = "BEGIN RETURN (SELECT count(*) FROM log WHERE id - 100 = $1 AND 1 / (id - $1 - 100 + $2) > 0) > 0;"
@@ -182,6 +195,7 @@ def test_policies_see_the_transaction(db, condition):
 
 
 @pytest.mark.parametrize("handler", ["", "EXCEPTION WHEN OTHERS THEN RETURN false;"])
+@pytest.mark.slow
 def test_policy_that_writes(db, handler):
     db.define(f"""{FILL}; CREATE FUNCTION logged(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES ($1 + 100) ON CONFLICT DO NOTHING;
         RETURN true; {handler} END';
@@ -192,6 +206,7 @@ def test_policy_that_writes(db, handler):
         assert found == attempt(db.plain, *script) or (handler and found.sqlstate == "0A000"), found.report
 
 
+@pytest.mark.slow
 def test_policy_in_a_parallel_plan(db):
     db.define(f"""CREATE TABLE own AS SELECT generate_series(1, 5000) AS n; GRANT ALL ON t, log, own TO {ROLE};
         ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY listed ON t USING (id + 100 IN (SELECT id FROM log))""")
@@ -201,6 +216,7 @@ def test_policy_in_a_parallel_plan(db):
     assert attempt(db.nodes[0], *script) == attempt(db.plain, *script)
 
 
+@pytest.mark.slow
 def test_stable_policy_does_not_see_its_statement(db):
     db.define(f"""CREATE FUNCTION total(int) RETURNS bigint STABLE SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT sum(n) FROM t); END';
         GRANT ALL ON t TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY unchanged ON t USING (total(id) = 78)""")
@@ -208,6 +224,7 @@ def test_stable_policy_does_not_see_its_statement(db):
         check(db, FILL, f"SET LOCAL ROLE {ROLE}", sql)
 
 
+@pytest.mark.slow
 def test_large_values_and_row_locks(db):
     trigger(db, """PERFORM FROM log FOR UPDATE; INSERT INTO log VALUES (NEW.id + 100, repeat(E'é''\\\\', 50000));
         NEW.n := (SELECT length(string_agg(note, '' ORDER BY id)) FROM log)""", event="BEFORE INSERT")
@@ -215,6 +232,7 @@ def test_large_values_and_row_locks(db):
 
 
 @pytest.mark.parametrize("handler", ["", "EXCEPTION WHEN OTHERS THEN NULL;"])
+@pytest.mark.slow
 def test_timeouts(db, cluster, handler):
     trigger(db, f"BEGIN INSERT INTO log VALUES (NEW.n); {handler} END")
     client, blocker = db.nodes
@@ -231,6 +249,7 @@ def test_timeouts(db, cluster, handler):
         ok(blocker, "ROLLBACK")
 
 
+@pytest.mark.slow
 def test_deadlock(db, cluster):
     trigger(db, "INSERT INTO log VALUES (NEW.n)")
     first, second = db.nodes
@@ -243,6 +262,7 @@ def test_deadlock(db, cluster):
     assert states in ({None, "40P01"}, {None, "57014"})
 
 
+@pytest.mark.slow
 def test_lost_participant(db):
     """No exception block hides that a part of the transaction is gone."""
     trigger(db, "BEGIN INSERT INTO log SELECT NEW.id * 100 + generate_series(1, 12); EXCEPTION WHEN OTHERS THEN NULL; END")
@@ -253,6 +273,7 @@ def test_lost_participant(db):
         assert attempt(client, "TABLE t", "TABLE log").rows == [[], []]
 
 
+@pytest.mark.slow
 def test_prepare_after_remote_reads(db):
     db.define(FILL)
     client = db.nodes[0]
@@ -264,6 +285,7 @@ def test_prepare_after_remote_reads(db):
 
 
 @pytest.mark.parametrize("styles", [("German, MDY", "sql_standard"), ("SQL, YMD", "iso_8601")])
+@pytest.mark.slow
 def test_output_styles(db, styles):
     """Code sees the client's styles, and values still travel exactly. IST is an ambiguous abbreviation."""
     text = "concat(NEW.at, NEW.span, current_setting('DateStyle'))"

@@ -45,6 +45,7 @@ def lose_primary(primary, standby, witness):
     await_true(witness, f"SELECT NOT reachable FROM orochi.replication_status() WHERE port = {primary.port}")
 
 
+@pytest.mark.slow
 def test_obstacles_are_reported_and_prevent_promotion(trio):
     primary, standby, witness = start_standby(trio)
 

@@ -12,7 +12,7 @@ from harness.cluster import Cluster
 from harness.machines import Machines
 from harness.session import ok, perform
 
-pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension"), pytest.mark.slow]
+pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
 SINGLE_SHARD = "SET orochi.default_table_type = single_shard"
 STATE = """SELECT sequencename, data_type, start_value, min_value, max_value, increment_by, cycle, last_value
@@ -117,6 +117,7 @@ def home(session, sequence):
 
 @pytest.mark.parametrize("first", [0, 1, 2])
 @pytest.mark.parametrize("script", SCRIPTS)
+@pytest.mark.slow(unless="^columns-1$")
 def test_like_one_server(sessions, script, first):
     plain, *nodes = sessions
     for number, statement in enumerate(map(str.strip, SCRIPTS[script].strip().splitlines()), first):
@@ -124,6 +125,7 @@ def test_like_one_server(sessions, script, first):
         assert ok(nodes[(number + 1) % 3], STATE) == ok(plain, STATE), statement
 
 
+@pytest.mark.slow
 def test_currval_and_lastval_span_triggers(sessions):
     plain, *nodes = sessions
     for session in sessions[:2]:
@@ -144,6 +146,7 @@ def test_currval_and_lastval_span_triggers(sessions):
                     assert run(node, query) == run(plain, query), (statement, query)
 
 
+@pytest.mark.slow
 def test_concurrent_batches_do_not_overlap(sessions):
     ok(sessions[1], "CREATE SEQUENCE s")
     with ThreadPoolExecutor() as pool:
@@ -151,6 +154,7 @@ def test_concurrent_batches_do_not_overlap(sessions):
     assert len(set(itertools.chain(*drawn))) == 90000
 
 
+@pytest.mark.slow
 def test_parked_copies_are_never_used(sessions):
     ok(sessions[1], """CREATE TABLE t (a serial, b int GENERATED ALWAYS AS IDENTITY); CREATE SEQUENCE c CYCLE;
         CREATE FUNCTION inlined() RETURNS SETOF bigint STABLE LANGUAGE sql AS 'SELECT last_value FROM c'""")
@@ -167,6 +171,7 @@ def test_parked_copies_are_never_used(sessions):
 
 
 @pytest.mark.parametrize("conversion", ["create_distributed_table('u', 'k', 3)", "create_reference_table('u')", "create_distributed_table('t', 'id', 3)"])
+@pytest.mark.slow
 def test_becomes_interleaved(sessions, conversion):
     ok(sessions[1], "CREATE TABLE t (id serial); INSERT INTO t SELECT FROM generate_series(1, 100)")
     other = sessions[home(sessions[1], "t_id_seq") % 3 + 1]
@@ -176,6 +181,7 @@ def test_becomes_interleaved(sessions, conversion):
     assert [value(node, "nextval('t_id_seq')") for node in sessions[1:]] == [129, 130, 131]
 
 
+@pytest.mark.slow
 def test_counters_follow_moves_under_load(sessions):
     ok(sessions[1], "CREATE TABLE t (id serial PRIMARY KEY); CREATE SEQUENCE s")
     stop = threading.Event()
@@ -199,6 +205,7 @@ def test_counters_follow_moves_under_load(sessions):
         assert sorted(column) == list(range(1, len(column) + 1))
 
 
+@pytest.mark.slow
 def test_growing_dumping_and_shrinking(installation):
     cluster, restored = Cluster(installation), Cluster(installation, size=2)
     draw, expected = "INSERT INTO t DEFAULT VALUES RETURNING a, b, nextval('s')", itertools.count(2)
@@ -233,6 +240,7 @@ def test_growing_dumping_and_shrinking(installation):
         restored.destroy()
 
 
+@pytest.mark.slow
 def test_lost_home(installation):
     cluster = Cluster(installation)
     try:
@@ -248,6 +256,7 @@ def test_lost_home(installation):
         cluster.destroy()
 
 
+@pytest.mark.slow
 def test_restored_node_learns_that_the_counter_has_moved(installation, copies):
     cluster = Cluster(installation)
     try:
@@ -263,6 +272,7 @@ def test_restored_node_learns_that_the_counter_has_moved(installation, copies):
 
 
 @pytest.mark.once
+@pytest.mark.slow
 def test_values_do_not_repeat_after_a_failover(installation):
     with Machines(installation, config={"orochi.failback_delay": -1}) as machines:
         machines.add_standbys()

@@ -1,5 +1,6 @@
 """Single-shard tables and materialized views are ordinary relations. Compared with a plain server, through the owner and the other nodes."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -134,6 +135,21 @@ def test_serializable_counts_only_the_owner(app):
 
 
 @pytest.mark.slow
+def test_query_planned_during_no_inherit(app):
+    app.create("CREATE TABLE parent (k int); CREATE TABLE child () INHERITS (parent); INSERT INTO child VALUES (1)")
+    waiting = "SELECT FROM pg_locks WHERE NOT granted"
+    for reader, writer, third in (app.nodes, app.nodes[::-1]):
+        ok(writer, "BEGIN; ALTER TABLE child NO INHERIT parent")
+        with ThreadPoolExecutor() as pool:
+            read = pool.submit(ok, reader, "TABLE parent")
+            process.wait_until(lambda third=third: ok(third, f"{waiting} UNION ALL SELECT FROM orochi.run_on_nodes('{waiting}')"), 30, "the query waits")
+            ok(writer, "COMMIT")
+            read.result()
+        assert ok(reader, "TABLE parent") == []
+        ok(writer, "ALTER TABLE child INHERIT parent")
+
+
+@pytest.mark.slow
 def test_migrations(app):
     app.create(SCHEMA)
     app.run(
@@ -214,7 +230,7 @@ def test_new_node_move_and_dump(two, make_server):
     for server in (*two.servers, third, alone):
         assert (server.query(CONTENTS), server.query(RELATIONS)) == (expected, relations)
         assert server.query("SELECT count(*), (SELECT i FROM wide WHERE i = 7) FROM wide") == [("30000", "7")]
-    first.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    first.query("DROP TABLE base, extra, slots, typed, hashed, wide CASCADE; DROP TYPE shape")
     restore(alone, first)
     assert (third.query(CONTENTS), third.query(RELATIONS)) == (expected, relations)
 

@@ -39,6 +39,7 @@ def wait_for(server, query, database="postgres"):
         process.wait_until(lambda: ok(session, query) == [("t",)], 90, query, 0.3)
 
 
+@pytest.mark.slow
 def test_maintenance_continues(installation):
     """Also DROP DATABASE and shutdown, while the cleaner and a job are waiting."""
     with cold_tier(installation, CONFIG) as cold:

@@ -156,6 +156,7 @@ def test_single_shard_table_becomes_ordinary(postgres_15):
         first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")
         for session in (first, second, single):
             ok(session, "ALTER EXTENSION orochi UPDATE")
+        cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
         upgrade = "SELECT orochi.upgrade_single_shard_table('single_shard')"
         assert perform(first, upgrade).error[0] == "0A000"
         process.wait_until(lambda: not perform(first, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)

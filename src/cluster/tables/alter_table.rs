@@ -82,6 +82,10 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
             || commands.iter().all(|command| step(&**command) == Step::Table)
         {
             run(&commands);
+            // PostgreSQL invalidates only the child. A shipped query that is being planned for the parent would keep scanning it.
+            for command in commands.iter().filter(|command| (***command).subtype == AlterTableType::AT_DropInherit) {
+                OpenRel::table(named::relation((**command).def.cast()), pg_sys::AccessShareLock).rel().invalidate();
+            }
             return true;
         }
         drop(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32));

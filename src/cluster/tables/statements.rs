@@ -26,6 +26,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, NodeTag, Oid};
 use crate::pg::server;
+use crate::pg::statement::own_text;
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::ffi::{CStr, c_char};
 
@@ -287,16 +288,6 @@ fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
 fn check_result(table: Oid) {
     let column = key::number(table);
     done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
-}
-
-/// The part of the text that the statement is.
-pub unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
-    // SAFETY: the text is terminated; where the statement is, the parser has said.
-    let whole = unsafe { CStr::from_ptr(text) }.to_bytes();
-    let start = usize::try_from(statement.stmt_location).unwrap_or(0).min(whole.len());
-    let length = usize::try_from(statement.stmt_len).ok().filter(|length| *length > 0);
-    let end = length.map_or(whole.len(), |length| (start + length).min(whole.len()));
-    String::from_utf8_lossy(&whole[start..end]).into_owned()
 }
 
 /// Refuses what nodes might do in different ways. The columns that the statement adds, and whether what comes out is to be compared.

@@ -20,7 +20,7 @@ use super::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CachedPlanSource, DestReceiver, Tuplestorestate};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::ffi::{CString, c_char};
+use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
 
 guarded! {
@@ -183,4 +183,17 @@ unsafe fn texts(parameters: &[Option<CString>]) -> pg_sys::ParamListInfo {
         }
         list
     }
+}
+
+/// A statement's part of a query string.
+///
+/// # Safety
+/// `text` must be terminated.
+pub unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
+    // SAFETY: the text is terminated; where the statement is, the parser has said.
+    let whole = unsafe { CStr::from_ptr(text) }.to_bytes();
+    let start = usize::try_from(statement.stmt_location).unwrap_or(0).min(whole.len());
+    let length = usize::try_from(statement.stmt_len).ok().filter(|length| *length > 0);
+    let end = length.map_or(whole.len(), |length| (start + length).min(whole.len()));
+    String::from_utf8_lossy(&whole[start..end]).into_owned()
 }

@@ -196,9 +196,10 @@ def dump_and_restore(s):
 def refusal(s):
     """A documented limit, which must change nothing."""
     statements = {
-        f"ALTER TABLE {s.table} SET (fillfactor = 11), SET UNLOGGED": True,
-        f"ALTER TABLE {s.table} CLUSTER ON main": True,
-        f"ALTER TABLE {s.table} SET TABLESPACE spare": s.distribution,
+        f"ALTER TABLE {s.table} SET (fillfactor = 11), SET UNLOGGED": s.kind != "single-shard",
+        f"ALTER TABLE {s.table} CLUSTER ON main": s.kind != "single-shard",
+        f"ALTER TABLE {s.table} SET TABLESPACE spare": s.distribution and s.kind != "single-shard",
+        f"CREATE PUBLICATION refused FOR TABLE {s.table}": s.kind == "single-shard",
         f"SELECT create_distributed_table('{s.table}', 'k', {SHARDS})": s.has_tablespace,
         f"SELECT undistribute_table('{s.table}')": s.kind == "distributed hypertable",
         f"SELECT create_hypertable('{s.table}', 'at')": s.kind == "reference",

@@ -1,12 +1,12 @@
 //! Sends ALTER, COMMENT and GRANT for a large object to its node.
 
 use super::{cluster, locate};
-use crate::cluster::tables::statements::own_text;
 use crate::pg::catalog::large_object::Visibility;
 use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
 use crate::pg::node::{NodeRef, child, children, object_names};
 use crate::pg::pg_sys::{self, ObjectType};
 use crate::pg::server;
+use crate::pg::statement::own_text;
 use pgrx::Spi;
 
 fn objects(statement: NodeRef) -> Vec<NodeRef> {
