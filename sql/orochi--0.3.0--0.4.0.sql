@@ -772,3 +772,27 @@ CREATE FUNCTION orochi_internal.single_shard_request(table_name regclass, reques
 CREATE FUNCTION orochi.upgrade_single_shard_table(table_name regclass) RETURNS boolean
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'upgrade_single_shard_table_wrapper';
 COMMENT ON FUNCTION orochi.upgrade_single_shard_table(regclass) IS 'converts a single-shard table of version 0.3.0 to an ordinary table; false if it already is one';
+
+CREATE OR REPLACE FUNCTION orochi_internal.compress_old_chunk(chunk regclass) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
+BEGIN
+    PERFORM orochi.compress_chunk(chunk);
+    RETURN true;
+EXCEPTION
+    WHEN lock_not_available OR deadlock_detected THEN
+        RETURN false;
+    WHEN undefined_table THEN
+        RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.move_old_chunk(chunk regclass, tier text) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
+BEGIN
+    PERFORM orochi.move_chunk_to_tier(chunk, tier);
+    RETURN true;
+EXCEPTION
+    WHEN lock_not_available OR deadlock_detected THEN
+        RETURN false;
+    WHEN undefined_table THEN
+        RETURN true;
+END $$;

@@ -262,7 +262,7 @@ BEGIN
     PERFORM orochi.compress_chunk(chunk);
     RETURN true;
 EXCEPTION
-    WHEN lock_not_available THEN
+    WHEN lock_not_available OR deadlock_detected THEN
         RETURN false;
     WHEN undefined_table THEN
         RETURN true;

@@ -37,6 +37,8 @@ pub extern "C-unwind" fn orochi_job_main(argument: pg_sys::Datum) {
         // Retention and refreshes need the latest rows, whatever the owner's default is.
         if statement.to_bytes().starts_with(b"CALL orochi.policy_") {
             worker::set(&[(c"default_transaction_isolation", c"read committed")]);
+            // A policy is retried, unlike a client's CREATE INDEX CONCURRENTLY that waits for its snapshot.
+            worker::yield_in_deadlocks();
         }
         worker::report_activity(Some(&statement));
         worker::attempt(|| top_level::execute(&statement))

@@ -48,7 +48,7 @@ BEGIN
     PERFORM orochi.move_chunk_to_tier(chunk, tier);
     RETURN true;
 EXCEPTION
-    WHEN lock_not_available THEN
+    WHEN lock_not_available OR deadlock_detected THEN
         RETURN false;
     WHEN undefined_table THEN
         RETURN true;

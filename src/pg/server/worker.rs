@@ -20,6 +20,8 @@ mod handlers {
         pub fn die(signal: c_int);
         /// SIGHUP: sets `ConfigReloadPending` and the latch.
         pub fn SignalHandlerForConfigReload(signal: c_int);
+        /// Makes the current lock wait, if any, check for a deadlock.
+        pub fn CheckDeadLockAlert();
     }
 }
 
@@ -158,6 +160,17 @@ pub fn terminate_after(limit: Duration) {
         unsafe { libc::raise(libc::SIGTERM) };
     }
     start_heartbeat(limit, terminate);
+}
+
+/// Makes this worker the victim of its deadlocks.
+///
+/// PostgreSQL fails the process that finds a cycle, and each looks only once, after `deadlock_timeout`. This one looks at once, and then repeatedly.
+pub fn yield_in_deadlocks() {
+    // SAFETY: a setting, which only this thread changes.
+    let timeout = unsafe { pg_sys::DeadlockTimeout }.unsigned_abs();
+    // Each check would log the wait again.
+    set(&[(c"deadlock_timeout", c"1ms"), (c"log_lock_waits", c"off")]);
+    start_heartbeat(Duration::from_millis((timeout / 10).max(10).into()), handlers::CheckDeadLockAlert);
 }
 
 /// Reads the configuration files again if the server was told to.
