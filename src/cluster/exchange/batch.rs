@@ -18,21 +18,12 @@ const LONG: u8 = u8::MAX;
 
 /// Whether every node can read an expression's values, and has its collation.
 pub fn is_supported(column: NodeRef) -> bool {
-    /// They accept no input, or name roles that may exist on one node only.
-    const INTERNAL: [Oid; 8] = [
-        pg_sys::ACLITEMOID,
-        pg_sys::GTSVECTOROID,
-        pg_sys::PG_BRIN_BLOOM_SUMMARYOID,
-        pg_sys::PG_BRIN_MINMAX_MULTI_SUMMARYOID,
-        pg_sys::PG_DEPENDENCIESOID,
-        pg_sys::PG_MCV_LISTOID,
-        pg_sys::PG_NDISTINCTOID,
-        pg_sys::PG_NODE_TREEOID,
-    ];
     let (kind, collation) = (column.result_type(), column.collation());
     shippable::is_transferable(kind)
         && !catalog::contains_oid_alias(kind)
-        && !catalog::type_contains(kind, &INTERNAL)
+        && !catalog::type_contains(kind, &catalog::TYPES_WITHOUT_INPUT)
+// It names roles, which may exist on one node only.
+&& !catalog::type_contains(kind, &[pg_sys::ACLITEMOID])
         && (collation == pg_sys::InvalidOid) == (catalog::type_collation(kind) == pg_sys::InvalidOid)
         && shippable::is_on_all_nodes((pg_sys::CollationRelationId, collation))
 }

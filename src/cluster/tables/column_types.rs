@@ -8,16 +8,6 @@ use pgrx::PgSqlErrorCode;
 
 /// Their text is ambiguous if the name is overloaded.
 const AMBIGUOUS: [Oid; 2] = [pg_sys::REGPROCOID, pg_sys::REGOPEROID];
-/// Their input functions always fail.
-const WITHOUT_INPUT: [Oid; 7] = [
-    pg_sys::GTSVECTOROID,
-    pg_sys::PG_BRIN_BLOOM_SUMMARYOID,
-    pg_sys::PG_BRIN_MINMAX_MULTI_SUMMARYOID,
-    pg_sys::PG_DEPENDENCIESOID,
-    pg_sys::PG_MCV_LISTOID,
-    pg_sys::PG_NDISTINCTOID,
-    pg_sys::PG_NODE_TREEOID,
-];
 
 pub fn check(table: Oid) -> Result<(), OrochiError> {
     let table = OpenRel::table(table, pg_sys::AccessShareLock);
@@ -25,7 +15,7 @@ pub fn check(table: Oid) -> Result<(), OrochiError> {
     for column in stored_columns(table) {
         let (detail, hint) = if catalog::type_contains(column.atttypid, &AMBIGUOUS) {
             ("The text of regproc and regoper is ambiguous for overloaded names.", "Use regprocedure or regoperator.")
-        } else if catalog::type_contains(column.atttypid, &WITHOUT_INPUT) {
+        } else if catalog::type_contains(column.atttypid, &catalog::TYPES_WITHOUT_INPUT) {
             ("It contains an internal type that accepts no input.", "Use text.")
         } else {
             continue;

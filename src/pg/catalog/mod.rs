@@ -261,3 +261,14 @@ pub fn any_type_within(kind: Oid, wanted: &dyn Fn(Oid) -> bool) -> bool {
                 .is_some_and(|element| element != pg_sys::InvalidOid && any_type_within(element, wanted)),
         }
 }
+
+/// Their input functions always fail.
+pub const TYPES_WITHOUT_INPUT: [Oid; 7] = [
+    pg_sys::GTSVECTOROID,
+    pg_sys::PG_BRIN_BLOOM_SUMMARYOID,
+    pg_sys::PG_BRIN_MINMAX_MULTI_SUMMARYOID,
+    pg_sys::PG_DEPENDENCIESOID,
+    pg_sys::PG_MCV_LISTOID,
+    pg_sys::PG_NDISTINCTOID,
+    pg_sys::PG_NODE_TREEOID,
+];

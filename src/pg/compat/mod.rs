@@ -11,15 +11,19 @@ pub mod executor_run;
 pub mod locks;
 mod nodes;
 mod pathkeys;
+mod plans;
 mod queries;
 pub mod range;
 pub mod table_am;
+mod vacuum;
 pub mod workers;
 
 pub use dead_rows::dead_rows;
 pub use nodes::*;
 pub use pathkeys::is_descending;
+pub use plans::*;
 pub use queries::*;
+pub use vacuum::*;
 
 use super::access::relation::FileId;
 use crate::pg::pg_sys;
@@ -461,96 +465,6 @@ pub unsafe fn truncate(
     }
 }
 
-/// Writes a relation's statistics into pg_class.
-///
-/// # Safety
-/// `relation` must be open, in a transaction that may write.
-pub unsafe fn update_relstats(
-    relation: pg_sys::Relation,
-    pages: u32,
-    tuples: f64,
-    has_index: bool,
-    frozen: pg_sys::TransactionId,
-) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let multi = if frozen == pg_sys::InvalidTransactionId {
-            pg_sys::MultiXactId::from(0u32)
-        } else {
-            pg_sys::GetOldestMultiXactId()
-        };
-        let (mut frozen_updated, mut multi_updated) = (false, false);
-        #[cfg(feature = "pg18")]
-        pg_sys::vac_update_relstats(
-            relation,
-            pages,
-            tuples,
-            0,
-            0,
-            has_index,
-            frozen,
-            multi,
-            &mut frozen_updated,
-            &mut multi_updated,
-            false,
-        );
-        #[cfg(not(feature = "pg18"))]
-        pg_sys::vac_update_relstats(
-            relation,
-            pages,
-            tuples,
-            0,
-            has_index,
-            frozen,
-            multi,
-            &mut frozen_updated,
-            &mut multi_updated,
-            false,
-        );
-    }
-}
-
-/// Tells the statistics system that a table was vacuumed, and how many rows live and how many are dead, but not to everybody yet.
-///
-/// # Safety
-/// `relation` must be open.
-pub unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, started: i64) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        #[cfg(feature = "pg18")]
-        pg_sys::pgstat_report_vacuum((*relation).rd_id, false, live, dead, started);
-        #[cfg(not(feature = "pg18"))]
-        {
-            let _ = started;
-            pg_sys::pgstat_report_vacuum((*relation).rd_id, false, live, dead);
-        }
-    }
-}
-
-/// What an index's VACUUM callbacks are told.
-///
-/// # Safety
-/// Both relations must be open.
-pub unsafe fn index_vacuum_info(
-    table: pg_sys::Relation,
-    index: pg_sys::Relation,
-    tuples: f64,
-    strategy: pg_sys::BufferAccessStrategy,
-) -> pg_sys::IndexVacuumInfo {
-    let _ = table;
-    pg_sys::IndexVacuumInfo {
-        index,
-        #[cfg(not(feature = "pg15"))]
-        heaprel: table,
-        analyze_only: false,
-        report_progress: false,
-        estimated_count: true,
-        message_level: pg_sys::DEBUG2 as i32,
-        num_heap_tuples: tuples,
-        strategy,
-    }
-}
-
 /// Numbers of the columns that a table's indexes use.
 pub fn indexed_columns(table: super::Rel) -> Vec<pg_sys::AttrNumber> {
     #[cfg(feature = "pg15")]
@@ -569,155 +483,6 @@ pub fn indexed_columns(table: super::Rel) -> Vec<pg_sys::AttrNumber> {
         pg_sys::bms_free(bitmap);
     }
     columns
-}
-
-/// The clauses that a query groups by, without those that the planner found to be needless, unless all are: without any key there would be a group
-/// also of no rows.
-///
-/// # Safety
-/// `root` must be the planner's.
-pub unsafe fn group_clauses(root: *mut pg_sys::PlannerInfo) -> *mut pg_sys::List {
-    // SAFETY: the caller's promise.
-    unsafe {
-        #[cfg(feature = "pg15")]
-        return (*(*root).parse).groupClause;
-        #[cfg(not(feature = "pg15"))]
-        return match (*root).processed_groupClause.is_null() {
-            true => (*(*root).parse).groupClause,
-            false => (*root).processed_groupClause,
-        };
-    }
-}
-
-/// Whether expressions above an aggregation are marked where its grouping sets may make them NULL.
-///
-/// # Safety
-/// `root` must be the planner's.
-pub unsafe fn marks_groups(root: *mut pg_sys::PlannerInfo) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { cfg!(feature = "pg18") && !(*(*root).parse).groupingSets.is_null() }
-}
-
-/// An expression without these marks.
-///
-/// # Safety
-/// `expression` must be one of the query that `root` plans.
-pub unsafe fn without_group_marks(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> *mut pg_sys::Node {
-    #[cfg(feature = "pg18")]
-    // SAFETY: the caller's promise.
-    unsafe {
-        if marks_groups(root) && (*root).group_rtindex > 0 {
-            let mark = pg_sys::bms_make_singleton((*root).group_rtindex);
-            return pg_sys::remove_nulling_relids(expression, mark, std::ptr::null());
-        }
-    }
-    #[cfg(not(feature = "pg18"))]
-    let _ = root;
-    expression
-}
-
-/// Computes the values of a projection into its slot, which has to be empty.
-///
-/// # Safety
-/// `state` must be that of a projection, and `context` its context.
-pub unsafe fn evaluate_projection(state: *mut pg_sys::ExprState, context: *mut pg_sys::ExprContext) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let old = pg_sys::MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);
-        let mut null = false;
-        // From 18 on there is no result of which to say that it is NULL.
-        let null = if cfg!(feature = "pg18") { std::ptr::null_mut() } else { &raw mut null };
-        if let Some(evaluate) = (*state).evalfunc {
-            pg_sys::ffi::pg_guard_ffi_boundary(|| evaluate(state, context, null));
-        }
-        pg_sys::MemoryContextSwitchTo(old);
-    }
-}
-
-/// How many nodes of a plan are of a kind that is switched off. Before 18 such nodes cost very much instead.
-///
-/// # Safety
-/// `plan` must be valid.
-pub unsafe fn disabled_nodes(plan: *mut pg_sys::Plan) -> i32 {
-    #[cfg(not(feature = "pg18"))]
-    {
-        let _ = plan;
-        0
-    }
-    // SAFETY: the caller's promise.
-    #[cfg(feature = "pg18")]
-    unsafe {
-        (*plan).disabled_nodes
-    }
-}
-
-/// Has a path lose against those that settings have switched off. Before 18 its cost is enough for that.
-pub fn disable(path: &mut pg_sys::Path) {
-    #[cfg(not(feature = "pg18"))]
-    let _ = path;
-    #[cfg(feature = "pg18")]
-    {
-        path.disabled_nodes = 1_000;
-    }
-}
-
-/// Calls a function with each node of a query's plan.
-///
-/// # Safety
-/// `root` must be the initialised plan of a query, or null.
-pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, visit: fn(*mut pg_sys::PlanState)) {
-    #[pgrx::pg_guard]
-    unsafe extern "C-unwind" fn step(node: *mut pg_sys::PlanState, context: *mut std::ffi::c_void) -> bool {
-        // SAFETY: the walker passes valid nodes, and the context is the function that it was started with.
-        unsafe {
-            let visit = *context.cast::<fn(*mut pg_sys::PlanState)>();
-            let mut node = node;
-            visit(node);
-            // The plan of a statement on one row is such a chain, and the guards around core's walker cost more than the visits.
-            while has_no_child_but_outer(&*node) {
-                node = (*node).lefttree;
-                if node.is_null() {
-                    return false;
-                }
-                visit(node);
-            }
-            #[cfg(feature = "pg15")]
-            return pg_sys::planstate_tree_walker(node, Some(step), context);
-            #[cfg(not(feature = "pg15"))]
-            return pg_sys::planstate_tree_walker_impl(node, Some(step), context);
-        }
-    }
-    let mut visit = visit;
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !root.is_null() {
-            step(root, (&raw mut visit).cast());
-        }
-    }
-}
-
-fn has_no_child_but_outer(node: &pg_sys::PlanState) -> bool {
-    use pg_sys::NodeTag::*;
-    matches!(node.type_, T_ModifyTableState | T_IndexScanState | T_IndexOnlyScanState | T_ResultState)
-        && node.initPlan.is_null()
-        && node.subPlan.is_null()
-        && node.righttree.is_null()
-}
-
-/// Whether EXPLAIN names tables with their columns: if there is more than one.
-///
-/// # Safety
-/// `out` must be valid.
-pub unsafe fn explains_tables(out: *mut pg_sys::ExplainState) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        #[cfg(not(feature = "pg18"))]
-        let tables = pg_sys::list_length((*out).rtable);
-        // From 18 on what is grouped by has an entry there too.
-        #[cfg(feature = "pg18")]
-        let tables = (*out).rtable_size;
-        (*out).verbose || tables > 1
-    }
 }
 
 /// The pointers of a list of nodes.
