@@ -18,8 +18,8 @@ def install_tools(installation):
 
 
 @contextlib.contextmanager
-def server_with_alias(original):
-    """A started server whose installation has the aliases, even if `original` has the real extensions."""
+def private_installation(original):
+    """A copy of an installation that consists of links."""
     with tempfile.TemporaryDirectory(prefix="orochi-alias-") as root:
         Path(root).chmod(0o755)
         for directory in (original.bindir, original.sharedir, original.libdir):
@@ -30,6 +30,13 @@ def server_with_alias(original):
             shutil.copy(program, f"{root}{program}")
         private = Installation(f"{root}{original.bindir}/pg_config")
         assert private.sharedir.is_relative_to(Path(root).resolve())
+        yield private
+
+
+@contextlib.contextmanager
+def server_with_alias(original):
+    """A started server whose installation has the aliases, even if `original` has the real extensions."""
+    with private_installation(original) as private:
         for control in ROOT.glob("sql/*/*.control"):
             (private.sharedir / "extension" / control.name).unlink(missing_ok=True)
         install_tools(private)

@@ -19,6 +19,7 @@
 //! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned
 //!   tables handle differently.
 //! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
+//! - [`extension_tables`]: reference tables that belong to an extension.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
 //! - [`others`]: propagation of function calls from other subsystems. [`maintenance`], [`indexes`]: non-transactional
 //!   statements.
@@ -44,6 +45,7 @@ pub mod drop_index;
 pub mod dump;
 mod elsewhere;
 pub mod error_names;
+mod extension_tables;
 mod foreign_keys;
 mod generated_names;
 mod grantors;

@@ -40,9 +40,13 @@ pub fn register() {
     );
 }
 
+pub fn is_single_shard_set() -> bool {
+    DEFAULT_TYPE.get() == TableType::SingleShard
+}
+
 /// A dump, which clears `search_path`, says itself how each table is distributed, and creates shards as ordinary tables.
 pub fn is_single_shard_default() -> bool {
-    DEFAULT_TYPE.get() == TableType::SingleShard
+    is_single_shard_set()
         // SAFETY: reads a variable of this process.
         && !unsafe { pg_sys::creating_extension }
         && !session_settings::get(c"search_path").is_empty()

@@ -9,13 +9,13 @@ use super::named::{self, Named};
 use super::shared_object::SharedObject;
 use super::views::{self, Reads};
 use super::{cascade, column_types, repeated, table_ddl};
+use super::{extension_tables, new_tables};
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::{label, relations};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::node::parse_tree::{self, string};
 use crate::pg::node::{NodeRef, Ref, field, object_names};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
@@ -23,11 +23,6 @@ use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use std::ffi::CString;
-
-/// A distributed or reference table that belongs to the extension `$1`.
-const DISTRIBUTED_MEMBER: &str = "SELECT d.objid::regclass::text FROM pg_extension e
-    JOIN pg_depend d ON d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e'
-    JOIN pg_seclabel l ON l.classoid = d.classid AND l.objoid = d.objid AND l.provider = 'orochi_cluster' WHERE e.extname = $1";
 
 /// A statement that the other nodes have yet to execute.
 pub struct Definition {
@@ -42,6 +37,7 @@ pub struct Definition {
     /// Tables whose column types are supported, and may change with a composite type.
     retyped: Vec<Oid>,
     view: Option<View>,
+    members: Option<Members>,
 }
 
 /// The view that a statement creates. It is on all nodes unless it reads a local relation.
@@ -124,7 +120,7 @@ pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) 
     if !is_wanted || unsafe { creates_temporary_object(statement.raw()) } {
         return None;
     }
-    check_extension_update(statement).or_raise();
+
     let view = statement.cast::<pg_sys::ViewStmt>().and_then(View::before);
     if changes_only_roles(statement.tag()) {
         ddl_lock::acquire_allowing_moves().or_raise();
@@ -148,6 +144,7 @@ pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) 
         tables,
         retyped,
         view,
+        members: Members::before(statement),
     })
 }
 
@@ -159,20 +156,43 @@ fn copied_setting(statement: NodeRef) -> Option<CString> {
     CString::new(string!(set.name)?).ok()
 }
 
-/// Every node runs the update script, so each would write the rows of all.
-fn check_extension_update(statement: NodeRef) -> Result<(), OrochiError> {
-    let Some(name) = statement.cast::<pg_sys::AlterExtensionStmt>().and_then(|alter| string!(alter.extname)) else {
-        return Ok(());
-    };
-    let member = server::with_system_names(|| select::one::<String>(DISTRIBUTED_MEMBER, &[name.as_str().into()]));
-    done(member).map_or(Ok(()), |table| {
-        Err(OrochiError::NotDone {
-            what: format!("cannot update extension \"{name}\" on all nodes"),
-            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
-            detail: format!("Its table {table} is a distributed or reference table."),
-            hint: Some("Update it on each node with orochi.enable_ddl_propagation off."),
-        })
-    })
+/// What remains to do for the tables of an extension or schema.
+enum Members {
+    OfNewExtension,
+    OfUpdatedExtension(Vec<Oid>),
+    OfNewSchema(String),
+}
+
+impl Members {
+    fn before(statement: NodeRef) -> Option<Self> {
+        if let Some(alter) = statement.cast::<pg_sys::AlterExtensionStmt>() {
+            let tables = extension_tables::before_update(&string!(alter.extname)?, &AllNodes::connect().or_raise()?);
+            Some(Self::OfUpdatedExtension(tables.or_raise()))
+        } else if let Some(create) = statement.cast::<pg_sys::CreateSchemaStmt>() {
+            // SAFETY: the role specification comes from the parser, and the result is a terminated name.
+            let role = || {
+                field!(create.authrole)
+                    .map(|role| unsafe { std::ffi::CStr::from_ptr(pg_sys::get_rolespec_name(role.raw())) })
+            };
+            let name = || string!(create.schemaname).or_else(|| Some(role()?.to_string_lossy().into_owned()));
+            (!create.schemaElts.is_null() && new_tables::is_single_shard_default()).then(name)?.map(Self::OfNewSchema)
+        } else {
+            (statement.tag() == NodeTag::T_CreateExtensionStmt).then_some(Self::OfNewExtension)
+        }
+    }
+
+    fn after(&self, nodes: &AllNodes) {
+        match self {
+            Self::OfNewExtension => extension_tables::share_lookup_tables(nodes),
+            Self::OfUpdatedExtension(tables) => extension_tables::after_update(tables, nodes).or_raise(),
+            Self::OfNewSchema(name) => done(server::with_system_names(|| {
+                pgrx::Spi::run_with_args(
+                    "SELECT orochi.distribute_schema(quote_ident($1)::regnamespace)",
+                    &[name.as_str().into()],
+                )
+            })),
+        }
+    }
 }
 
 impl View {
@@ -249,6 +269,7 @@ pub fn after(definition: &Definition) {
         Err(error) => error.raise(),
     }
     if let Some(nodes) = AllNodes::connect().or_raise() {
+        definition.members.iter().for_each(|members| members.after(&nodes));
         // A drop can reach tables that the user cannot name.
         server::as_superuser(|| definition.tables.iter().try_for_each(|table| compare(&nodes, table))).or_raise();
     }

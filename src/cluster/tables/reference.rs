@@ -4,7 +4,8 @@ use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
 use super::table_ddl::{self, TableDdl};
 use super::{
-    SYSTEM, attachments, convert, dependents, grantors, obstacles, pending_keys, relocation, sequences, waiting,
+    SYSTEM, attachments, convert, dependents, extension_tables, grantors, obstacles, pending_keys, relocation,
+    sequences, waiting,
 };
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
@@ -33,6 +34,12 @@ pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
 fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     obstacles::check(table, 0, &AIM)?;
     obstacles::check_foreign_keys(table, 0, &AIM)?;
+    if nodes.others().any(|link| extension_tables::is_installed_on(link, table)) {
+        nodes.others().try_for_each(|link| extension_tables::adopt(link, table)).or_raise();
+        Distribution::Reference.set(table);
+        table_ddl::compare(nodes, table).or_raise();
+        return Ok(());
+    }
     let sequences = sequences::export(nodes, table);
     let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
     let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;

@@ -22,6 +22,7 @@ tagged! {
     AlterEnumStmt: T_AlterEnumStmt,
     AlterExtensionContentsStmt: T_AlterExtensionContentsStmt,
     AlterExtensionStmt: T_AlterExtensionStmt,
+    CreateSchemaStmt: T_CreateSchemaStmt,
     AlterFdwStmt: T_AlterFdwStmt,
     AlterFunctionStmt: T_AlterFunctionStmt,
     AlterObjectDependsStmt: T_AlterObjectDependsStmt,

@@ -9,6 +9,7 @@ pub mod write_pause;
 use super::ddl_propagation::{AllNodes, run_on};
 use super::definitions::Definitions;
 use super::elsewhere::label;
+use super::extension_tables;
 use super::sequences::Sequence;
 use super::table_ddl;
 use super::table_ddl::TableDdl;
@@ -191,6 +192,10 @@ fn create_table(node: NodeId, table: Oid) -> String {
     let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
     let ddl = done(TableDdl::of(table, &done(table_ddl::clauses(table))));
     let link = connection::to(node).or_raise();
+    if is_reference(table) && extension_tables::is_installed_on(&link, table) {
+        extension_tables::adopt(&link, table).or_raise();
+        return String::new();
+    }
     owner_code::confine_table(table, || {
         run_on(&link, &ddl.table, SYSTEM).or_raise();
         if is_reference(table) {
