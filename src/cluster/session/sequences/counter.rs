@@ -91,7 +91,11 @@ fn execute(sequence: Oid, operation: Operation) -> Result<(Vec<i64>, State), Oro
             Some(node) => {
                 let name = Name::of(sequence).ok_or(OrochiError::NoSuchRelation { oid: sequence })?;
                 let argument = request::encode(&(name, operation));
-                request::receive(&connection::to_autocommit(node)?.query_reading(REQUEST, &argument)?)?
+                // SAFETY: reads the state of the current transaction.
+                let is_in_block = unsafe { pg_sys::IsTransactionBlock() };
+                // The lock on the counter then makes ALTER SEQUENCE wait for this transaction.
+                let link = if is_in_block { connection::to(node)? } else { connection::to_autocommit(node)? };
+                request::receive(&link.query_reading(REQUEST, &argument)?)?
             }
         };
         node = match reply {
