@@ -18,6 +18,7 @@
 //! - [`session`]: redirected built-in functions, advisory locks and notifications.
 //! - [`sequence_home`]: the node with a sequence's counter. [`sequence_values`]: `currval` and `lastval`.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
+//! - [`statistics`]: planner statistics of unsharded tables.
 //! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
 //! - [`hosted`]: access to the jobs and pipelines of other nodes.
@@ -48,6 +49,7 @@ pub mod settings;
 mod shard_pruning;
 mod shippable;
 pub mod snapshot;
+mod statistics;
 pub mod tables;
 pub mod transaction;
 pub mod unseen;
@@ -57,6 +59,7 @@ pub mod write;
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {
     crate::pg::server::shmem::register(&map::AREA);
+    crate::pg::server::shmem::register(&statistics::worker::AREA);
     transaction::register();
     fence::register();
     removal::register();

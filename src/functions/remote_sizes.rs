@@ -2,7 +2,7 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::hosted::{self, rows};
-use crate::pg::catalog::relations;
+use crate::pg::catalog::{self, relations, unsharded};
 use crate::pg::error::OrRaise;
 use crate::pg::server;
 use crate::pg::types::regclass::RegClass;
@@ -19,8 +19,12 @@ CREATE FUNCTION orochi_internal.remote_sizes(relation regclass, in_bytes boolean
 "#)]
 fn remote_sizes(relation: RegClass, in_bytes: bool) -> SetOfIterator<'static, String> {
     let mut sizes = Vec::new();
+    // The caller adds this node's figures, which already are the owner's. Only for the rows of a plain table does it prefer the result.
+    let is_known =
+        unsharded::is(relation.0) && (in_bytes || catalog::relation_kind(relation.0) != pg_sys::RELKIND_RELATION);
     if let Some(map) = hosted::coordinated()
         && let Some(Distribution::Hash { group, .. }) = Distribution::of(relation.0)
+        && !is_known
     {
         let (query, name) = (if in_bytes { BYTES } else { ROWS }, relations::sql_name(relation.0));
         for node in BTreeSet::from_iter(map.groups.get(&group).into_iter().flatten().filter(|node| **node != map.me)) {

@@ -34,3 +34,15 @@ pub fn run_here(statement: &str, parameters: &[&str]) -> Result<Vec<String>, Oro
     });
     rows.map_err(|error| OrochiError::Internal(format!("could not run an internal statement: {error}")))
 }
+
+/// The value that a statement returns on another node. It commits by itself, unless the node has joined the transaction.
+pub fn scalar(node: NodeId, statement: &str, parameters: &[&str]) -> Result<Option<String>, OrochiError> {
+    let parameters: Vec<_> = parameters.iter().map(|value| CString::new(*value).ok()).collect();
+    let (reply, mut found) = (super::to_autocommit(node)?.query_reading(statement, &parameters)?, None);
+    while let Some(answer) = reply.next()? {
+        if answer.rows() > 0 {
+            found = answer.value(0, 0).map(|value| value.to_string_lossy().into_owned());
+        }
+    }
+    Ok(found)
+}

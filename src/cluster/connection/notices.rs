@@ -43,12 +43,26 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         if level == PgLogLevel::INFO && notice.error_field(b'F').as_deref() == Some("orochi") {
             relay::receive(report);
         }
-    } else if forwards_notices && !report.sqlstate.starts_with("57P") {
+    } else if (forwards_notices || concerns_rows(notice, level, &report)) && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
     } else {
         return;
     }
     COUNT.set(COUNT.get() + 1);
+}
+
+/// Whether a notice of a propagated statement comes from its work on that node's rows: VERBOSE output, or RAISE in a user's function.
+fn concerns_rows(notice: &Answer, level: PgLogLevel, report: &Report) -> bool {
+    match notice.error_field(b'F').as_deref() {
+        Some("pl_exec.c") => report
+            .context
+            .as_ref()
+            .and_then(|context| context.lines().next())
+            .is_some_and(|frame| !frame.contains(" orochi")),
+        Some("extended_stats.c") => true,
+        Some("analyze.c" | "cluster.c" | "vacuumlazy.c") => level == PgLogLevel::INFO,
+        _ => false,
+    }
 }
 
 /// How many notices and notifications this session has queued so far.

@@ -87,7 +87,7 @@ pub unsafe extern "C-unwind" fn set_unsharded_paths(root: *mut PlannerInfo, rel:
 pub unsafe extern "C-unwind" fn describe_unsharded(table: pg_sys::Oid, rel: *mut RelOptInfo) {
     if unsharded::is_remote(table) {
         // SAFETY: core has just filled in the relation.
-        planner::unsharded_scan::describe(unsafe { Ref::of(rel) });
+        planner::unsharded_scan::describe(table, unsafe { Ref::of(rel) });
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
 //! - [`sequences`]: sequence functions. [`large_objects`]: large objects. [`request`]: their messages.
+//! - [`storage`]: size and index maintenance functions.
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
@@ -11,6 +12,7 @@ pub mod redirect;
 mod request;
 pub mod sequences;
 pub mod statements;
+mod storage;
 
 use super::connection::{callback, side};
 use super::map::{self, ClusterMap, NodeId, Version};

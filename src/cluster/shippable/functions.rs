@@ -20,6 +20,8 @@ const TIMES: [Oid; 6] = [
 /// Stable only because of enum labels, the encoding, or settings that follow the session: the time zone, date order and locale.
 const PORTABLE: &str = "date_trunc date_part extract make_timestamptz timezone to_char to_date to_number to_timestamp date_in time_in \
     timetz_in timestamp_in timestamptz_in enum_in enum_out enum_first enum_last enum_range convert convert_from convert_to";
+/// They describe a value as it is stored, which its transfer does not preserve.
+const STORAGE: &str = "pg_column_size pg_column_compression";
 const FORMATTING: &str = "concat concat_ws format array_to_string textanycat anytextcat quote_literal quote_nullable";
 const RANDOM: &str = "random random_normal gen_random_uuid uuidv4 uuidv7 clock_timestamp";
 /// Immutable, but computed from OIDs.
@@ -68,6 +70,7 @@ fn of_builtin(function: &Function, volatility: u8) -> Shippability {
         pg_sys::PROVOLATILE_IMMUTABLE => Portable,
         pg_sys::PROVOLATILE_VOLATILE if is_among(RANDOM) => Random,
         pg_sys::PROVOLATILE_VOLATILE => CoordinatorOnly,
+        _ if is_among(STORAGE) => Portable,
         _ if is_among(PORTABLE) || is_time_arithmetic(function) && !function.arguments.is_empty() && name != "age" => {
             Portable
         }

@@ -4,29 +4,39 @@
 use super::named::{self, Kind};
 use super::schema_sync;
 use crate::cluster::connection;
-use crate::cluster::map::{self, NodeId};
-use crate::cluster::settings;
+use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::{settings, statistics};
 use crate::partitioning::convert::oids;
 use crate::pg::access::relation::qualified_name;
+use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
-use crate::pg::error::OrochiError;
-use crate::pg::error::done;
+use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::executor::select;
 use crate::pg::node::plan_tree;
+use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
-use crate::pg::server;
+use crate::pg::{OpenRel, server};
 use pgrx::spi::{quote_identifier, quote_literal};
+use std::collections::BTreeSet;
 use std::ffi::{CStr, c_char};
 
 /// What a statement begins with that is for the node that gets it. No function could run it.
 pub const FOR_ONE: &str = "/* orochi_part */ ";
 
 /// A statement for each of the other nodes.
+#[derive(Default)]
 pub struct Maintenance {
     text: String,
     /// It is part of the session's transaction, whose tables and rows it has to see.
     is_in_transaction: bool,
     /// Nodes that are away do without it.
     is_optional: bool,
+    /// The items of VACUUM's list, which follows the text. A table may be dropped while this node is working.
+    list: Vec<(Oid, String)>,
+    /// The tables whose statistics change.
+    tables: Vec<Oid>,
+    /// A node that has executed it already.
+    first: Option<NodeId>,
 }
 
 /// Whether another node has sent a statement, and sees to the rest itself.
@@ -41,7 +51,7 @@ pub unsafe fn is_for_one(text: *const c_char) -> bool {
 impl Maintenance {
     /// One that all nodes have to execute, outside of transactions.
     pub fn needed(text: String) -> Self {
-        Self { text, is_in_transaction: false, is_optional: false }
+        Self { text, ..Self::default() }
     }
 
     /// Whether a statement is of these kinds.
@@ -67,7 +77,12 @@ impl Maintenance {
         map::current().ok().flatten()?;
         // SAFETY: the caller's promise; the tag says which type the node has.
         unsafe {
-            let text = match (*node).type_ {
+            let on = |name, text| Self {
+                text,
+                tables: Vec::from_iter(named::find(name).map(|(table, _)| table)),
+                ..Self::default()
+            };
+            let mut maintenance = match (*node).type_ {
                 NodeTag::T_DropStmt => {
                     let name = *pointers((*node.cast::<pg_sys::DropStmt>()).objects).first()?;
                     let index = shared(pg_sys::makeRangeVarFromNameList(name))?;
@@ -75,26 +90,51 @@ impl Maintenance {
                 }
                 _ if !settings::ddl_propagation() => return None,
                 NodeTag::T_VacuumStmt => vacuum(&*node.cast())?,
-                NodeTag::T_ClusterStmt => cluster(&*node.cast())?,
-                _ => reindex(&*node.cast())?,
+                NodeTag::T_ClusterStmt => on((*node.cast::<pg_sys::ClusterStmt>()).relation, cluster(&*node.cast())?),
+                _ => on((*node.cast::<pg_sys::ReindexStmt>()).relation, reindex(&*node.cast())?),
             };
-            let is_in_transaction = !is_top_level || pg_sys::IsTransactionBlock();
-            Some(Self {
-                text,
-                is_in_transaction,
-                is_optional: (*node).type_ == NodeTag::T_VacuumStmt && !is_in_transaction,
-            })
+            maintenance.is_in_transaction = !is_top_level || pg_sys::IsTransactionBlock();
+            maintenance.is_optional = (*node).type_ == NodeTag::T_VacuumStmt && !maintenance.is_in_transaction;
+            if (*node).type_ == NodeTag::T_ReindexStmt {
+                maintenance.validate_on_owner().or_raise();
+            }
+            Some(maintenance)
         }
+    }
+
+    /// An invalid index can always be rebuilt on an empty copy, so the owner of an unsharded table goes first.
+    fn validate_on_owner(&mut self) -> Result<(), OrochiError> {
+        const INVALID: &str = "SELECT true FROM pg_index WHERE indrelid = $1 AND NOT indisvalid";
+        if let (Some(map), &[table]) = (map::current()?, &self.tables[..])
+            && unsharded::is_remote(table)
+            && done(server::with_system_names(|| select::one::<bool>(INVALID, &[table.into()]))).is_some()
+            && let Some(owner) = statistics::owner(&map, table)
+        {
+            let reply = self.start(owner, &self.text)?;
+            while reply.next()?.is_some() {}
+            self.first = Some(owner);
+        }
+        Ok(())
     }
 
     /// Has the other nodes execute it, all at once.
     pub fn execute(&self) -> Result<(), OrochiError> {
         let Some(map) = map::current()? else { return Ok(()) };
-        let mut replies = Vec::new();
-        for node in map.others() {
-            match self.start(node.id) {
+        let list = Vec::from_iter(
+            self.list.iter().filter(|(table, _)| name_of(*table).is_some()).map(|(_, item)| item.as_str()),
+        );
+        if list.is_empty() && !self.list.is_empty() {
+            return Ok(());
+        }
+        let text = format!("{} {}", self.text, list.join(", "));
+        let (mut replies, mut reached) = (Vec::new(), Vec::from_iter(self.first.into_iter().chain([map.me])));
+        for node in map.others().filter(|node| Some(node.id) != self.first) {
+            match self.start(node.id, &text) {
                 Err(OrochiError::NotDone { what, .. }) if self.is_optional => pgrx::warning!("skipping a node: {what}"),
-                reply => replies.push(reply?),
+                reply => {
+                    replies.push(reply?);
+                    reached.push(node.id);
+                }
             }
         }
         // SAFETY: within a transaction. Who builds an index here for another node would wait for this snapshot.
@@ -102,11 +142,47 @@ impl Maintenance {
         for reply in replies {
             while reply.next()?.is_some() {}
         }
+        self.copy_statistics(&map, &reached)
+    }
+
+    fn copy_statistics(&self, map: &ClusterMap, nodes: &[NodeId]) -> Result<(), OrochiError> {
+        // A statement that uses transactions of its own has dropped its snapshot.
+        // SAFETY: reads the snapshot stack of this process.
+        let has_committed = !unsafe { pg_sys::ActiveSnapshotSet() };
+        let named = self.tables.iter().filter(|table| unsharded::is(**table));
+        let tables =
+            BTreeSet::from_iter(named.flat_map(|table| partition::family(*table, pg_sys::NoLock)).map(Oid::to_u32));
+        for table in tables.into_iter().map(Oid::from) {
+            // A table that the statement has skipped must not stay locked until the transaction ends.
+            let is_locked = || {
+                OpenRel::try_table(table, pg_sys::AccessShareLock).is_some_and(|open| {
+                    let is_locked = open.rel().is_locked_by_me(pg_sys::ShareUpdateExclusiveLock);
+                    open.unlock(pg_sys::AccessShareLock);
+                    is_locked
+                })
+            };
+            // Each commit frees the locks and memory of one table.
+            if !self.is_in_transaction && has_committed {
+                // SAFETY: this is a top-level statement outside a transaction block, with nothing open, and its portal outlives the commit.
+                unsafe {
+                    pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
+                    partition_index::commit_and_go_on();
+                    pg_sys::MemoryContextSwitchTo(pg_sys::TopTransactionContext);
+                }
+            } else if self.is_in_transaction && !is_locked() {
+                continue;
+            }
+            if let Some((owner, name)) =
+                statistics::owner(map, table).filter(|owner| nodes.contains(owner)).zip(name_of(table))
+            {
+                server::with_snapshot(|| statistics::copy(map, &name, owner, nodes))?;
+            }
+        }
         Ok(())
     }
 
-    fn start(&self, node: NodeId) -> Result<connection::Reply, OrochiError> {
-        let text = format!("{FOR_ONE}{}", self.text);
+    fn start(&self, node: NodeId, text: &str) -> Result<connection::Reply, OrochiError> {
+        let text = format!("{FOR_ONE}{}", text.trim_end());
         let link = if self.is_in_transaction { connection::to(node)? } else { connection::to_autocommit(node)? };
         if self.is_in_transaction { link.query(&text, &[]) } else { link.query_reading(&text, &[]) }
     }
@@ -114,22 +190,23 @@ impl Maintenance {
 
 /// # Safety
 /// The statement must be valid, here and below.
-unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<String> {
+unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<Maintenance> {
     // SAFETY: the caller's promise; the lists hold tables, and names of columns.
     unsafe {
         let named = |table: *mut pg_sys::VacuumRelation| {
             let columns = pointers((*table).va_cols).into_iter().map(|name| quote_identifier(plan_tree::text(name)));
             let name = shared((*table).relation)?;
             let only = if (*(*table).relation).inh { "" } else { "ONLY " };
-            Some(format!("{only}{name}{}", in_parentheses(columns)))
+            Some((named::relation((*table).relation), format!("{only}{name}{}", in_parentheses(columns))))
         };
         let options = options(statement.options);
-        let tables: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
-            true => nameable_tables().into_iter().filter_map(name_of).collect(),
+        let list: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
+            true => nameable_tables().into_iter().filter_map(|table| Some((table, name_of(table)?))).collect(),
             false => pointers(statement.rels).into_iter().filter_map(named).collect(),
         };
         let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
-        (!tables.is_empty()).then(|| format!("{command}{options} {}", tables.join(", ")))
+        let (text, tables) = (format!("{command}{options}"), list.iter().map(|(table, _)| *table).collect());
+        (!list.is_empty()).then(|| Maintenance { text, list, tables, ..Maintenance::default() })
     }
 }
 

@@ -5,7 +5,7 @@
 use super::recovery;
 use crate::cluster::connection::participant::registry;
 use crate::cluster::snapshot::orphans;
-use crate::cluster::{map, session};
+use crate::cluster::{map, session, statistics};
 use crate::pg::pg_sys;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
@@ -39,6 +39,7 @@ pub fn supervise() {
     let (Some(shared), Ok(Some(map))) = (AREA.get(), map::of_server()) else { return };
     registry::terminate_superseded();
     session::supervise(&map);
+    statistics::worker::supervise(&map);
     registry::take_overdue(recovery::OVERDUE).for_each(orphans::add);
     if !orphans::may_exist() {
         return;

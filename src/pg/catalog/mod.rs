@@ -14,6 +14,7 @@ pub mod options;
 pub mod privileges;
 pub mod relations;
 pub mod statistic;
+pub mod statistic_transfer;
 pub mod timescale_alias;
 pub mod unsharded;
 

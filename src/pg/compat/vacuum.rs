@@ -91,3 +91,24 @@ pub unsafe fn index_vacuum_info(
         strategy,
     }
 }
+
+/// Sets only `relpages` and `reltuples`, in place. The table, or that of an index, must be locked as by ANALYZE.
+pub fn set_measured_size(relation: crate::pg::Rel, pages: u32, tuples: f64) {
+    // SAFETY: the relation is open. Invalid horizons and "in an outer transaction" leave the other columns alone.
+    unsafe {
+        pg_sys::vac_update_relstats(
+            relation.raw(),
+            pages,
+            tuples,
+            0,
+            #[cfg(feature = "pg18")]
+            0,
+            true,
+            pg_sys::InvalidTransactionId,
+            0u32.into(),
+            &mut false,
+            &mut false,
+            true,
+        );
+    }
+}

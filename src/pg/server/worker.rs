@@ -26,6 +26,8 @@ mod handlers {
 }
 
 unsafe extern "C-unwind" {
+    /// In seconds (postmaster/autovacuum.h).
+    static mut autovacuum_naptime: c_int;
     /// Makes a handler known for a timeout reason (utils/timeout.h).
     fn RegisterTimeout(id: c_int, handler: Option<unsafe extern "C-unwind" fn()>) -> c_int;
     /// Fires a timeout at a time and then every so many milliseconds (utils/timeout.h).
@@ -171,6 +173,11 @@ pub fn yield_in_deadlocks() {
     // Each check would log the wait again.
     set(&[(c"deadlock_timeout", c"1ms"), (c"log_lock_waits", c"off")]);
     start_heartbeat(Duration::from_millis((timeout / 10).max(10).into()), handlers::CheckDeadLockAlert);
+}
+
+pub fn autovacuum_interval() -> Duration {
+    // SAFETY: a setting, which only this thread changes.
+    Duration::from_secs(unsafe { autovacuum_naptime }.unsigned_abs().into())
 }
 
 /// Reads the configuration files again if the server was told to.

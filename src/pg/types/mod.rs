@@ -5,6 +5,7 @@ pub mod exact_text;
 pub mod jsonb;
 pub mod range;
 pub mod regclass;
+pub mod text_io;
 pub mod time_zone;
 pub mod varlena;
 pub mod wire;

@@ -10,13 +10,16 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
+use crate::cluster::shippable;
 use crate::cluster::{map, part, snapshot};
 use crate::pg::catalog::unsharded;
-use crate::pg::catalog::{self, Function};
+use crate::pg::catalog::{self};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field, items, relids};
 use crate::pg::pg_sys::{self, Path, RelOptKind, RestrictInfo, Var};
+use crate::pg::server;
+use crate::pg::types::text_io;
 use crate::pg::{OpenRel, compat};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -342,9 +345,14 @@ impl Table {
     fn sample(&self, deparser: &mut Deparser) -> Option<String> {
         let entry = self.root.entry(self.rel);
         let Some(sample) = field!(entry.tablesample) else { return Some(String::new()) };
-        let method = catalog::is_builtin(sample.tsmhandler).then(|| Function::get(sample.tsmhandler).name)?;
+        // A method such as SYSTEM_ROWS would apply its limit to each shard.
+        let is_supported = catalog::is_builtin(sample.tsmhandler)
+            || self.is_unsharded() && shippable::is_on_all_nodes((pg_sys::ProcedureRelationId, sample.tsmhandler));
+        // SAFETY: a `regproc` is an OID.
+        let name = || unsafe { text_io::output(pg_sys::REGPROCOID, sample.tsmhandler.into()) };
+        let method = is_supported.then(|| server::with_system_names(name))?;
         let mut clause =
-            format!(" TABLESAMPLE pg_catalog.{method} ({})", deparser.deparse_all(&children!(sample.args))?.join(", "));
+            format!(" TABLESAMPLE {method} ({})", deparser.deparse_all(&children!(sample.args))?.join(", "));
         if let Some(seed) = child!(sample.repeatable) {
             clause += &format!(" REPEATABLE ({})", deparser.deparse(seed)?);
         }

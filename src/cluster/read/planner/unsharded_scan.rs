@@ -8,14 +8,22 @@ use crate::pg::pg_sys::{self, RangeTblEntry, Var};
 use crate::pg::{Rel, partition};
 use pgrx::spi::quote_literal;
 
+/// The pages and rows on the owner, as of its last VACUUM or ANALYZE. An empty table is likely to have grown since.
+fn size(relation: pg_sys::Oid) -> Option<(pg_sys::BlockNumber, f64)> {
+    let class = relations::class(relation).filter(|class| class.reltuples > 0.0)?;
+    Some((class.relpages.max(1).cast_unsigned(), class.reltuples.into()))
+}
+
 /// Replaces what the planner has learned from the empty table.
-pub fn describe(rel: PlannerRel) {
+pub fn describe(table: pg_sys::Oid, rel: PlannerRel) {
+    let (pages, rows) = size(table).unwrap_or((ASSUMED_PAGES, UNKNOWN_ROWS));
     // SAFETY: the relation and its list of indexes belong to the current planner run, and have no paths yet.
     unsafe {
-        ((*rel.raw()).pages, (*rel.raw()).tuples) = (ASSUMED_PAGES, UNKNOWN_ROWS);
+        ((*rel.raw()).pages, (*rel.raw()).tuples) = (pages, rows);
         for index in children!(rel.indexlist).into_iter().map(NodeRef::raw::<pg_sys::IndexOptInfo>) {
             // The owner's index may be invalid after a concurrent build, so this one must prove no uniqueness.
-            ((*index).tuples, (*index).immediate) = (UNKNOWN_ROWS, false);
+            ((*index).tuples, (*index).immediate) = (rows, false);
+            (*index).pages = size((*index).indexoid).map_or((*index).pages, |(pages, _)| pages);
         }
     }
 }

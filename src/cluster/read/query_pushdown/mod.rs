@@ -43,8 +43,15 @@ pub fn apply(
 fn is_table_scan(query: Ref<Query>) -> bool {
     matches!(items!(query.rtable, RangeTblEntry).collect::<Vec<_>>()[..], [entry] if entry.rtekind == RTEKind::RTE_RELATION && !unsharded::is(entry.relid))
         && !query.hasSubLinks
+        && !query.node().contains(&mut inspects_storage)
         && !condenses_rows(query)
         && (query.rowMarks.is_null() || !query.has_limit())
+}
+
+/// Whether an expression has to see a value before its transfer.
+fn inspects_storage(node: NodeRef) -> bool {
+    node.cast::<pg_sys::FuncExpr>()
+        .is_some_and(|call| [pg_sys::F_PG_COLUMN_SIZE, pg_sys::F_PG_COLUMN_COMPRESSION].contains(&call.funcid.to_u32()))
 }
 
 /// Whether an output row depends on several rows of FROM.
@@ -81,6 +88,7 @@ fn needs_query_pushdown(query: Ref<Query>) -> bool {
                 .filter_map(|entry| field!(entry.subquery));
             level.hasWindowFuncs
                 || level.hasDistinctOn
+                || !level.is_grouped() && level.outputs().any(|output| output.value().contains(&mut inspects_storage))
                 || lateral.any(|subquery| (condenses_rows(subquery) || subquery.has_limit()) && runs_per_row(subquery))
         })
     })
@@ -155,7 +163,10 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
         base.reader = if owner == server::current_user() { pg_sys::InvalidOid } else { owner };
         let is_locked =
             items!(level.rowMarks, RowMarkClause).any(|mark| level.entry(mark.rti.cast_signed()) == Some(entry));
-        if *common_reader.get_or_insert(base.reader) != base.reader || !entry.tablesample.is_null() {
+        let can_sample = field!(entry.tablesample).is_none_or(|sample| {
+            unsharded::is(entry.relid) && shippable::is_on_all_nodes((pg_sys::ProcedureRelationId, sample.tsmhandler))
+        });
+        if *common_reader.get_or_insert(base.reader) != base.reader || !can_sample {
             return None;
         }
         match Distribution::of(entry.relid)? {

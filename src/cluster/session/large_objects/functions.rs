@@ -2,7 +2,7 @@
 
 use super::{cluster, locate, other_holders};
 use crate::cluster::map::{ClusterMap, NodeId};
-use crate::cluster::session::redirect::builtins::{BUILTINS, Builtin, Family};
+use crate::cluster::session::redirect::builtins::{Builtin, Family};
 use crate::cluster::{connection, unseen};
 use crate::pg::catalog::Function;
 use crate::pg::catalog::large_object::{self, PAGES, Visibility};
@@ -43,8 +43,7 @@ fn redirected_large_object(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
     let result = error_fields::keep(|| {
         // SAFETY: the frame is this call's, and names its function.
         let (frame, definition) = unsafe { (Frame::new(fcinfo), Function::get((*(*fcinfo).flinfo).fn_oid)) };
-        let original = BUILTINS.iter().find(|it| it.name() == definition.name && it.arguments == definition.arguments);
-        let builtin = Builtin::authorize(Family::LargeObject, original.map_or(c"", |it| it.signature)).or_raise();
+        let builtin = Builtin::authorize_namesake(Family::LargeObject, &definition).or_raise();
         // The replacements are strict.
         let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
         let call = Call { builtin, definition, arguments };

@@ -14,17 +14,19 @@ pub enum Family {
     Notify,
     Advisory,
     LargeObject,
+    /// Functions that measure or maintain the files of a relation.
+    Storage,
 }
 
 impl Family {
     /// Whether calls are replaced only in what remains for this node after pushdown.
     pub fn is_replaced_late(self) -> bool {
-        matches!(self, Self::Sequence | Self::LargeObject)
+        matches!(self, Self::Sequence | Self::LargeObject | Self::Storage)
     }
 
     /// Whether replacements take the signature as their first argument.
     pub fn takes_signature(self) -> bool {
-        self != Self::LargeObject
+        !matches!(self, Self::LargeObject | Self::Storage)
     }
 }
 
@@ -60,6 +62,11 @@ const fn large_object(oid: u32, signature: &'static CStr, name: &'static CStr, a
     Builtin { oid, signature, family: Family::LargeObject, replacement: name, arguments }
 }
 
+const fn storage(oid: u32, signature: &'static CStr, name: &'static CStr, arguments: &'static [Oid]) -> Builtin {
+    Builtin { oid, signature, family: Family::Storage, replacement: name, arguments }
+}
+
+const RELATION: &[Oid] = &[pg_sys::REGCLASSOID];
 const VOID: &CStr = c"redirected_advisory_void";
 const BOOL: &CStr = c"redirected_advisory_bool";
 const SINGLE: &[Oid] = &[pg_sys::INT8OID];
@@ -126,6 +133,15 @@ pub const BUILTINS: &[Builtin] = &[
     large_object(pg_sys::F_LO_UNLINK, c"lo_unlink(oid)", c"lo_unlink", &[OIDOID]),
     large_object(pg_sys::F_LOREAD, c"loread(integer,integer)", c"loread", &[INT4OID, INT4OID]),
     large_object(pg_sys::F_LOWRITE, c"lowrite(integer,bytea)", c"lowrite", &[INT4OID, BYTEAOID]),
+    storage(pg_sys::F_PG_RELATION_SIZE_REGCLASS, c"pg_relation_size(regclass)", c"pg_relation_size", RELATION),
+    storage(pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT, c"pg_relation_size(regclass,text)", c"pg_relation_size", &[pg_sys::REGCLASSOID, TEXTOID]),
+    storage(pg_sys::F_PG_TABLE_SIZE, c"pg_table_size(regclass)", c"pg_table_size", RELATION),
+    storage(pg_sys::F_PG_INDEXES_SIZE, c"pg_indexes_size(regclass)", c"pg_indexes_size", RELATION),
+    storage(pg_sys::F_PG_TOTAL_RELATION_SIZE, c"pg_total_relation_size(regclass)", c"pg_total_relation_size", RELATION),
+    storage(pg_sys::F_BRIN_SUMMARIZE_NEW_VALUES, c"brin_summarize_new_values(regclass)", c"brin_summarize_new_values", RELATION),
+    storage(pg_sys::F_BRIN_SUMMARIZE_RANGE, c"brin_summarize_range(regclass,bigint)", c"brin_summarize_range", &[pg_sys::REGCLASSOID, INT8OID]),
+    storage(pg_sys::F_BRIN_DESUMMARIZE_RANGE, c"brin_desummarize_range(regclass,bigint)", c"brin_desummarize_range", &[pg_sys::REGCLASSOID, INT8OID]),
+    storage(pg_sys::F_GIN_CLEAN_PENDING_LIST, c"gin_clean_pending_list(regclass)", c"gin_clean_pending_list", RELATION),
 ];
 
 impl Builtin {
@@ -142,6 +158,13 @@ impl Builtin {
     /// The function that a replacement was called for, if the current user may execute it. The signature is untrusted.
     pub fn authorize(family: Family, signature: &CStr) -> Result<&'static Self, OrochiError> {
         Self::authorize_if(signature, |builtin| builtin.family == family)
+    }
+
+    /// The same for a replacement with the name and arguments of the original.
+    pub fn authorize_namesake(family: Family, replacement: &Function) -> Result<&'static Self, OrochiError> {
+        let original =
+            BUILTINS.iter().find(|it| it.name() == replacement.name && it.arguments == replacement.arguments);
+        Self::authorize(family, original.map_or(c"", |it| it.signature))
     }
 
     /// The same for one replacement, which takes this many arguments after the signature.

@@ -64,6 +64,8 @@ extern "C-unwind" fn check(builtin: &Builtin) {
             session::large_objects::functions::creates(builtin) && session::large_objects::cluster().is_some(),
             "Call it in a query or in a PL/pgSQL function, or set orochi.large_object_scope to node. A client library may have to reconnect.",
         ),
+        // The call concerns this node's files, and affects no other node.
+        Family::Storage => return,
         Family::Setval => (session::multi_node_map().is_some(), "Call it in a query or in a PL/pgSQL function."),
         Family::Advisory => (
             session::advisory::cluster().is_some(),

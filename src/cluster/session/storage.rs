@@ -1,0 +1,84 @@
+//! Runs `pg_relation_size`, `brin_summarize_range` and similar functions on the node that has the rows of an unsharded table.
+
+use super::redirect::builtins::{Builtin, Family};
+use crate::cluster::connection::{node_query, participant, relay};
+use crate::cluster::map::NodeId;
+use crate::cluster::settings::Scope;
+use crate::cluster::statistics;
+use crate::pg::catalog::{self, Function, relations, unsharded};
+use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::fmgr::call;
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server;
+use crate::pg::types::text_io;
+use pgrx::prelude::*;
+
+extension_sql_file!("storage.sql", name = "storage_functions", requires = ["internal_schema"]);
+
+/// Sizes are public, whereas a cast to `regclass` needs USAGE on the schema.
+const BY_NAME: &str = "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = (parse_ident($1))[1]::name AND c.relname = (parse_ident($1))[2]::name)";
+
+/// A relation on another node.
+struct Remote {
+    node: NodeId,
+    /// The value of `$1` in the expression.
+    name: String,
+    /// Computes the relation's OID there. TOAST relations have other names on each node.
+    expression: String,
+}
+
+fn locate(relation: Oid) -> Option<Remote> {
+    let by_name = |node| Remote { node, name: relations::sql_name(relation), expression: BY_NAME.into() };
+    match catalog::relation_kind(relation) {
+        pg_sys::RELKIND_TOASTVALUE => {
+            let mut owners = catalog::dependencies((pg_sys::RelationRelationId, relation)).into_iter();
+            let table = locate(owners.find(|(class, _)| *class == pg_sys::RelationRelationId)?.1)?;
+            Some(Remote { expression: format!("(SELECT reltoastrelid FROM pg_class WHERE oid = {BY_NAME})"), ..table })
+        }
+        pg_sys::RELKIND_INDEX => {
+            // SAFETY: a catalog lookup that tolerates a dropped index.
+            let table = locate(unsafe { pg_sys::IndexGetRelation(relation, true) })?;
+            let expression =
+                format!("(SELECT min(indexrelid) FROM pg_index WHERE indisvalid AND indrelid = {})", table.expression);
+            Some(if table.expression == BY_NAME { by_name(table.node) } else { Remote { expression, ..table } })
+        }
+        _ if unsharded::is_remote(relation) => {
+            statistics::owner(&*super::cluster_for(Scope::Cluster)?, relation).map(by_name)
+        }
+        _ => None,
+    }
+}
+
+#[pg_extern(sql = false)]
+fn redirected_storage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
+    pgrx::Internal::from(error_fields::keep(|| {
+        // SAFETY: the frame of this call, which came through the function manager.
+        let (frame, definition) = unsafe { (Frame::new(fcinfo), Function::get((*(*fcinfo).flinfo).fn_oid)) };
+        let builtin = Builtin::authorize_namesake(Family::Storage, &definition).or_raise();
+        let arguments = (0..builtin.arguments.len()).map(|number| frame.value(number)).collect::<Option<Vec<_>>>()?;
+        // `run_on_nodes` asks about one node's files.
+        let is_for_node = participant::is_active() && !relay::is_upstream();
+        let Some(Remote { node, name, expression }) = frame.relation(0).filter(|_| !is_for_node).and_then(locate)
+        else {
+            // SAFETY: the replacement has the arguments of the original. The short form is an SQL function for the main fork.
+            return unsafe {
+                match builtin.oid {
+                    pg_sys::F_PG_RELATION_SIZE_REGCLASS => call::function(
+                        pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT.into(),
+                        &[arguments[0], "main".into_datum()?],
+                    ),
+                    function => call::function(function.into(), &arguments),
+                }
+            };
+        };
+        // SAFETY: the argument has its declared type.
+        let second = arguments.get(1).map(|value| unsafe { text_io::output(builtin.arguments[1], *value) });
+        let statement =
+            format!("SELECT {}({expression}{})", builtin.name(), if second.is_some() { ", $2" } else { "" });
+        let parameters = Vec::from_iter([name.as_str()].into_iter().chain(second.as_deref()));
+        let result = server::with_system_names(|| node_query::scalar(node, &statement, &parameters)).or_raise()?;
+        Some(text_io::input(definition.result, &result))
+    }))
+}
