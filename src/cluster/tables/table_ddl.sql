@@ -56,6 +56,8 @@ SELECT step, statement FROM (
         FROM t JOIN pg_trigger g ON g.tgrelid = t.oid WHERE NOT g.tgisinternal AND g.tgparentid = 0
     UNION ALL SELECT 8, i.indexrelid::bigint, replace(pg_get_indexdef(i.indexrelid), quote_ident(x.relname) || ' ON ONLY ', quote_ident(x.relname) || ' ON ')
         FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = $1 AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid AND k.conrelid = $1 AND k.contype IN ('p', 'u', 'x'))
+        -- A failed REINDEX CONCURRENTLY leaves its transient index on one node.
+        AND (i.indisvalid OR x.relname !~ '_cc(new|old)[0-9]*$')
     UNION ALL SELECT 9, 0, format('ALTER TABLE %s REPLICA IDENTITY %s', t.name, CASE t.relreplident WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING'
             ELSE 'USING INDEX ' || (SELECT quote_ident(c.relname) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid WHERE i.indrelid = $1 AND i.indisreplident) END)
         FROM t WHERE t.relreplident <> 'd'
