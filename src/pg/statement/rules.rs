@@ -1,37 +1,99 @@
 //! Keeps a table's rules from rewriting a deparsed statement: the coordinator has applied them already.
 //!
-//! The rewriter has no hook, but skips ordinary rules for a replica. So the session counts as one from the end of parse analysis until
-//! planning. No user code runs in between.
+//! The rewriter has no hook, so the rules are hidden in the relation cache from the end of parse analysis until planning. No user code
+//! runs in between.
 
 use crate::pg::node::Ref;
-use crate::pg::{OpenRel, pg_sys};
-use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, catalog::relations, server};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const NOT_SUSPENDED: i32 = -1;
-/// The session's `session_replication_role` while rules are suspended.
-static SAVED_ROLE: AtomicI32 = AtomicI32::new(NOT_SUSPENDED);
+static ARE_SUSPENDED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    /// The number of hidden rules by table.
+    static HIDDEN: RefCell<BTreeMap<u32, i32>> = const { RefCell::new(BTreeMap::new()) };
+    /// Opening a table processes invalidations, which lead to [`hide`] again.
+    static IS_HIDING: Cell<bool> = const { Cell::new(false) };
+}
 
 /// `query` has just been analyzed.
 pub(super) fn suspend_for(query: Ref<pg_sys::Query>) {
-    let Some(target) = query.entry(query.resultRelation).filter(|_| !are_suspended()) else { return };
-    let table = OpenRel::table(target.relid, pg_sys::NoLock);
-    // SAFETY: the table is open, and only this thread uses the variable.
-    unsafe {
-        if !(*table.rel().raw()).rd_rules.is_null() {
-            SAVED_ROLE.store(pg_sys::SessionReplicationRole, Relaxed);
-            pg_sys::SessionReplicationRole = pg_sys::SESSION_REPLICATION_ROLE_REPLICA as i32;
+    #[pgrx::pg_guard]
+    unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _relation: Oid) {
+        hide();
+    }
+    static REGISTERED: Once = Once::new();
+    let levels = query.hasModifyingCTE.then(|| query.levels()).into_iter().flatten().chain([query]);
+    for target in levels.filter_map(|level| level.entry(level.resultRelation)) {
+        if target.relkind as u8 != pg_sys::RELKIND_VIEW
+            && relations::class(target.relid).is_some_and(|class| class.relhasrules)
+        {
+            // SAFETY: the callback is a static function that ignores its argument.
+            REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) });
+            HIDDEN.with_borrow_mut(|hidden| {
+                hidden.entry(target.relid.to_u32()).or_default();
+            });
+            ARE_SUSPENDED.store(true, Relaxed);
         }
     }
+    hide();
+}
+
+/// Sets the number of a table's cached rules, and returns the previous one.
+///
+/// # Safety
+/// `count` must not exceed the number with which the cache entry was built.
+unsafe fn replace_count(table: &OpenRel, count: impl FnOnce(i32) -> i32) -> i32 {
+    // SAFETY: the table is open, so its rules stay allocated.
+    let Some(rules) = (unsafe { (*table.rel().raw()).rd_rules.as_mut() }) else { return 0 };
+    let previous = rules.numLocks;
+    rules.numLocks = count(previous);
+    previous
+}
+
+/// Also runs after each invalidation, which rebuilds the rules.
+fn hide() {
+    if !are_suspended() || !server::in_transaction() || IS_HIDING.replace(true) {
+        return;
+    }
+    let tables = HIDDEN.with_borrow(|hidden| Vec::from_iter(hidden.keys().copied().map(Oid::from)));
+    for table in &Vec::from_iter(tables.into_iter().filter_map(OpenRel::again)) {
+        // SAFETY: zero exceeds no count.
+        if let count @ 1.. = unsafe { replace_count(table, |_| 0) } {
+            HIDDEN.with_borrow_mut(|hidden| hidden.insert(table.rel().oid().to_u32(), count));
+        }
+    }
+    IS_HIDING.set(false);
 }
 
 pub(super) fn are_suspended() -> bool {
-    SAVED_ROLE.load(Relaxed) != NOT_SUSPENDED
+    ARE_SUSPENDED.load(Relaxed)
 }
 
-/// To be called after rewriting, before planning and on abort. Raises nothing.
+/// To be called after rewriting, before planning and on abort.
 pub fn resume() {
     if are_suspended() {
-        // SAFETY: restores a variable that only this thread uses.
-        unsafe { pg_sys::SessionReplicationRole = SAVED_ROLE.swap(NOT_SUSPENDED, Relaxed) };
+        reveal();
     }
+}
+
+#[pgrx::pg_guard]
+extern "C-unwind" fn reveal() {
+    IS_HIDING.set(true);
+    for (table, count) in HIDDEN.with_borrow(Clone::clone) {
+        // SAFETY: an entry whose count is zero is still the one that had `count` rules. During an abort, invalidation only marks it.
+        unsafe {
+            match server::in_transaction().then(|| OpenRel::again(table.into())).flatten() {
+                Some(open) => _ = replace_count(&open, |current| if current == 0 { count } else { current }),
+                None => pg_sys::RelationCacheInvalidateEntry(table.into()),
+            }
+        }
+    }
+    HIDDEN.take();
+    ARE_SUSPENDED.store(false, Relaxed);
+    IS_HIDING.set(false);
 }
