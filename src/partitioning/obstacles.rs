@@ -79,7 +79,7 @@ const OBSTACLES: [Obstacle; 10] = [
         hint: "Recreate the constraint without NO INHERIT.",
     },
     Obstacle {
-        query: "SELECT conname::text FROM pg_catalog.pg_constraint k WHERE conrelid = $1 AND $2 > 0 AND contype IN ('c', 'f', 'n') AND NOT convalidated
+        query: "SELECT conname::text FROM pg_catalog.pg_constraint k WHERE conrelid = $1 AND $2 > 0 AND contype IN ('c', 'n') AND NOT convalidated
             AND coalesce((to_jsonb(k) ->> 'conenforced')::bool, true) ORDER BY 1",
         problem: "is a NOT VALID constraint, which a partitioned table cannot have",
         hint: "Validate the constraint with ALTER TABLE ... VALIDATE CONSTRAINT, or drop it.",
@@ -104,6 +104,14 @@ const OBSTACLES: [Obstacle; 10] = [
         hint: "Remove the table from the publication.",
     },
 ];
+
+/// A distributed table can have one.
+const NOT_VALID_KEY: Obstacle = Obstacle {
+    query: "SELECT conname::text FROM pg_catalog.pg_constraint k WHERE conrelid = $1 AND $2 > 0 AND contype = 'f' AND NOT convalidated
+        AND coalesce((to_jsonb(k) ->> 'conenforced')::bool, true) ORDER BY 1",
+    problem: "is a NOT VALID constraint, which a partitioned table cannot have",
+    hint: "Validate the constraint with ALTER TABLE ... VALIDATE CONSTRAINT, or drop it.",
+};
 
 /// A publication of everything, or of a schema, that publishes partitions by their own names. It may have no subscriber who knows the table.
 const WIDE_PUBLICATION: &str = "SELECT pubname::text FROM pg_catalog.pg_publication p WHERE NOT pubviaroot AND (puballtables OR EXISTS (
@@ -139,7 +147,7 @@ fn check_relation<'a>(
 
 /// Raises an error if a table has something that keeps it from what it is to become.
 pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
-    check_all(&KINDS, table, column, aim)?;
+    check_all(KINDS.iter().chain([&NOT_VALID_KEY]), table, column, aim)?;
     check_definition(table, column, aim)
 }
 
@@ -158,7 +166,7 @@ pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Re
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
 pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &Aim) -> Result<(), spi::Error> {
     let number = |table| OpenRel::table(table, pg_sys::NoLock).rel().column_number(column);
-    check_all(&OBSTACLES, table, number(table), aim)?;
+    check_all(OBSTACLES.iter().chain([&NOT_VALID_KEY]), table, number(table), aim)?;
     let [ordinary, _, method] = &KINDS;
     partitions.iter().try_for_each(|part| {
         check_relation([ordinary, method].into_iter().chain(&OBSTACLES), table, *part, number(*part), aim)

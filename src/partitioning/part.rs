@@ -1,7 +1,9 @@
 //! Creates partitions with the parent's owner, privileges, indexes, constraints and columnar options.
 
+use super::convert::oids;
 use super::parts::inherit;
 use crate::columnar;
+use crate::pg::catalog::constraints;
 use crate::pg::partition::{attach as pg_attach, ddl};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, Rel, qualified_name, server};
@@ -27,6 +29,18 @@ pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oi
         inherit::at_creation(table, part);
         part
     })
+}
+
+/// For such a table that gets existing rows. CREATE TABLE ... LIKE marks all constraints as valid, so the planner would trust them,
+/// and VALIDATE CONSTRAINT would skip the rows.
+pub fn inherit_not_valid(table: Oid, part: Oid) -> Result<(), spi::Error> {
+    const QUERY: &str = "SELECT c.oid FROM pg_constraint c JOIN pg_constraint t USING (conname)
+        WHERE t.conrelid = $1 AND c.conrelid = $2 AND c.convalidated AND NOT t.convalidated";
+    for constraint in server::with_system_names(|| oids(QUERY, &[table.into(), part.into()]))? {
+        OpenRel::table(part, pg_sys::AccessShareLock).rel().invalidate();
+        constraints::set_validated(constraint, false);
+    }
+    Ok(())
 }
 
 /// Makes such a table a partition, which takes the rows that `values` says as ATTACH PARTITION has it. Statements may be using the partitioned table.

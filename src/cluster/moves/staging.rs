@@ -5,7 +5,7 @@ use crate::columnar::am;
 use crate::partitioning::convert::partition_table;
 use crate::partitioning::{part, parts::identity};
 use crate::pg::catalog::unsharded;
-use crate::pg::catalog::{constraints, label, privileges};
+use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
@@ -51,7 +51,7 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
             Some(text),
         );
     }
-    inherit_not_valid(table.oid(), new);
+    done(part::inherit_not_valid(table.oid(), new));
     // An older source loads the rows as the owner, because indexes run user code. `attach` restores the privileges.
     ddl::execute(&format!("ALTER TABLE {name} DISABLE ROW LEVEL SECURITY"));
     ddl::execute(&format!("GRANT ALL ON {name} TO {}", quote_identifier(role_name(table.owner()).unwrap_or_default())));
@@ -68,16 +68,6 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
         done(part::attach(open(shard).rel(), new, &definition.bound));
     }
     Ok((new.to_u32(), name))
-}
-
-/// CREATE TABLE ... LIKE marks all constraints as valid. The planner would trust them, and VALIDATE CONSTRAINT would skip the rows.
-fn inherit_not_valid(table: Oid, copy: Oid) {
-    let sql = "SELECT c.oid::bigint FROM pg_constraint c JOIN pg_constraint t USING (conname)
-        WHERE t.conrelid = $1 AND c.conrelid = $2 AND c.convalidated AND NOT t.convalidated";
-    for constraint in catalog::oids(sql, &[table.into(), copy.into()]) {
-        open(copy).rel().invalidate();
-        constraints::set_validated(constraint, false);
-    }
 }
 
 /// Runs a statement that writes to the copy of `leaf` as its owner. If the owner cannot name the table, only its code runs that way.

@@ -27,7 +27,7 @@ pub struct Table {
 
 thread_local! {
     static TABLES: RefCell<BTreeMap<u32, Option<Rc<Table>>>> = const { RefCell::new(BTreeMap::new()) };
-    static SHARDS: RefCell<BTreeMap<u32, Option<Oid>>> = const { RefCell::new(BTreeMap::new()) };
+    static SHARDS: RefCell<BTreeMap<u32, Option<(Oid, Oid)>>> = const { RefCell::new(BTreeMap::new()) };
 
 }
 
@@ -60,11 +60,24 @@ pub fn get(relation: Oid) -> Option<Rc<Table>> {
 
 /// The shard that a locked partition is, or is a chunk of. Only after [`get`], which registers the invalidation callback.
 pub fn shard_of(relation: Oid) -> Option<Oid> {
+    table_and_shard(relation).map(|(_, shard)| shard)
+}
+
+/// The distributed table of a locked shard; `None` for chunks and other relations.
+pub fn table_of_shard(relation: Oid) -> Option<Oid> {
+    get(relation)
+        .is_none()
+        .then(|| table_and_shard(relation))?
+        .filter(|(_, shard)| *shard == relation)
+        .map(|(table, _)| table)
+}
+
+fn table_and_shard(relation: Oid) -> Option<(Oid, Oid)> {
     if let Some(known) = SHARDS.with_borrow(|shards| shards.get(&relation.to_u32()).copied()) {
         return known;
     }
     let shard = definition::table_of_shard(relation).map(|table| {
-        partition::ancestors(relation).take_while(|ancestor| *ancestor != table).last().unwrap_or(relation)
+        (table, partition::ancestors(relation).take_while(|ancestor| *ancestor != table).last().unwrap_or(relation))
     });
     SHARDS.with_borrow_mut(|shards| shards.insert(relation.to_u32(), shard));
     shard

@@ -10,7 +10,7 @@ mod cache;
 pub mod cutover;
 pub mod subscriptions;
 
-pub use cache::shard_of;
+pub use cache::{shard_of, table_of_shard};
 
 use super::definition::Distribution;
 use super::map::{self, ClusterMap};

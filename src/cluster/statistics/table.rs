@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Each query returns OIDs with *signatures*. Statistics are stored only under the signature that they were read under, so concurrent DDL cannot mismatch them.
-const RELATIONS: &str =
-    "SELECT $1, '' UNION ALL SELECT indexrelid, pg_get_indexdef(indexrelid) FROM pg_index
+const RELATIONS: &str = "SELECT $1, '' UNION ALL SELECT indexrelid, pg_get_indexdef(indexrelid) FROM pg_index
     JOIN pg_class c ON c.oid = indexrelid WHERE indrelid = $1 AND relkind = 'i'";
 /// Only built-in types and collations, whose OIDs have up to four digits, are the same on all nodes.
 const OBJECTS: &str = "SELECT oid, concat_ws(' ', version(), pg_get_statisticsobjdef(oid), stxkeys) FROM pg_statistic_ext

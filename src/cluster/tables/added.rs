@@ -1,15 +1,23 @@
 //! ADD COLUMN with a default such as `now()`: existing rows get the same value on all nodes.
 //!
 //! The coordinator evaluates the default. The other nodes add the column with that constant, and set the real default
-//! in the same statement.
+//! in the same statement. If each row of a reference table gets a value of its own, they alter an empty copy and receive the
+//! coordinator's rows.
 
+use super::ddl_propagation::AllNodes;
+use super::unsharded::request::Request;
+use super::{SYSTEM, relocation};
 use crate::cluster::definition::Distribution;
+use crate::cluster::map;
 use crate::cluster::parameters;
+use crate::cluster::shippable::Shippability;
 use crate::partitioning::moving;
+use crate::pg::catalog::relations;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::attributes;
+use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Node, Oid};
+use crate::pg::server::{self, owner_code};
 use crate::pg::{OpenRel, Rel};
 use pgrx::spi::quote_literal;
 use std::cell::RefCell;
@@ -24,48 +32,85 @@ thread_local! {
     static GIVEN: RefCell<Values> = RefCell::default();
 }
 
-/// The values of those columns that were just added to a table which other nodes would not compute in the same way.
-pub fn values(table: Oid, added: &[String]) -> Result<Values, OrochiError> {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
-    let found = added
-        .iter()
-        .filter_map(|column| Some(value(open.rel(), column).transpose()?.map(|value| (column.clone(), value))));
-    found.collect()
+/// What an ALTER TABLE computes for the existing rows of a sharded or reference table.
+pub struct Backfill {
+    table: Oid,
+    before: pg_sys::FormData_pg_class,
+    /// The copies of a reference table would differ after a rewrite, whatever the final defaults are.
+    may_diverge: bool,
 }
 
-/// `None` if each node may compute it.
-fn value(table: Rel, column: &str) -> Result<Option<Option<String>>, OrochiError> {
-    let number = table.column_number(column);
-    // SAFETY: the table is open and has the column; a default names no column, and is evaluated as ALTER TABLE has just done it.
-    unsafe {
-        let default = pg_sys::build_column_default(table.raw(), number.into());
-        if default.is_null() || !pg_sys::contain_mutable_functions(default) {
-            return Ok(None);
+impl Backfill {
+    /// Before the statement. `using` is the class of its USING expressions.
+    pub fn begin(statement: Ref<pg_sys::AlterTableStmt>, table: Oid, using: Shippability) -> Option<Self> {
+        use AlterTableType::{AT_AddColumn, AT_AlterColumnType, AT_ColumnDefault};
+        let has = |subtype| items!(statement.cmds, AlterTableCmd).any(|command| command.subtype == subtype);
+        let replaces_default = has(AT_AddColumn) && has(AT_ColumnDefault) && !has(AT_AlterColumnType);
+        let may_diverge = using >= Shippability::Random || replaces_default;
+        if !may_diverge && !has(AT_AddColumn) {
+            return None;
         }
-        let is_volatile = pg_sys::contain_volatile_functions(default);
-        // Each row gets a value of its own, from the one node that has it.
-        if is_volatile
-            && (Distribution::of(table.oid()) != Some(Distribution::Reference) || !moving::has_rows(table.oid()))
+        server::forbid_if_read_only(c"ALTER TABLE");
+        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        Some(Self { table, before: relations::class(table)?, may_diverge })
+    }
+
+    /// After the statement has run here. `execute` runs it on the other nodes.
+    pub fn propagate(&self, nodes: &AllNodes, execute: impl FnOnce(&Values)) -> Result<(), OrochiError> {
+        let open = OpenRel::table(self.table, pg_sys::NoLock);
+        let (name, mut values, mut cleanup, mut may_diverge) =
+            (open.rel().sql_name(), Values::new(), String::new(), self.may_diverge);
+        for column in
+            relocation::stored_columns(open.rel()).iter().filter(|column| column.attnum > self.before.relnatts)
         {
-            return Ok(None);
+            let Some(default) = mutable_default(open.rel(), column.attnum) else { continue };
+            if default.is_volatile() {
+                may_diverge = true;
+                continue;
+            }
+            values.insert(open.rel().column_name(column.attnum), evaluate(default));
+            // The constant stands in for the default of a domain.
+            if !column.atthasdef {
+                cleanup += &format!("ALTER TABLE {name} ALTER {} DROP DEFAULT;", open.rel().sql_column(column.attnum));
+            }
         }
-        // The default of a domain is not in the statement.
-        if is_volatile || !attributes(table.desc())[usize::from(number.unsigned_abs()) - 1].atthasdef {
-            return Err(OrochiError::Unsupported {
-                what: format!(
-                    "cannot add column \"{column}\" to table {}, because its default could differ between nodes",
-                    table.name()
-                ),
-                hint: Some(
-                    "Add the column with DEFAULT NULL, set the default with ALTER COLUMN, and UPDATE the existing rows.",
-                ),
-            });
+        drop(open);
+        let resends = may_diverge
+            && Distribution::of(self.table) == Some(Distribution::Reference)
+            && relations::class(self.table).is_some_and(|class| class.relfilenode != self.before.relfilenode)
+            && moving::has_rows(self.table);
+        if (resends || !cleanup.is_empty()) && map::cluster_version() < map::Version::V2 {
+            let what = format!("cannot compute the new values of table {name} during an upgrade");
+            return Err(OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") });
         }
+        if resends {
+            Request::ClearCopy.run_on_others(self.table, Some(nodes));
+        }
+        execute(&values);
+        if resends {
+            let send = || relocation::send_table(self.table, &name, &Vec::from_iter(nodes.others().cloned()));
+            server::with_system_names(|| owner_code::confine_table(self.table, send))?;
+        }
+        if cleanup.is_empty() { Ok(()) } else { nodes.run(&cleanup, SYSTEM) }
+    }
+}
+
+fn mutable_default(table: Rel, column: i16) -> Option<NodeRef> {
+    // SAFETY: the table is open and has the column. The result is an expression or null.
+    unsafe {
+        NodeRef::new(pg_sys::build_column_default(table.raw(), column.into()))
+            .filter(|default| pg_sys::contain_mutable_functions(default.raw()))
+    }
+}
+
+fn evaluate(default: NodeRef) -> Option<String> {
+    // SAFETY: a default refers to no column, and its text is copied before the executor state is freed.
+    unsafe {
         let state = pg_sys::CreateExecutorState();
-        let prepared = (pg_sys::ExecPrepareExpr(default.cast(), state), pg_sys::exprType(default));
+        let prepared = (pg_sys::ExecPrepareExpr(default.raw(), state), default.result_type());
         let text = parameters::written(&[prepared], pg_sys::MakePerTupleExprContext(state)).pop().flatten();
         pg_sys::FreeExecutorState(state);
-        Ok(Some(text.map(|text| text.to_string_lossy().into_owned())))
+        text.map(|text| text.to_string_lossy().into_owned())
     }
 }
 
@@ -87,14 +132,18 @@ pub unsafe fn adapt(statement: &mut pg_sys::AlterTableStmt) {
             .into_iter()
             .filter(|command| (**command).subtype == AlterTableType::AT_AddColumn);
         for command in added {
-            let column = &*(*command).def.cast::<pg_sys::ColumnDef>();
+            let column = &mut *(*command).def.cast::<pg_sys::ColumnDef>();
             let is_skipped = (*command).missing_ok && pg_sys::get_attnum(table, column.colname) != 0;
             let mut constraints = pointers::<pg_sys::Constraint>(column.constraints).into_iter();
             if let Some(value) =
                 given.remove(&*CStr::from_ptr(column.colname).to_string_lossy()).filter(|_| !is_skipped)
-                && let Some(default) =
-                    constraints.find(|constraint| (**constraint).contype == pg_sys::ConstrType::CONSTR_DEFAULT)
             {
+                let Some(default) =
+                    constraints.find(|constraint| (**constraint).contype == pg_sys::ConstrType::CONSTR_DEFAULT)
+                else {
+                    column.raw_default = literal(value);
+                    continue;
+                };
                 let set = pg_sys::palloc0(size_of::<AlterTableCmd>()).cast::<AlterTableCmd>();
                 (*set).type_ = pg_sys::NodeTag::T_AlterTableCmd;
                 ((*set).subtype, (*set).name) = (AlterTableType::AT_ColumnDefault, column.colname);

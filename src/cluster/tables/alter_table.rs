@@ -6,7 +6,7 @@
 use super::ddl_propagation::{self, here, while_set};
 use super::sequences::Sequence;
 use super::unsharded;
-use super::{alter_index, foreign_keys, named};
+use super::{alter_index, foreign_keys, identity_columns, inherited_expressions, named};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::partitioning::parts::{self, statements::Next};
@@ -14,6 +14,8 @@ use crate::pg::catalog::constraints;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
+use crate::pg::node::{Ref, parse_tree};
+use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Constraint, Oid, PlannedStmt};
 use crate::pg::{OpenRel, partition, server};
 use std::cell::Cell;
@@ -75,7 +77,12 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
         let run = |commands: &[*mut AlterTableCmd]| {
             let part = with_commands(statement, commands);
             ALTERED.set(table);
-            while_set(&IS_ON_ALL_NODES, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part)));
+            let own = Ref::of((*part).utilityStmt.cast::<AlterTableStmt>());
+            inherited_expressions::align(own, table);
+            let execute = || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(part));
+            while_set(&IS_ON_ALL_NODES, || {
+                foreign_keys::around_type_change(own, table, || identity_columns::around_addition(own, table, execute))
+            });
         };
         if distribution == Distribution::Reference
             || unsharded::is(table)
@@ -116,7 +123,8 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
     })
 }
 
-/// Executes a statement that only sets or resets storage parameters of an index of a distributed table or hypertable; false for any other.
+/// Executes a statement that only sets or resets storage parameters of an index of a distributed table or hypertable, or sets the
+/// tablespace of the former; false for any other.
 ///
 /// # Safety
 /// As for [`execute`]; `index` must be the partitioned index that the statement names.
@@ -127,7 +135,10 @@ unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char,
         let table = pg_sys::IndexGetRelation(index, true);
         let known = [AlterTableType::AT_SetRelOptions, AlterTableType::AT_ResetRelOptions];
         let is_ours = Distribution::of(table).is_some() && !unsharded::is(table) || parts::has_parts(table);
-        if !is_ours || !commands.iter().all(|command| known.contains(&(**command).subtype)) {
+        let moves = |command: &*mut AlterTableCmd| {
+            (**command).subtype == AlterTableType::AT_SetTableSpace && Distribution::of(table).is_some()
+        };
+        if !is_ours || !commands.iter().all(|command| known.contains(&(**command).subtype) || moves(command)) {
             return false;
         }
         server::forbid_if_read_only(c"ALTER INDEX");
@@ -135,7 +146,14 @@ unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char,
         for member in partition::family(index, pg_sys::AccessShareLock) {
             match pg_sys::get_rel_relkind(member) as u8 {
                 pg_sys::RELKIND_INDEX => run_on_shard(with_commands(statement, &commands), text, member),
-                _ => commands.iter().for_each(|command| alter_index::set_parameters(member, &**command)),
+                _ => commands.iter().for_each(|command| match moves(command) {
+                    true => {
+                        let mut own = *(*with_commands(statement, &[*command])).utilityStmt.cast::<AlterTableStmt>();
+                        own.relation = parse_tree::range_var(member).map_or(own.relation, Ref::raw);
+                        ddl::execute_parsed(Ref::alloc(own).node(), CStr::from_ptr(text));
+                    }
+                    false => alter_index::set_parameters(member, &**command),
+                }),
             }
         }
         true

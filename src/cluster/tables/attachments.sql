@@ -21,7 +21,6 @@ FROM unnest($1::regclass[]) t, LATERAL (
         FROM pg_depend d JOIN pg_class s ON (s.tableoid, s.oid) = (d.classid, d.objid), aclexplode(s.relacl) e
         WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = t AND s.relkind = 'S' AND e.is_grantable
     UNION ALL SELECT 1, format('ALTER TABLE %s CLUSTER ON %I', t, relname) FROM pg_index JOIN pg_class c ON c.oid = indexrelid WHERE indrelid = t AND indisclustered
-    -- On a cluster, only unsharded tables allow tablespaces.
     UNION ALL SELECT 1, format('ALTER TABLE %s SET TABLESPACE %I', c.oid::regclass, s.spcname)
         FROM pg_class c JOIN pg_tablespace s ON s.oid = c.reltablespace WHERE c.oid = ANY (t::oid || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = t))
 ) statements (step, statement)

@@ -55,10 +55,10 @@ impl Layout<'_> {
 }
 
 /// What the table that a user names must not be.
-const NOT_STANDALONE: Obstacle = Obstacle {
-    query: "SELECT relname::text FROM pg_class c WHERE oid = $1 AND $2 >= 0 AND (reloftype <> 0
-        OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid OR inhparent = c.oid AND c.relkind <> 'p'))",
-    problem: "is a partition, a typed table, or takes part in inheritance",
+pub const NOT_STANDALONE: Obstacle = Obstacle {
+    query: "SELECT relname::text FROM pg_class c WHERE oid = $1 AND $2 >= 0
+        AND EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid OR inhparent = c.oid AND c.relkind <> 'p')",
+    problem: "is a partition, or takes part in inheritance",
     hint: "Distribute the partitioned parent, or use a plain table.",
 };
 
@@ -234,7 +234,7 @@ pub fn split_rows(source: OpenRel, table: Oid, column: pg_sys::AttrNumber, parts
     moving::move_rows(source, open.rel().owner(), &Shards { table, key, column, parts });
 }
 
-/// Removes what cannot be converted in place, and returns the statements that restore it: storage parameters, NOT VALID constraints,
+/// Removes what cannot be converted in place, and returns the statements that restore it: storage parameters, NOT VALID checks,
 /// and exclusion constraints, which partitioned tables support since PostgreSQL 17.
 fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
     let query = format!(
@@ -243,7 +243,7 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
                 WHERE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) = 'r'
             UNION ALL SELECT format('DROP CONSTRAINT %I', conname),
                 format('ADD CONSTRAINT %I %s; COMMENT ON CONSTRAINT %1$I ON %3$s IS %4$L', conname, pg_get_constraintdef(oid), $1, obj_description(oid, 'pg_constraint'))
-            FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND (NOT convalidated AND (contype = 'f' OR NOT connoinherit)
+            FROM pg_constraint WHERE conrelid = to_regclass($1) AND conparentid = 0 AND (NOT convalidated AND contype <> 'f' AND NOT connoinherit
                 OR contype = 'x' AND current_setting('server_version_num')::int >= 170000)
         ) changes (remove, restore)",
         storage::PARAMETERS

@@ -3,10 +3,16 @@
 //! For each shard of the referenced table, PostgreSQL adds a derived constraint to the referencing table, with a name such as
 //! `t_a_fkey1`. Nodes have different numbers of shards, so they would choose different names for the next unnamed key.
 
+use crate::partitioning::convert::oids;
 use crate::pg::OpenRel;
 use crate::pg::catalog::constraints;
+use crate::pg::error::done;
+use crate::pg::node::parse_tree::{self, string};
+use crate::pg::node::{Ref, items};
 use crate::pg::partition::{self, ddl};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, AlterTableStmt, AlterTableType, Oid};
+use crate::pg::server::{self, owner_code};
+use pgrx::Spi;
 use pgrx::spi::quote_identifier;
 
 /// Before version 18, PostgreSQL refuses NOT VALID foreign keys on partitioned tables, and would validate them without a scan.
@@ -23,6 +29,57 @@ pub fn add(table: Oid, mark_not_valid: bool, execute: impl FnOnce()) {
         for (_, key) in added.filter(|key| constraints::root(*key) == *key).flat_map(|key| family(table, key)) {
             constraints::set_validated(key, false);
         }
+    }
+}
+
+/// The NOT VALID keys of partitioned tables that use the columns `$2` of the tables `$1`, and survive dropping the columns `$3` and
+/// the constraints `$4`.
+const RETYPED: &str = "SELECT k.oid FROM pg_constraint k JOIN pg_class c ON c.oid = conrelid AND relkind = 'p'
+    JOIN pg_attribute ON attrelid = ANY ($1) AND (attrelid = conrelid AND attnum = ANY (conkey) OR attrelid = confrelid AND attnum = ANY (confkey))
+    WHERE contype = 'f' AND conparentid = 0 AND NOT convalidated AND NOT (conrelid = $1[1] AND conname = ANY ($4))
+    GROUP BY 1 HAVING bool_or(attname = ANY ($2)) AND NOT bool_or(attname = ANY ($3)) ORDER BY 1";
+
+/// Calls `execute` for an ALTER TABLE, and recreates the emulated NOT VALID keys that PostgreSQL would fail to rebuild for a new column type.
+pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: impl FnOnce()) {
+    const STATEMENTS: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname),
+        format('ALTER TABLE %s ADD CONSTRAINT %I %s', conrelid::regclass, conname, pg_get_constraintdef(oid)),
+        format('COMMENT ON CONSTRAINT %I ON %s IS %L', conname, conrelid::regclass, obj_description(oid, 'pg_constraint')) FROM pg_constraint WHERE oid = $1";
+    let names = |subtype| {
+        let commands = items!(statement.cmds, AlterTableCmd).filter(|command| command.subtype == subtype);
+        Vec::from_iter(commands.filter_map(|command| string!(command.name)))
+    };
+    let [retyped, columns, keys] =
+        [AlterTableType::AT_AlterColumnType, AlterTableType::AT_DropColumn, AlterTableType::AT_DropConstraint]
+            .map(names);
+    if !EMULATES_NOT_VALID || retyped.is_empty() {
+        return execute();
+    }
+    server::forbid_if_read_only(c"ALTER TABLE");
+    drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+    let remove = |key: Oid| {
+        let (drop, add, comment) = done(Spi::get_three_with_args::<String, String, String>(STATEMENTS, &[key.into()]));
+        let found = (constraints::table(key)?, add?, comment?);
+        ddl::execute(&drop?);
+        Some(found)
+    };
+    // As in PostgreSQL, the other table may belong to another role.
+    let arguments = [partition::family(table, pg_sys::NoLock).into(), retyped.into(), columns.into(), keys.into()];
+    let removed =
+        server::as_superuser(|| Vec::from_iter(done(oids(RETYPED, &arguments)).into_iter().filter_map(remove)));
+    execute();
+    for (table, definition, comment) in removed {
+        let Some(alter) = parse_tree::single_statement(&definition).and_then(|node| node.cast::<AlterTableStmt>())
+        else {
+            continue;
+        };
+        for command in items!(alter.cmds, AlterTableCmd) {
+            // SAFETY: the statement was just parsed, and adds a constraint.
+            unsafe { (*command.def.cast::<pg_sys::Constraint>()).initially_valid = true };
+        }
+        server::as_superuser(|| {
+            owner_code::confine_table(table, || add(table, true, || ddl::execute_parsed(alter.node(), c"")));
+            ddl::execute(&comment);
+        });
     }
 }
 

@@ -4,16 +4,17 @@
 //! and the owner's duplicate is revoked.
 
 use super::SYSTEM;
-use super::ddl_propagation::run_on;
+use super::ddl_propagation::{ask, run_on};
 use super::shared_object::SharedObject;
-use crate::cluster::connection;
+use crate::cluster::connection::{self, Link};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::Object;
-use crate::pg::error::{OrRaise, done};
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::{Spi, spi};
+use std::ffi::CString;
 
 /// The statements in order, each with the role that runs it, for the relations and routines `$1`, or for all objects if that is NULL.
 const STATEMENTS: &str = include_str!("grantors.sql");
@@ -22,6 +23,26 @@ struct Grant {
     object: Object,
     role: Oid,
     statement: String,
+    /// An array literal.
+    schemas: String,
+}
+
+impl Grant {
+    /// The role may have lost USAGE on a schema since. It gets that for this one statement, which no other transaction sees.
+    fn run_on(&self, link: &Link) -> Result<(), OrochiError> {
+        const HIDDEN: &str =
+            "SELECT s::text FROM unnest($1::regnamespace[]) s WHERE NOT has_schema_privilege($2::name, s, 'USAGE')";
+        let role = server::as_user(self.role, server::user_name);
+        let hidden = ask(link, HIDDEN, &[&self.schemas, &role].map(|text| CString::new(text.as_str()).ok()))?;
+        let change = |verb: &str, preposition: &str| {
+            let statement =
+                |schema| format!("{verb} USAGE ON SCHEMA {schema} {preposition} {}", spi::quote_identifier(&role));
+            hidden.iter().try_for_each(|schema| server::as_superuser(|| run_on(link, &statement(schema), SYSTEM)))
+        };
+        change("GRANT", "TO")?;
+        server::as_user(self.role, || run_on(link, &self.statement, SYSTEM))?;
+        change("REVOKE", "FROM")
+    }
 }
 
 /// For a node that has just received all shared objects.
@@ -41,10 +62,10 @@ fn restore(nodes: impl IntoIterator<Item = NodeId>, objects: Option<Vec<Oid>>) {
     unsafe { pg_sys::CommandCounterIncrement() };
     let grants = done(server::with_system_names(|| read(objects)));
     for node in nodes {
-        for Grant { object, role, statement } in &grants {
+        for grant @ Grant { object, statement, .. } in &grants {
             if SharedObject::of(*object).is_some_and(|object| object.exists_on(node)) {
-                let run = || connection::to(node).and_then(|link| run_on(&link, statement, SYSTEM)).or_raise();
-                if let Err(failure) = subtransaction::attempt(|| server::as_user(*role, run)) {
+                let run = || connection::to(node).and_then(|link| grant.run_on(&link)).or_raise();
+                if let Err(failure) = subtransaction::attempt(run) {
                     failure.raise_as(format!("could not run {statement} as its grantor on node {node}"));
                 }
             }
@@ -55,7 +76,12 @@ fn restore(nodes: impl IntoIterator<Item = NodeId>, objects: Option<Vec<Oid>>) {
 fn read(objects: Option<Vec<Oid>>) -> Result<Vec<Grant>, spi::Error> {
     let read = |row: spi::SpiHeapTupleData| {
         let oid = |column| row.get::<Oid>(column).map(Option::unwrap_or_default);
-        Ok(Grant { object: (oid(1)?, oid(2)?), role: oid(3)?, statement: row.get(4)?.unwrap_or_default() })
+        Ok(Grant {
+            object: (oid(1)?, oid(2)?),
+            role: oid(3)?,
+            statement: row.get(4)?.unwrap_or_default(),
+            schemas: row.get(5)?.unwrap_or_default(),
+        })
     };
     Spi::connect(|client| client.select(STATEMENTS, None, &[objects.into()])?.map(read).collect())
 }

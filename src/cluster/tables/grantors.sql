@@ -1,4 +1,4 @@
--- The statements that give privileges their grantors: the object's catalog and OID, the role that runs the statement, and its text.
+-- The statements that give privileges their grantors: the object's catalog and OID, the role that runs the statement, its text, and the schemas in that.
 WITH privileges AS MATERIALIZED (
     SELECT o.class::oid, o.oid, o.owner, o.target, o.columns, a.*, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC') AS grantee_name,
         -- PostgreSQL records the owner as the grantor for a role that has the owner's privileges.
@@ -22,7 +22,12 @@ WITH privileges AS MATERIALIZED (
     ) o (class, oid, owner, target, columns, acl), aclexplode(nullif(o.acl, '{}')) a
 ),
 chained AS (SELECT * FROM privileges WHERE NOT is_direct)
-SELECT class, oid, role, statement FROM (
+SELECT class, oid, role, statement, ARRAY(SELECT DISTINCT schema::regnamespace::text FROM (
+    SELECT relnamespace FROM pg_class c WHERE (c.tableoid, c.oid) = (class, statements.oid)
+    UNION ALL SELECT typnamespace FROM pg_type t WHERE (t.tableoid, t.oid) = (class, statements.oid)
+    UNION ALL SELECT unnest(pronamespace || ARRAY(SELECT typnamespace FROM pg_type t WHERE t.oid = ANY (proargtypes)))
+    FROM pg_proc p WHERE (p.tableoid, p.oid) = (class, statements.oid)) named (schema))::text
+FROM (
     SELECT 1, class, oid, grantor, format('GRANT %s%s ON %s TO %s%s', privilege_type, columns, target, grantee_name, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
         FROM chained
     -- Revoking on a table also revokes on its columns.

@@ -55,6 +55,17 @@ impl<'a> GroupRequest<'a> {
         Ok(Self { shards, with, table, is_partition: false })
     }
 
+    /// Whether a table is distributed already, in a way that contradicts the request. Omitted arguments contradict nothing.
+    pub fn changes(&self, table: Oid, column: Option<&str>) -> bool {
+        let current = Distribution::of(table);
+        let Some(Distribution::Hash { shards, group }) = &current else { return current.is_some() };
+        let own_stem = super::maintenance::name_of(table).unwrap_or_default();
+        super::key::name(table).as_deref() != column
+            || self.shards.is_some_and(|count| count.unsigned_abs() != *shards)
+            || self.table.is_some_and(|other| Distribution::of(other) != current)
+            || self.with == NONE && !group.strip_prefix(&own_stem).is_some_and(|rest| rest.starts_with([':', ' ']))
+    }
+
     /// The number of shards and the group of a table whose key is of this operator family; `None` for a single-shard table.
     pub fn group(&self, table: Oid, family: Option<Oid>) -> Result<(u32, String), spi::Error> {
         if let Some(count) = self.shards.filter(|count| family.is_none() && *count != 1) {

@@ -5,6 +5,7 @@
 use super::convert::{FUNCTION, Layout, split_rows};
 use super::ddl_propagation::run_on;
 use super::elsewhere::{Elsewhere, hand_over};
+use super::unsharded::reshape;
 use super::{AIM, SYSTEM, shard};
 use crate::cluster::codec::Encoder;
 use crate::cluster::connection::participant;
@@ -27,7 +28,7 @@ use pgrx::prelude::*;
 use pgrx::spi::{self, quote_literal};
 
 /// What would be lost with the old chunks.
-const OBSTACLES: [Obstacle; 3] = [
+const OBSTACLES: [Obstacle; 2] = [
     Obstacle {
         query: "SELECT c.relname::text FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid LEFT JOIN pg_am a ON a.oid = c.relam
             WHERE i.inhparent = $1 AND $2 >= 0 AND (c.relkind <> 'r' OR a.amname NOT IN ('heap', 'columnar') OR pg_get_expr(c.relpartbound, 0) = 'DEFAULT')",
@@ -38,11 +39,6 @@ const OBSTACLES: [Obstacle; 3] = [
         query: super::obstacles::OBJECT_OF_PARTITION,
         problem: "is an index, constraint, trigger or trigger state of a single chunk",
         hint: "Drop it, or apply it to the whole hypertable.",
-    },
-    Obstacle {
-        query: "SELECT conname::text FROM pg_constraint WHERE confrelid = $1 AND $2 >= 0 AND conparentid = 0",
-        problem: "is a foreign key that references the hypertable",
-        hint: "Drop the foreign key, and add it again when both tables are distributed.",
     },
 ];
 
@@ -71,6 +67,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     drop(open);
     for (chunk, _) in &chunks {
         let _scratch = ScratchContext::enter();
+        reshape::drop_derived_keys(*chunk)?;
         let chunk = OpenRel::table(*chunk, pg_sys::NoLock).rel().sql_name();
         ddl::execute(&format!("ALTER TABLE {name} DETACH PARTITION {chunk}"));
     }
@@ -152,7 +149,7 @@ fn create(table: Oid, shard: u32, method: &str, suffix: &str) -> Oid {
     )
 }
 
-fn attach(table: Oid, shard: u32, chunk: Oid, [first, next]: Bounds) -> Result<(), spi::Error> {
+fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) -> Result<(), spi::Error> {
     let _scratch = ScratchContext::enter();
     let lock = pg_sys::ShareUpdateExclusiveLock;
     let open = OpenRel::owned(table, lock);
@@ -172,8 +169,13 @@ fn attach(table: Oid, shard: u32, chunk: Oid, [first, next]: Bounds) -> Result<(
         // Full and sorted stripes, as compress_chunk() leaves them.
         compat::rewrite(chunk);
     }
+    part::attach(parent.rel(), chunk, &range(bounds))
+}
+
+/// What follows FOR VALUES.
+pub fn range([first, next]: Bounds) -> String {
     let (first, next) = (first.map_or("MINVALUE".into(), quote_literal), next.map_or("MAXVALUE".into(), quote_literal));
-    part::attach(parent.rel(), chunk, &format!("FROM ({first}) TO ({next})"))
+    format!("FROM ({first}) TO ({next})")
 }
 
 /// Creates an empty table that can become a chunk in a shard, for a node that has its rows.

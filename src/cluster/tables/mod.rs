@@ -2,7 +2,7 @@
 //!
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
 //! - [`convert`]: in-place distribution. [`shard`]: shard creation. [`obstacles`], [`column_types`]: unsupported features.
-//!   [`undistribute`]: conversion to a local table.
+//!   [`undistribute`], [`gather`]: conversion to a local table.
 //! - [`reference`], [`single_shard`], [`unsharded`], [`partitions`], [`hypertable`]: the other kinds of table. [`new_tables`]:
 //!   distribution at CREATE TABLE.
 //! - [`pending_keys`], [`dependents`]: foreign keys, views and functions of a converted table. [`waiting`]: local
@@ -17,8 +17,8 @@
 //! - [`adapt`]: propagated DDL on the receiving node. [`added`]: defaults of new columns. [`generated_names`]: implicit
 //!   names.
 //! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned
-//!   tables handle differently.
-//! - [`error_names`], [`introspection`]: keep shards out of errors and out of the catalog queries of migration tools.
+//!   tables handle differently; also [`identity_columns`]. [`detach`]: DETACH CONCURRENTLY. [`inherited_expressions`]: ATTACH.
+//! - [`error_names`], [`trigger_names`], [`introspection`]: keep shards out of errors, triggers and the catalog queries of migration tools.
 //! - [`extension_tables`]: reference tables that belong to an extension.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
 //! - [`others`]: propagation of function calls from other subsystems. [`maintenance`], [`indexes`]: non-transactional
@@ -41,18 +41,22 @@ mod database;
 mod ddl_propagation;
 mod definitions;
 mod dependents;
+pub mod detach;
 pub mod drop_index;
 pub mod dump;
 mod elsewhere;
 pub mod error_names;
 mod extension_tables;
 mod foreign_keys;
+mod gather;
 mod generated_names;
 mod grantors;
 mod group;
 mod health;
 mod hypertable;
+mod identity_columns;
 pub mod indexes;
+mod inherited_expressions;
 pub mod introspection;
 mod key;
 mod local_use;
@@ -83,6 +87,7 @@ pub mod statements;
 mod status;
 pub mod storage;
 mod table_ddl;
+pub mod trigger_names;
 mod undistribute;
 pub mod unsharded;
 mod value;

@@ -1,6 +1,7 @@
 //! Table features that a cluster does not support. Each raises an error instead of being dropped silently.
 
 use super::unsharded;
+use crate::cluster::map;
 use crate::partitioning::obstacles::{Aim, KINDS, Obstacle, check_all};
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{self, Oid};
@@ -10,14 +11,14 @@ use pgrx::spi;
 const OBSTACLES: [Obstacle; 3] = [
     Obstacle {
         query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a rule, which distributed and reference tables do not support",
-        hint: "Drop the rule first.",
+        problem: "is a rule, which nodes of version 0.3.0 do not support",
+        hint: "Call orochi.finalize_upgrade() first.",
     },
     Obstacle {
         query: "SELECT s.spcname::text FROM pg_catalog.pg_tablespace s WHERE $2 >= 0 AND s.oid IN (SELECT reltablespace FROM pg_catalog.pg_class
             WHERE oid = $1 OR oid IN (SELECT indexrelid FROM pg_catalog.pg_index WHERE indrelid = $1))",
-        problem: "is a tablespace of the table or one of its indexes, and may not exist on other nodes",
-        hint: "Use ALTER TABLE or ALTER INDEX ... SET TABLESPACE pg_default.",
+        problem: "is a tablespace of the table or one of its indexes, which nodes of version 0.3.0 do not support",
+        hint: "Call orochi.finalize_upgrade() first.",
     },
     Obstacle {
         query: "SELECT p.pubname::text FROM pg_catalog.pg_publication_rel r JOIN pg_catalog.pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = $1 AND $2 >= 0 ORDER BY 1",
@@ -26,13 +27,15 @@ const OBSTACLES: [Obstacle; 3] = [
     },
 ];
 
-/// An unsharded table can have ordinary rules, and tablespaces that all nodes have.
-const UNSHARDED: [Obstacle; 2] = [
-    Obstacle {
-        query: "SELECT rulename::text FROM pg_catalog.pg_rewrite WHERE ev_class = $1 AND $2 >= 0 AND ev_enabled IN ('A', 'R') ORDER BY 1",
-        problem: "is an ALWAYS or REPLICA rule, which two nodes would apply",
-        hint: "Use ALTER TABLE ... ENABLE RULE.",
-    },
+/// Each node runs the action for its own rows, and would apply the rule again.
+const RULE_IN_CASCADE: Obstacle = Obstacle {
+    query: "SELECT rulename::text FROM pg_catalog.pg_rewrite JOIN pg_catalog.pg_constraint ON conrelid = ev_class AND contype = 'f' WHERE ev_class = $1 AND $2 >= 0
+        AND CASE ev_type WHEN '4' THEN confdeltype = 'c' WHEN '2' THEN confdeltype IN ('n', 'd') OR confupdtype IN ('c', 'n', 'd') END ORDER BY 1",
+    problem: "is a rule that a foreign key action would fire",
+    hint: "Use a row trigger.",
+};
+
+const UNSHARDED: [Obstacle; 1] = [
     Obstacle {
         query: "SELECT inhparent::regclass::text FROM pg_catalog.pg_inherits WHERE inhrelid = $1 AND $2 >= 0 AND NOT EXISTS (
             SELECT FROM pg_catalog.pg_seclabel o, pg_catalog.pg_seclabel p WHERE o.objoid = $1 AND p.objoid = inhparent AND o.provider = 'orochi_cluster'
@@ -72,6 +75,8 @@ pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), sp
     let [.., published] = &OBSTACLES;
     if unsharded::is(table) {
         check_all(UNSHARDED.iter().chain([published]), table, column, aim)
+    } else if map::cluster_version() >= map::Version::V2 {
+        check_all([&RULE_IN_CASCADE, published], table, column, aim)
     } else {
         check_all(&OBSTACLES, table, column, aim)
     }
@@ -79,7 +84,8 @@ pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), sp
 
 /// Raises an error unless a table is an ordinary one, of its own, whose changes are kept.
 pub fn check_kind(table: Oid, aim: &Aim) -> Result<(), spi::Error> {
-    check_all(&KINDS, table, 1, aim)
+    let [ordinary, _, method] = &KINDS;
+    check_all([ordinary, &super::convert::NOT_STANDALONE, method], table, 1, aim)
 }
 
 /// Raises an error if rows of a table may refer to rows on other nodes. The table has to say already how it is distributed.

@@ -3,7 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::group::{self, GroupRequest};
 use super::{convert, hypertable, key, named, pending_keys};
-use super::{single_shard, unsharded};
+use super::{undistribute, unsharded};
 use crate::cluster::definition::{self, Distribution};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -93,7 +93,9 @@ pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiE
                 AlterTableType::AT_AttachPartition => {
                     prepare_attach(table, named::relation((*partition).name), nodes.as_ref())
                 }
-                AlterTableType::AT_DetachPartition if (*partition).concurrent && nodes.is_some() => {
+                AlterTableType::AT_DetachPartition
+                    if (*partition).concurrent && nodes.is_some() && !unsharded::is(table) =>
+                {
                     refuse("concurrently detach a partition", table, "Omit CONCURRENTLY.")
                 }
                 AlterTableType::AT_DropColumn | AlterTableType::AT_AlterColumnType
@@ -136,7 +138,7 @@ fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(
     let fits =
         |table| Distribution::of(table) == Distribution::of(parent) && unsharded::is(table) == unsharded::is(parent);
     if unsharded::is(table) && !fits(table) {
-        done(server::with_system_names(|| single_shard::make_local(table, nodes)));
+        done(server::with_system_names(|| undistribute::undistribute(table, nodes)));
     }
     if Distribution::of(table).is_none() && !hypertable::is(table) {
         let request = GroupRequest { shards: None, with: group::DEFAULT, table: Some(parent), is_partition: true };

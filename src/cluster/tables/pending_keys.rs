@@ -7,7 +7,7 @@
 use super::ddl_propagation::{self, AllNodes, here};
 use super::{AIM, SYSTEM, key, obstacles};
 use crate::cluster::definition::Distribution;
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::map;
 use crate::partitioning::convert::{oids, one};
 use crate::partitioning::moving;
 use crate::pg::catalog::constraints;
@@ -22,6 +22,9 @@ const FUNCTION: &str = "orochi_internal.pending_foreign_key";
 
 /// Finds the trigger function, which an extension that is not yet updated lacks.
 const FIND_FUNCTION: &str = "SELECT oid FROM pg_proc WHERE proname = 'pending_foreign_key' AND pronamespace = to_regnamespace('orochi_internal')";
+
+/// The foreign keys between table `$1` and others.
+const KEYS: &str = "SELECT oid FROM pg_constraint WHERE $1 IN (conrelid, confrelid) AND confrelid NOT IN (0, conrelid) AND conparentid = 0 ORDER BY oid";
 
 #[derive(Clone, Copy)]
 struct ForeignKey {
@@ -54,11 +57,11 @@ impl ForeignKey {
         if table == self.referencing { self.referenced } else { self.referencing }
     }
 
-    /// Creates the triggers, while both tables are local. `staying` is the one that is not being converted.
-    fn suspend(self, staying: Oid, node: NodeId) -> Result<(), spi::Error> {
+    /// Creates the triggers. `staying` is the table that is local after the conversion.
+    fn suspend(self, staying: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
         const IS_CHANGED: &str = "SELECT format('NOT record_image_eq(ROW(%s), ROW(%s))', string_agg('OLD.' || quote_ident(attname), ', '), string_agg('NEW.' || quote_ident(attname), ', '))
             FROM pg_constraint k JOIN pg_attribute ON attrelid = $2 AND attnum = ANY (CASE $2 WHEN conrelid THEN conkey ELSE confkey END) WHERE k.oid = $1";
-        let constraint = constraints::name(self.oid).unwrap_or_default();
+        let (constraint, node) = (constraints::name(self.oid).unwrap_or_default(), nodes.map.me);
         if oids(FIND_FUNCTION, &[])?.is_empty() {
             let what = format!("foreign key \"{constraint}\" links the table with local table {}", name(staying));
             OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE on every node.") }.raise();
@@ -84,6 +87,9 @@ impl ForeignKey {
             let create =
                 format!("CREATE TRIGGER {trigger} AFTER {event} ON {} {rows} EXECUTE FUNCTION {call}", name(table));
             as_owner_of(table, || here(|| Spi::run(&create)))?;
+            if !is_local(table) {
+                as_owner_of(table, || nodes.run(&create, SYSTEM)).or_raise();
+            }
         }
         Ok(())
     }
@@ -143,7 +149,6 @@ pub fn around(
     gets_shards: bool,
     convert: impl Fn(Oid) -> Result<(), spi::Error>,
 ) -> Result<(), spi::Error> {
-    const KEYS: &str = "SELECT oid FROM pg_constraint WHERE $1 IN (conrelid, confrelid) AND confrelid NOT IN (0, conrelid) AND conparentid = 0 ORDER BY oid";
     let Some(nodes) = nodes else { return tables.iter().copied().try_for_each(convert) };
     let mut missing = Vec::new();
     for &table in tables {
@@ -151,13 +156,48 @@ pub fn around(
         let keys = oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get);
         let (pending, completed): (Vec<_>, Vec<_>) = keys.partition(|key| is_local(key.other_than(table)));
         for key in pending.iter().filter(|key| key.referencing == table || gets_shards && has_rows(key.referencing)) {
-            key.suspend(key.other_than(table), nodes.map.me)?;
+            key.suspend(key.other_than(table), nodes)?;
         }
         convert(table)?;
         missing.extend(completed.into_iter().filter(|key| key.referenced == table));
     }
     // The other nodes validate them, for which they need all partitions.
     missing.iter().try_for_each(|key| key.propagate(nodes))?;
+    remove_obsolete()
+}
+
+/// Calls `make_local` for these locked tables. Their keys from and to the tables that stay distributed become pending.
+pub fn around_undistribution(
+    tables: &[Oid],
+    nodes: Option<&AllNodes>,
+    make_local: impl FnOnce() -> Result<(), spi::Error>,
+) -> Result<(), spi::Error> {
+    const OTHER_NODE: &str = "SELECT node FROM pg_trigger, split_part(tgname, '_', 4) node
+        WHERE tgrelid = $1 AND starts_with(tgname::text, 'Orochi_pending_') AND node <> $2";
+    let Some(nodes) = nodes else { return make_local() };
+    let mut pending = Vec::new();
+    for &table in tables {
+        if let Some(node) = one(OTHER_NODE, &[table.into(), nodes.map.me.to_string().into()])? {
+            let what = format!("a foreign key links table {} with a local table of node {node}", name(table));
+            OrochiError::Unsupported { what, hint: Some("Convert the table on that node.") }.raise();
+        }
+        for key in oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get) {
+            let other = key.other_than(table);
+            if is_local(other) || tables.contains(&other) {
+                continue;
+            }
+            if other == key.referencing {
+                let constraint = quote_identifier(constraints::name(key.oid).unwrap_or_default());
+                let drop = format!("ALTER TABLE {} DROP CONSTRAINT {constraint}", name(other));
+                as_owner_of(other, || nodes.run(&drop, SYSTEM)).or_raise();
+            }
+            if other == key.referencing || Distribution::of(other) != Some(Distribution::Reference) {
+                pending.push((key, table));
+            }
+        }
+    }
+    make_local()?;
+    pending.into_iter().try_for_each(|(key, table)| key.suspend(table, nodes))?;
     remove_obsolete()
 }
 
@@ -170,7 +210,7 @@ pub fn remove_obsolete() -> Result<(), spi::Error> {
     Guard::all()?.iter().filter(is_obsolete).try_for_each(Guard::remove)
 }
 
-/// The names of the local tables that pending keys link with a table or its partitions.
+/// The names of the tables that pending keys link with a table or its partitions.
 fn awaited_by(table: Oid) -> Result<Option<String>, spi::Error> {
     let members = partition::family(table, pg_sys::NoLock);
     let guards = Guard::all()?.into_iter().filter(|guard| members.contains(&guard.table));
@@ -189,8 +229,9 @@ pub fn exist(table: Oid) -> Result<bool, spi::Error> {
 /// Tells the user which tables have to follow one that was converted.
 pub fn report(table: Oid) -> Result<(), spi::Error> {
     if let Some(others) = awaited_by(table)? {
+        let (kind, remedy) = if is_local(table) { ("distributed", "local") } else { ("local", "distributed") };
         pgrx::warning!(
-            "writes that need a foreign key check between {} and these local tables fail until they are distributed too: {others}",
+            "writes that need a foreign key check between {} and these {kind} tables fail until they are {remedy} too: {others}",
             name(table)
         );
     }

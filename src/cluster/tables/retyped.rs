@@ -1,22 +1,44 @@
-//! ALTER COLUMN ... TYPE ... USING: each node evaluates the expression for its own rows, so it must be immutable.
+//! ALTER COLUMN ... TYPE ... USING: where the expression can be evaluated.
 
-use crate::pg::OpenRel;
+use super::convert::{self, Layout};
+use super::ddl_propagation::AllNodes;
+use super::{key, undistribute};
+use crate::cluster::definition::Distribution;
+use crate::cluster::shippable::{self, Shippability};
+use crate::pg::catalog::relations::sql_name;
 use crate::pg::compat::{self, pointers};
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, done};
 use crate::pg::memory::stack;
-use crate::pg::pg_sys::{self, NodeTag, Oid};
+use crate::pg::node::parse_tree::string;
+use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, NodeTag, Oid};
+use crate::pg::{OpenRel, server};
 
-/// Refuses expressions that depend on more than the row.
-///
-/// # Safety
-/// `statement` must be as the parser has made it, for this table.
-pub unsafe fn check(statement: *const pg_sys::AlterTableStmt, table: Oid) -> Result<(), OrochiError> {
-    // SAFETY: the caller's promise; such a command has a column. A copy is analysed, with the table locked as the statement will lock it.
+/// Participants adopt the coordinator's timestamps.
+const TIMESTAMPS: [u32; 3] = [pg_sys::F_NOW, pg_sys::F_TRANSACTION_TIMESTAMP, pg_sys::F_STATEMENT_TIMESTAMP];
+
+/// The most restricted class of a statement's USING expressions.
+pub fn shippability(statement: Ref<AlterTableStmt>, table: Oid) -> Shippability {
+    let mut class = Shippability::Portable;
+    for expression in mutable_expressions(statement, table) {
+        expression.walk(|node| {
+            let follows_session = node.tag() == NodeTag::T_SQLValueFunction
+                || node.cast::<pg_sys::FuncExpr>().is_some_and(|call| TIMESTAMPS.contains(&call.funcid.to_u32()));
+            if !follows_session {
+                class = class.max(shippable::of_node(node));
+            }
+        });
+    }
+    class
+}
+
+fn mutable_expressions(statement: Ref<AlterTableStmt>, table: Oid) -> Vec<NodeRef> {
+    // SAFETY: the definition in such a command is a ColumnDef. A copy of its raw expression is analyzed, for the locked table.
     unsafe {
-        let commands = pointers::<pg_sys::AlterTableCmd>((*statement).cmds).into_iter();
-        let commands = commands.filter(|command| (**command).subtype == pg_sys::AlterTableType::AT_AlterColumnType);
+        let commands = pointers::<AlterTableCmd>(statement.cmds).into_iter();
+        let commands = commands.filter(|command| (**command).subtype == AlterTableType::AT_AlterColumnType);
         let expressions = commands.map(|command| (*(*command).def.cast::<pg_sys::ColumnDef>()).raw_default);
-        for expression in expressions.filter(|expression| !only_casts(*expression)) {
+        let analyze = |expression: *mut pg_sys::Node| {
             let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
             let state = compat::copy::parse_state(
                 open.rel(),
@@ -26,19 +48,45 @@ pub unsafe fn check(statement: *const pg_sys::AlterTableStmt, table: Oid) -> Res
                 std::ptr::null_mut(),
             );
             let kind = pg_sys::ParseExprKind::EXPR_KIND_ALTER_COL_TRANSFORM;
-            let analysed = pg_sys::transformExpr(state, pg_sys::copyObjectImpl(expression.cast()).cast(), kind);
-            if pg_sys::contain_mutable_functions(analysed) {
-                return Err(OrochiError::Unsupported {
-                    what: format!(
-                        "cannot alter a column of table {} with a USING expression that is not IMMUTABLE",
-                        open.rel().name()
-                    ),
-                    hint: Some("Add a column, fill it with UPDATE, and drop the old one."),
-                });
-            }
-        }
+            let analyzed = pg_sys::transformExpr(state, pg_sys::copyObjectImpl(expression.cast()).cast(), kind);
+            NodeRef::new(analyzed).filter(|_| pg_sys::contain_mutable_functions(analyzed))
+        };
+        expressions.filter(|expression| !only_casts(*expression)).filter_map(analyze).collect()
     }
-    Ok(())
+}
+
+/// A sharded table that is local during one statement, whose expressions only the coordinator can evaluate.
+pub struct Gathered {
+    table: Oid,
+    column: Option<String>,
+    shards: u32,
+    group: String,
+}
+
+impl Gathered {
+    /// `None` for a reference table, and for a statement that will fail because it changes the distribution column.
+    pub fn begin(statement: Ref<AlterTableStmt>, table: Oid) -> Option<Self> {
+        let Distribution::Hash { shards, group } = Distribution::of(table)? else { return None };
+        let (column, changes) = (key::name(table), [AlterTableType::AT_AlterColumnType, AlterTableType::AT_DropColumn]);
+        if items!(statement.cmds, AlterTableCmd)
+            .any(|command| changes.contains(&command.subtype) && string!(command.name) == column)
+        {
+            return None;
+        }
+        server::forbid_if_read_only(c"ALTER TABLE");
+        pgrx::notice!(
+            "rewriting table {} on this node, because other nodes cannot evaluate the USING expression",
+            sql_name(table)
+        );
+        done(server::with_system_names(|| undistribute::undistribute(table, AllNodes::connect().or_raise().as_ref())));
+        Some(Self { table, column, shards, group })
+    }
+
+    pub fn distribute(&self) {
+        let (nodes, column, group) = (AllNodes::connect().or_raise(), self.column.as_deref(), self.group.clone());
+        let layout = Layout { column, shards: self.shards, group, is_unsharded: false, nodes: nodes.as_ref() };
+        done(server::with_system_names(|| convert::with_hook(self.table, || convert::convert(self.table, &layout))));
+    }
 }
 
 /// Whether an expression does no more to a column than ALTER COLUMN ... TYPE does by itself; tools for migrations write such ones.

@@ -68,6 +68,11 @@ fn choose_home(sequence: Oid) -> Option<NodeId> {
     Some(current.or(nodes.first().copied()).unwrap_or_else(|| node_of_group(&default_group())))
 }
 
+/// For a counter that follows no group. All nodes choose the same one.
+pub fn default_home(map: &ClusterMap) -> NodeId {
+    map.nodes.iter().map(|node| node.id).min_by_key(|id| (map.moves.drained.contains(id), *id)).unwrap_or(map.me)
+}
+
 /// Runs DDL on one node's copy.
 fn run(map: &ClusterMap, node: NodeId, statements: &[String]) {
     match node == map.me {
@@ -77,11 +82,18 @@ fn run(map: &ClusterMap, node: NodeId, statements: &[String]) {
 }
 
 impl Sequence {
+    /// Interleaved copies would all wrap around to the same value.
+    pub(super) fn needs_single_counter(&self) -> bool {
+        self.cycles && is_supported()
+    }
+
     /// Completes a sequence that was just created on the other nodes, or adapts a single-counter sequence to the tables that use it now.
     pub fn place(&self, nodes: &AllNodes) {
         // SAFETY: within a transaction that writes.
         unsafe { pg_sys::CommandCounterIncrement() };
-        match (sequence_home::node_of(self.oid), choose_home(self.oid)) {
+        let current = sequence_home::node_of(self.oid);
+        let fallback = self.needs_single_counter().then(|| current.unwrap_or_else(|| default_home(&nodes.map)));
+        match (current, choose_home(self.oid).or(fallback)) {
             (None, None) => self.interleave(nodes, |_| false),
             // A single counter is correct for any table, and only its owner may change it.
             (Some(old), new) if new == Some(old) || !server::owns(self.oid) => {}
@@ -94,6 +106,9 @@ impl Sequence {
     pub fn place_new(&self, map: &ClusterMap, table: Oid) {
         match Distribution::of(table).and_then(single_shard_group).filter(|_| is_supported()) {
             Some(group) => self.install(map, map.me, node_of_group(&group), self.initial_position()),
+            None if self.needs_single_counter() => {
+                self.install(map, map.me, default_home(map), self.initial_position())
+            }
             None => self.interleave_new(map.me),
         }
     }
@@ -104,7 +119,11 @@ impl Sequence {
         let is_interleaved = sequences::has_label(self.oid) && sequence_home::node_of(self.oid).is_none();
         match sequence_home::node_of(self.oid) {
             Some(home) if !was_alone => self.install(map, joining, home, self.initial_position()),
-            _ if was_alone && !is_interleaved && is_supported() && groups_using(self.oid).is_some() => {
+            _ if was_alone
+                && !is_interleaved
+                && is_supported()
+                && (self.cycles || groups_using(self.oid).is_some()) =>
+            {
                 self.remove_label();
                 self.move_counter(map, map.me);
             }
@@ -139,7 +158,7 @@ impl Sequence {
     }
 
     /// Gives a node's copy its label and parameters. ALTER SEQUENCE parks it unless the node is the home.
-    fn install(&self, map: &ClusterMap, node: NodeId, home: NodeId, (last, is_called): Position) {
+    pub(super) fn install(&self, map: &ClusterMap, node: NodeId, home: NodeId, (last, is_called): Position) {
         let (name, label) = (&self.name, sequence_home::label(home));
         let label = format!("SECURITY LABEL FOR orochi_sequence ON SEQUENCE {name} IS '{label}'");
         run(map, node, &[label, self.alter_as_declared(Some(last))]);

@@ -123,7 +123,7 @@ pub struct Sequence {
     declared: Declared,
     stride: i64,
     bounds: std::ops::RangeInclusive<i128>,
-    cycles: bool,
+    pub(super) cycles: bool,
     cache: i64,
     type_name: &'static str,
 }
@@ -247,6 +247,14 @@ impl Sequence {
         self.after(self.position(others.inspect(|link| run_on(link, &self.lock(), SYSTEM).or_raise())))
     }
 
+    /// Replaces interleaved copies with a single counter, which continues beyond their values unless it is restarted.
+    fn merge_counters(&self, nodes: &AllNodes, restart: Option<i64>) {
+        let next = restart.map_or_else(|| self.next_value(nodes.others().map(|link| &**link)), i128::from);
+        let position = if self.bounds.contains(&next) { (next as i64, false) } else { (self.last_of_range(), true) };
+        let home = super::sequence_placement::default_home(&nodes.map);
+        nodes.map.nodes.iter().for_each(|node| self.install(&nodes.map, node.id, home, position));
+    }
+
     /// Interleaves the copy on a joining node. The other copies already skip its values, and are not locked.
     pub fn extend_to(&self, nodes: &AllNodes, joining: &Link) {
         let node = joining.node().id;
@@ -272,7 +280,7 @@ impl Sequence {
         let Self { name, declared, stride, .. } = self;
         if self.cycles {
             let what = format!("cannot share sequence {name} between nodes, because it cycles");
-            OrochiError::Unsupported { what, hint: Some("Use ALTER SEQUENCE ... NO CYCLE.") }.raise();
+            OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
         }
         let [start, next] = [declared.start.into(), next].map(|from| declared.first_of_node(from, node, *stride));
         if i64::from(node) > *stride || !self.bounds.contains(&start) || !self.bounds.contains(&next) {
@@ -334,6 +342,9 @@ impl Sequence {
             restart if sequence_home::node_of(self.oid).is_some() => {
                 changed.propagate_parameters(nodes, restart.map(|next| next.unwrap_or(start)));
                 changed.place(nodes);
+            }
+            restart if changed.needs_single_counter() => {
+                changed.merge_counters(nodes, restart.map(|next| next.unwrap_or(start)))
             }
             Some(next) => changed.restart(nodes, next.unwrap_or(start).into()),
             None => changed.interleave(nodes, |_| true),

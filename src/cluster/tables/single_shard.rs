@@ -6,7 +6,7 @@ use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
 use super::unsharded;
 use super::views::Reads;
-use super::{convert, key, named, pending_keys, undistribute};
+use super::{convert, named, pending_keys};
 use crate::cluster::definition::{self, Distribution};
 use crate::partitioning::convert::oids;
 use crate::partitioning::parts::statements::Next;
@@ -84,15 +84,6 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
             })?;
         Some((named::relation(name), pg_sys::AccessExclusiveLock))
     }
-}
-
-/// Makes a single-shard table of the current user's local, so that it can be distributed differently. Does nothing to other tables.
-pub fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
-    if !matches!(Distribution::of(table), Some(Distribution::Hash { .. })) || key::number(table) != 0 {
-        return Ok(());
-    }
-    drop(OpenRel::owned(table, pg_sys::AccessShareLock));
-    undistribute::undistribute(table, nodes)
 }
 
 const TABLES: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind IN ('r', 'p') AND NOT relispartition AND oid >= 16384

@@ -2,7 +2,7 @@
 
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
-use super::{convert, pending_keys, reference, single_shard, undistribute};
+use super::{convert, pending_keys, reference, undistribute};
 use crate::cluster::definition::Distribution;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -26,7 +26,10 @@ fn create_distributed_table(
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
         let table = table_name.0;
-        distribution_column.map_or(Ok(()), |_| single_shard::make_local(table, nodes.as_ref()))?;
+        drop(OpenRel::owned(table, pg_sys::AccessShareLock));
+        if request.changes(table, distribution_column) {
+            undistribute::undistribute(table, nodes.as_ref())?;
+        }
         convert::distribute(table, distribution_column, &request, nodes.as_ref())?;
         pending_keys::report(table)
     }));
@@ -40,7 +43,10 @@ fn create_reference_table(table_name: RegClass) {
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
         let table = table_name.0;
-        single_shard::make_local(table, nodes.as_ref())?;
+        drop(OpenRel::owned(table, pg_sys::AccessShareLock));
+        if matches!(Distribution::of(table), Some(Distribution::Hash { .. })) {
+            undistribute::undistribute(table, nodes.as_ref())?;
+        }
         convert::lock_local(table);
         convert::with_hook(table, || reference::create(table, nodes.as_ref()))?;
         pending_keys::report(table)
@@ -59,7 +65,8 @@ fn undistribute_table(table_name: RegClass) {
     }
     drop(open);
     done(server::with_system_names(|| {
-        convert::with_hook(table_name.0, || undistribute::undistribute(table_name.0, nodes.as_ref()))
+        undistribute::undistribute(table_name.0, nodes.as_ref())?;
+        pending_keys::report(table_name.0)
     }));
 }
 

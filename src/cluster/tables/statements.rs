@@ -15,6 +15,7 @@ use super::{
     sequences, table_ddl, waiting,
 };
 use crate::cluster::definition::Distribution;
+use crate::cluster::shippable::Shippability;
 use crate::cluster::{map, removal};
 use crate::partitioning::obstacles::Aim;
 use crate::partitioning::parts::{self, subcommands};
@@ -49,6 +50,7 @@ enum Task {
     /// A table of this node may refer to a distributed one now.
     Guard,
     Distribute(NewTable),
+    Redistribute(retyped::Gathered),
 }
 
 /// A statement that the other nodes have yet to execute.
@@ -57,8 +59,9 @@ struct Shared {
     search_path: String,
     /// The tables of the cluster that it names, each with its name.
     tables: Vec<(Oid, String)>,
-    /// Columns that it adds.
-    added: Vec<String>,
+    /// A setting that it depends on.
+    setting: Option<&'static CStr>,
+    backfill: Option<Box<added::Backfill>>,
     /// Whether the tables are there afterwards, and may be other ones.
     compares: bool,
 }
@@ -195,18 +198,29 @@ unsafe fn task(
         }
         let tables = named.tables(adapt::has_list(node));
         let are_unsharded = tables.iter().all(|(table, _)| unsharded::is(*table));
-        let (added, compares) = if tables.is_empty() { (Vec::new(), false) } else { check(node, are_unsharded) };
+        let compares = !tables.is_empty() && check(node, are_unsharded);
         // Whoever waits for the turn must not hold a table that another one needs for his.
         if (*node).type_ != NodeTag::T_LockStmt {
             drop(AllNodes::begin().or_raise());
         }
+        let mut backfill = None;
         if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..])
             && !are_unsharded
         {
-            retyped::check(node.cast(), *table).or_raise();
+            let alter = Ref::of(node.cast());
+            let using = retyped::shippability(alter, *table);
+            if using > Shippability::Random
+                && let Some(table) = retyped::Gathered::begin(alter, *table)
+            {
+                return Some(Task::Redistribute(table));
+            }
+            backfill = added::Backfill::begin(alter, *table, using).map(Box::new);
         }
+        let may_create_index = matches!((*node).type_, NodeTag::T_IndexStmt | NodeTag::T_AlterTableStmt);
+        let setting = Some(c"default_tablespace")
+            .filter(|name| may_create_index && !server::session_settings::get(name).is_empty());
         let text = own_text(&*statement, text);
-        Some(Task::Run(Shared { text, search_path: server::search_path(), tables, added, compares }))
+        Some(Task::Run(Shared { text, search_path: server::search_path(), tables, setting, backfill, compares }))
     }
 }
 
@@ -253,22 +267,26 @@ fn finish(task: &Task) {
         Task::Compare(tables) => return tables.iter().for_each(check_unchanged),
         Task::Maintain(others) => return others.execute().or_raise(),
         Task::Distribute(table) => return done(table.distribute()),
+        Task::Redistribute(table) => return table.distribute(),
         Task::Guard => return done(waiting::guard()),
     };
-    let mut values = added::Values::new();
     if pending.compares {
         // SAFETY: within a statement that writes.
         unsafe { pg_sys::CommandCounterIncrement() };
         for (table, _) in &pending.tables {
             server::with_system_names(|| check_result(*table));
-            values.extend(added::values(*table, &pending.added).or_raise());
         }
     }
     let Some(nodes) = AllNodes::connect().or_raise() else { return };
     for (table, _) in pending.tables.iter().filter(|_| pending.compares) {
         sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.place(&nodes));
     }
-    nodes.execute_with(&pending.text, &pending.search_path, &values, None).or_raise();
+    let execute =
+        |values: &_| nodes.execute_with(&pending.text, &pending.search_path, values, pending.setting).or_raise();
+    match &pending.backfill {
+        Some(backfill) => backfill.propagate(&nodes, execute).or_raise(),
+        None => execute(&added::Values::new()),
+    }
     if pending.compares {
         for (table, _) in &pending.tables {
             generated_names::align_and_compare(&nodes, *table).or_raise();
@@ -290,29 +308,28 @@ fn check_result(table: Oid) {
     done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
 }
 
-/// Refuses what nodes might do in different ways. The columns that the statement adds, and whether what comes out is to be compared.
+/// Refuses what nodes might do in different ways. Returns whether the resulting tables are to be compared.
 ///
 /// # Safety
 /// `node` must be a valid utility statement that names tables of the cluster.
-unsafe fn check(node: *mut pg_sys::Node, are_unsharded: bool) -> (Vec<String>, bool) {
+unsafe fn check(node: *mut pg_sys::Node, are_unsharded: bool) -> bool {
     use pg_sys::AlterTableType::*;
     let refuse = |what: &str, hint| -> ! {
         OrochiError::Unsupported { what: format!("{what} is not supported on distributed or reference tables"), hint }
             .raise()
     };
-    let mut added = Vec::new();
+    let has_older_nodes = map::cluster_version() < map::Version::V2;
     // SAFETY: the caller's promise; the tag says which type the node has.
     unsafe {
         match (*node).type_ {
-            NodeTag::T_TruncateStmt | NodeTag::T_LockStmt => return (added, false),
+            NodeTag::T_TruncateStmt | NodeTag::T_LockStmt => return false,
             NodeTag::T_DropStmt => {
                 use pg_sys::ObjectType::*;
                 let drop = &*node.cast::<pg_sys::DropStmt>();
-                return (added, ![OBJECT_TABLE, pg_sys::ObjectType::OBJECT_MATVIEW].contains(&drop.removeType));
+                return ![OBJECT_TABLE, pg_sys::ObjectType::OBJECT_MATVIEW].contains(&drop.removeType);
             }
             // Only one node has rows, so the nodes cannot come to different results.
-            NodeTag::T_RuleStmt | NodeTag::T_AlterTableStmt if are_unsharded => {}
-            NodeTag::T_RuleStmt => refuse("CREATE RULE", None),
+            NodeTag::T_AlterTableStmt if are_unsharded => {}
             NodeTag::T_SecLabelStmt => {
                 refuse("SECURITY LABEL", Some("Use orochi.create_distributed_table() to set a table's distribution."))
             }
@@ -323,25 +340,21 @@ unsafe fn check(node: *mut pg_sys::Node, are_unsharded: bool) -> (Vec<String>, b
                     let command = &*command;
                     let changes_partitions = [AT_AttachPartition, AT_DetachPartition].contains(&command.subtype)
                         && partitions::parent_named(alter.relation).is_some();
-                    if !subcommands::can_propagate(command.subtype) && !changes_partitions {
+                    if !subcommands::can_propagate(command.subtype, has_older_nodes) && !changes_partitions {
                         refuse("this form of ALTER TABLE", None);
                     }
                     // Older nodes would not change their chunks.
                     if subcommands::rule(command.subtype) == subcommands::Rule::Storage
-                        && map::cluster_version() < map::Version::V2
+                        && has_older_nodes
                         && parts::is_hypertable(named::relation(alter.relation))
                     {
                         let what = "cannot change the storage of a distributed hypertable during an upgrade".into();
                         OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
-                    }
-                    let column = command.def.cast::<pg_sys::ColumnDef>();
-                    if command.subtype == AT_AddColumn {
-                        added.push(CStr::from_ptr((*column).colname).to_string_lossy().into_owned());
                     }
                 }
             }
             _ => {}
         }
     }
-    (added, true)
+    true
 }

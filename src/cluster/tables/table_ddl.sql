@@ -48,7 +48,8 @@ SELECT step, statement FROM (
             'columns', ARRAY(SELECT attname FROM columns WHERE NOT attislocal ORDER BY 1), 'constraints', ARRAY(SELECT conname FROM constraints WHERE NOT conislocal ORDER BY 1))))
         FROM t, (SELECT string_agg('INHERIT ' || inhparent::regclass, ', ' ORDER BY inhseqno) FROM pg_inherits WHERE inhrelid = $1) i (parents)
         WHERE NOT t.relispartition AND i.parents IS NOT NULL
-    UNION ALL SELECT 7, 30000000000 + r.oid::bigint, concat(pg_get_ruledef(r.oid), CASE r.ev_enabled WHEN 'D' THEN format('ALTER TABLE %s DISABLE RULE %I;', t.name, r.rulename) END,
+    UNION ALL SELECT 7, 30000000000 + r.oid::bigint, concat(pg_get_ruledef(r.oid), 'ALTER TABLE ' || t.name
+            || CASE r.ev_enabled WHEN 'D' THEN ' DISABLE' WHEN 'A' THEN ' ENABLE ALWAYS' WHEN 'R' THEN ' ENABLE REPLICA' END || format(' RULE %I;', r.rulename),
             format('COMMENT ON RULE %I ON %s IS %L', r.rulename, t.name, obj_description(r.oid, 'pg_rewrite')))
         FROM t JOIN pg_rewrite r ON r.ev_class = t.oid AND r.ev_type <> '1'
     UNION ALL SELECT 7, 10000000000 + g.oid::bigint, pg_get_triggerdef(g.oid)

@@ -55,11 +55,14 @@ pub fn rule(subtype: Type) -> Rule {
     }
 }
 
-/// Whether all nodes of a cluster can run a subcommand alike. Tablespaces, rules and the like exist on one node only.
-pub fn can_propagate(subtype: Type) -> bool {
-    match rule(subtype) {
-        Rule::Refused { .. } | Rule::Membership => false,
-        Rule::Irrelevant => subtype == AT_DropOids,
-        _ => !matches!(subtype, AT_SetTableSpace | AT_SetLogged),
+/// Whether all nodes of a cluster can run a subcommand alike. Nodes of version 0.3.0 support fewer.
+pub fn can_propagate(subtype: Type, has_older_nodes: bool) -> bool {
+    match (subtype, rule(subtype)) {
+        (AT_AddInherit | AT_DropInherit, _) => false,
+        (AT_DropOids, _) => true,
+        (AT_SetTableSpace | AT_SetLogged | AT_ClusterOn | AT_DropCluster, _) | (_, Rule::Irrelevant) => {
+            !has_older_nodes
+        }
+        (_, rule) => !matches!(rule, Rule::Refused { .. } | Rule::Membership),
     }
 }

@@ -41,6 +41,7 @@ tagged! {
     CreateExtensionStmt: T_CreateExtensionStmt,
     CreateFunctionStmt: T_CreateFunctionStmt,
     CreatePLangStmt: T_CreatePLangStmt,
+    CreateSeqStmt: T_CreateSeqStmt,
     CreateStmt: T_CreateStmt,
     CreateTableAsStmt: T_CreateTableAsStmt,
     CreateTransformStmt: T_CreateTransformStmt,

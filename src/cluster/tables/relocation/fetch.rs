@@ -10,9 +10,13 @@ use crate::pg::{OpenRel, server};
 
 /// Appends the rows that a reference or unsharded table has on `source` to this node's copy, which must be locked.
 pub fn fetch_table(source: NodeId, table: Oid) -> Result<(), OrochiError> {
+    fetch_rows(source, &relations::sql_name(table), table)
+}
+
+/// The same for the rows of the relation `name` on `source`, such as a shard.
+pub fn fetch_rows(source: NodeId, name: &str, table: Oid) -> Result<(), OrochiError> {
     with_exact_text(|| {
-        let (name, columns) =
-            (relations::sql_name(table), column_list(OpenRel::table(table, pg_sys::NoLock).rel(), ""));
+        let columns = column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
         let owner = OpenRel::table(table, pg_sys::NoLock).rel().owner();
         let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
         let reply = link.query(&format!("SELECT {columns} FROM ONLY {name}"), &[])?;

@@ -90,7 +90,9 @@ impl Loader {
 /// Appends the rows of a table to another one on this node that has the same stored columns.
 pub fn copy_locally(from: Rel, to: Oid) -> Result<(), OrochiError> {
     let mut loader = Loader::begin(to);
-    let [sources, targets] = [from, loader.insert.table()].map(stored_columns);
+    let [mut sources, targets] = [from, loader.insert.table()].map(stored_columns);
+    // A partition can have another column order.
+    sources.sort_by_cached_key(|source| targets.iter().position(|target| target.attname.data == source.attname.data));
     if !sources.iter().map(|column| column.atttypid).eq(targets.iter().map(|column| column.atttypid)) {
         return Err(mismatch(loader.insert.table()));
     }

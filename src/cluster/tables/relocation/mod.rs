@@ -8,7 +8,7 @@ mod loader;
 mod receive;
 mod send;
 
-pub use fetch::fetch_table;
+pub use fetch::{fetch_rows, fetch_table};
 pub use loader::{Loader, copy_locally};
 pub use receive::receive;
 pub use send::{is_verbatim, send_rows, send_table};

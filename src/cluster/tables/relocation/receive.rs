@@ -5,7 +5,7 @@ use crate::cluster::connection::participant;
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Statement};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::{compat, server};
+use crate::pg::server;
 
 /// Executes a top-level COPY if it is a relocation; true if it did. In a statement that a user has written, the option is unknown.
 #[pgrx::pg_guard]
@@ -22,10 +22,7 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     server::forbid_if_read_only(c"COPY FROM");
     let names: Vec<String> = serde_json::from_str(names)
         .map_err(|error| OrochiError::Internal(format!("invalid COPY option \"{COPY_OPTION}\": {error}")))?;
-    // SAFETY: the table is open.
-    let open = statement
-        .open()
-        .filter(|open| unsafe { compat::is_new_in_transaction(open.rel().raw()) } || is_move_target(open.rel().oid()));
+    let open = statement.open().filter(|open| open.rel().is_new_in_transaction() || is_move_target(open.rel().oid()));
     let open = open.ok_or_else(|| OrochiError::Internal("the target of a relocation is not a new table".into()))?;
     let table = open.rel();
     server::require_owner(table);

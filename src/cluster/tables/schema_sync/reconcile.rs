@@ -155,11 +155,12 @@ fn compare_definitions(source: &Link) -> Result<(), OrochiError> {
     Ok(())
 }
 
-/// Replaces this node's rows, without firing triggers or foreign key actions.
+/// Replaces this node's rows, without firing triggers, rules or foreign key actions.
 fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
-    const TRIGGERS: &str = "SELECT string_agg(format('ALTER TABLE %s %s TRIGGER %I;', tgrelid::regclass,
-            CASE WHEN NOT $2 THEN 'DISABLE' WHEN tgenabled = 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, tgname), '')
-        FROM pg_trigger WHERE tgrelid = $1 AND tgenabled IN ('A', 'R')";
+    const TRIGGERS: &str = "SELECT string_agg(format('ALTER TABLE %s %s %s %I;', $1::regclass,
+            CASE WHEN NOT $2 THEN 'DISABLE' WHEN state = 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, kind, name), '')
+        FROM (SELECT 'TRIGGER', tgname, tgenabled FROM pg_trigger WHERE tgrelid = $1
+            UNION ALL SELECT 'RULE', rulename, ev_enabled FROM pg_rewrite WHERE ev_class = $1) o (kind, name, state) WHERE state IN ('A', 'R')";
     let [disable, enable] = [false, true].map(|enabled| done(one(TRIGGERS, &[table.into(), enabled.into()])));
     // Without its label, writes to the table stay on this node. No other transaction sees that.
     label::set(table, 0, PROVIDER, None);

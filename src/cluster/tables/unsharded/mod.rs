@@ -7,7 +7,7 @@
 //! - [`materialized`]: REFRESH. [`request`]: the steps for which there is no statement.
 
 pub mod materialized;
-mod request;
+pub(super) mod request;
 pub mod reshape;
 
 pub use crate::pg::catalog::unsharded::{Rows, is, is_remote, rows};
@@ -15,7 +15,7 @@ pub use crate::pg::catalog::unsharded::{Rows, is, is_remote, rows};
 use super::convert::{self, FUNCTION, Layout};
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
-use super::{AIM, SYSTEM, here, relocation, waiting};
+use super::{AIM, here, relocation, waiting};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::placement;
@@ -50,7 +50,7 @@ pub fn keyword(table: Oid) -> &'static str {
 }
 
 /// The node that has the rows of a locked table.
-fn owner(table: Oid) -> Result<NodeId, OrochiError> {
+pub(super) fn owner(table: Oid) -> Result<NodeId, OrochiError> {
     placement::check_copy(table, None)?;
     let (map, distribution) = (map::current()?, Distribution::of(table));
     let find = || map.as_ref()?.groups.get(distribution.as_ref()?.group()?)?.first().copied();
@@ -107,8 +107,9 @@ pub(super) fn lock_everywhere(tables: &[Oid], nodes: Option<&AllNodes>) {
     tables.iter().for_each(|table| Request::Lock.run_everywhere(*table, nodes));
 }
 
-/// Makes a locked [`hierarchy`] local to this node.
-pub(super) fn make_local(tables: &[Oid], nodes: Option<&AllNodes>) -> Result<(), OrochiError> {
+/// Fetches the rows of a locked [`hierarchy`], and removes its labels.
+pub(super) fn make_local(tables: &[Oid]) -> Result<(), OrochiError> {
+    super::detach::require_complete(tables)?;
     for &table in tables {
         let has_rows = |class: pg_sys::FormData_pg_class| {
             class.relispopulated && class.relkind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
@@ -120,7 +121,5 @@ pub(super) fn make_local(tables: &[Oid], nodes: Option<&AllNodes>) -> Result<(),
         }
         definition::set_label(table, None);
     }
-    let Some((nodes, first)) = nodes.zip(tables.first()) else { return Ok(()) };
-    let names = Vec::from_iter(tables.iter().copied().map(relations::sql_name)).join(", ");
-    nodes.run(&format!("DROP {} {names}", keyword(*first)), SYSTEM)
+    Ok(())
 }

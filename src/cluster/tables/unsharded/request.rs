@@ -1,10 +1,13 @@
-//! Changes to one node's copy of a single-shard table for which there is no statement.
+//! Changes to one node's copy of a single-shard or reference table for which there is no statement.
 
 use super::reshape;
 use crate::cluster::connection::participant;
+use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, here};
+use crate::columnar::write::write_buffer;
 use crate::pg::catalog::{self, relations};
 use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::partition::repartition::storage;
 use crate::pg::partition::stand_in::change_class;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
@@ -25,6 +28,8 @@ pub enum Request {
     },
     /// For a materialized view.
     SetPopulated(bool),
+    /// Empties a reference table, whose rows the coordinator is about to resend.
+    ClearCopy,
     AddShard,
     RemoveShard {
         is_columnar: bool,
@@ -37,6 +42,10 @@ const MARK_INHERITED: &str = "WITH columns AS (UPDATE pg_attribute SET attisloca
 impl Request {
     pub fn run_everywhere(&self, table: Oid, nodes: Option<&AllNodes>) {
         self.run_here(table);
+        self.run_on_others(table, nodes);
+    }
+
+    pub fn run_on_others(&self, table: Oid, nodes: Option<&AllNodes>) {
         let arguments =
             [relations::sql_name(table), serde_json::json!(self).to_string()].map(|text| CString::new(text).ok());
         for link in nodes.into_iter().flat_map(AllNodes::others) {
@@ -70,6 +79,17 @@ impl Request {
                     change_class(table, |form| form.relispopulated = *is_populated);
                     pg_sys::CommandCounterIncrement();
                 }
+                Ok(())
+            }
+            Self::ClearCopy => {
+                if Distribution::of(table) != Some(Distribution::Reference) {
+                    OrochiError::WrongObject {
+                        what: format!("{} is not a reference table", relations::sql_name(table)),
+                    }
+                    .raise();
+                }
+                write_buffer::settle(OpenRel::table(table, pg_sys::NoLock).rel());
+                storage::clear(table, c"ALTER TABLE");
                 Ok(())
             }
             Self::AddShard => owner_code::confine_table(table, || reshape::add_shard_here(table)),

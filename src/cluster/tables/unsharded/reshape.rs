@@ -82,31 +82,50 @@ pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi
     let is_owner = crate::cluster::map::current().or_raise().is_none_or(|map| super::owner(table).or_raise() == map.me);
     if definition::has_own_shards(table) {
         obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &AIM)?;
-        let mut rows = Vec::new();
-        for shard in partition::leaves(table) {
-            write_buffer::settle(OpenRel::table(shard, pg_sys::AccessExclusiveLock).rel());
-            rows.push(StandIn::take_rows(shard, UPGRADE));
-        }
-        remove_shards(table, is_columnar, UPGRADE)?;
-        for rows in rows {
-            relocation::copy_locally(rows.open().rel(), table).or_raise();
-            rows.discard();
-        }
+        absorb_shards(table, is_columnar, None, UPGRADE)?;
     }
     definition::set_label(table, Some(&Rows::here_if(is_owner).label(&group)));
     Ok(())
 }
 
-/// Drops this node's shards of a locked table, which becomes an empty, ordinary one. Errors name `function`.
-pub fn remove_shards(table: Oid, is_columnar: bool, function: &CStr) -> Result<(), spi::Error> {
-    const DERIVED_KEYS: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
-    for shard in partition::below(table) {
-        oids(DERIVED_KEYS, &[shard.into()])?.into_iter().for_each(loaded::drop_derived_key);
-        loaded::drop_object(pg_sys::RelationRelationId, shard);
+/// Drops the foreign keys that PostgreSQL has derived for a referenced partition, without checking rows.
+pub fn drop_derived_keys(partition: Oid) -> Result<(), spi::Error> {
+    const QUERY: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
+    oids(QUERY, &[partition.into()]).map(|keys| keys.into_iter().for_each(loaded::drop_derived_key))
+}
+
+/// Drops this node's shards and chunks of a locked table.
+pub fn drop_shards(table: Oid) -> Result<(), spi::Error> {
+    for part in partition::below(table).into_iter().rev() {
+        drop_derived_keys(part)?;
+        loaded::drop_object(pg_sys::RelationRelationId, part);
     }
+    Ok(())
+}
+
+/// Makes a locked table an ordinary one with these storage parameters, and the rows of this node's shards. Errors name `function`.
+pub fn absorb_shards(
+    table: Oid,
+    is_columnar: bool,
+    parameters: Option<&str>,
+    function: &CStr,
+) -> Result<(), spi::Error> {
+    let mut rows = Vec::new();
+    for shard in partition::leaves(table) {
+        write_buffer::settle(OpenRel::table(shard, pg_sys::AccessExclusiveLock).rel());
+        rows.push(StandIn::take_rows(shard, function));
+    }
+    drop_shards(table)?;
     let method =
         oids("SELECT oid FROM pg_am WHERE amname = $1", &[if is_columnar { "columnar" } else { "heap" }.into()])?;
     storage::unpartition(table, method.first().copied().unwrap_or_default(), function);
+    if let Some(parameters) = parameters {
+        Spi::run(&format!("ALTER TABLE {} SET ({parameters})", relations::sql_name(table)))?;
+    }
+    for rows in rows {
+        relocation::copy_locally(rows.open().rel(), table).or_raise();
+        rows.discard();
+    }
     Ok(())
 }
 
