@@ -9,8 +9,8 @@ use crate::pg::node::{Ref, child, field};
 use crate::pg::pg_sys::{self, CmdType, Query};
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
-    // SAFETY: reads a variable of this process, and a field of the open table.
-    let (encoding, rules) = unsafe { (pg_sys::GetDatabaseEncoding(), (*table.raw()).rd_rules) };
+    // SAFETY: reads a variable of this process.
+    let encoding = unsafe { pg_sys::GetDatabaseEncoding() };
     if encoding != pg_sys::pg_enc::PG_UTF8 as i32 {
         return Err(unsupported(
             "modify",
@@ -19,14 +19,7 @@ pub fn table(table: Rel) -> Result<(), OrochiError> {
             "Use a database with encoding UTF8.",
         ));
     }
-    if !rules.is_null() && !unsharded::is(table.oid()) {
-        return Err(unsupported(
-            "modify",
-            table.oid(),
-            "Distributed and reference tables do not support rules.",
-            "Use triggers.",
-        ));
-    }
+
     Ok(())
 }
 
