@@ -6,7 +6,7 @@
 use super::ddl_propagation::{self, AllNodes};
 use super::maintenance::{self, Maintenance};
 use super::unsharded;
-use super::{AIM, SYSTEM, named, obstacles, table_ddl};
+use super::{AIM, SYSTEM, generated_names, named, obstacles, table_ddl};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::{connection, map};
 use crate::pg::catalog::{label, operator_schemas};
@@ -76,15 +76,13 @@ pub unsafe extern "C-unwind" fn create(
 unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: Oid) -> Result<(), OrochiError> {
     // SAFETY: the caller's promise.
     unsafe {
-        if !(*(*statement).utilityStmt.cast::<IndexStmt>()).tableSpace.is_null() && !unsharded::is(table) {
-            let what =
-                "cannot specify a tablespace for an index of a reference table, because other nodes may not have it"
-                    .into();
-            return Err(OrochiError::Unsupported { what, hint: Some("Omit TABLESPACE.") });
-        }
+        let is_unnamed = (*(*statement).utilityStmt.cast::<IndexStmt>()).idxname.is_null();
         // Fails if a node is away, before anything is made.
         AllNodes::connect()?;
         let Some(index) = define(statement, text, table, pg_sys::ShareUpdateExclusiveLock) else { return Ok(()) };
+        if is_unnamed {
+            server::with_snapshot(|| generated_names::avoid_other_nodes(index))?;
+        }
         let elsewhere = building(index);
         pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
         // Without the rows, this node cannot tell whether the index is valid.
@@ -129,6 +127,10 @@ unsafe fn create_partitioned(
         define(statement, text, table, pg_sys::ShareRowExclusiveLock)
     };
     let Some(index) = made else { return Ok(()) };
+    // SAFETY: the statement is a CREATE INDEX, of which only a copy has been executed.
+    if is_distributed && unsafe { (*(*statement).utilityStmt.cast::<IndexStmt>()).idxname.is_null() } {
+        generated_names::avoid_other_nodes(index)?;
+    }
     // Tells health() that the invalid index is being built.
     let in_progress = Lock::object(pg_sys::IndexRelationId, index);
     in_progress.acquire_for_session(pg_sys::AccessShareLock);
@@ -139,7 +141,9 @@ unsafe fn create_partitioned(
     if !others.is_empty() {
         done(server::with_system_names(|| obstacles::check(table, 1, &AIM)));
         let only = server::with_portable_settings(|| {
-            Spi::get_one_with_args::<String>("SELECT pg_get_indexdef($1)", &[index.into()])
+            let query = "SELECT concat(pg_get_indexdef($1), '; ALTER INDEX ' || $1::regclass || ' SET TABLESPACE ' || quote_ident(spcname))
+                FROM pg_class c LEFT JOIN pg_tablespace s ON s.oid = reltablespace WHERE c.oid = $1";
+            Spi::get_one_with_args::<String>(query, &[index.into()])
         });
         let only = operator_schemas::wrap(index, done(only).unwrap_or_default());
         let only = format!("{only}; {}", validating(index, false));
