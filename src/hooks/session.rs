@@ -4,6 +4,7 @@ use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::session::{large_objects, redirect, statements};
+use crate::cluster::tables::trigger_names;
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
@@ -170,7 +171,7 @@ pub unsafe extern "C-unwind" fn process_utility(
 
 pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     analysis::is_active() && analysis::watches(function)
-        || !map::is_absent() && redirect::prevents_inlining(function)
+        || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
         || gapfill::prevents_inlining(function)
         // SAFETY: the argument is passed on unchanged.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
@@ -183,5 +184,9 @@ pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *
     if let Some(next) = PREVIOUS.get().and_then(|p| p.fmgr) {
         // SAFETY: the arguments are passed on unchanged.
         unsafe { next(event, function, argument) };
+    }
+    if event == FmgrHookEventType::FHET_START && !map::is_absent() {
+        // SAFETY: the earlier hooks have run, so the call follows.
+        unsafe { trigger_names::divert(function) };
     }
 }
