@@ -4,9 +4,9 @@ use super::as_keeper;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::{self, others};
 use crate::cluster::{hosted, map, settings};
-use crate::partitioning::parts::Conversion;
+use crate::partitioning::parts::{self, Conversion};
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server;
@@ -85,7 +85,7 @@ pub fn share_id(job: i32) {
 }
 
 /// Distributing a hypertable copies its policies, and those of its continuous aggregates.
-pub fn around_conversion(kind: Conversion, _table: Oid, convert: &mut dyn FnMut()) {
+pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()) {
     if kind != Conversion::Distribution || hosted::cluster().is_none() {
         return convert();
     }
@@ -94,6 +94,13 @@ pub fn around_conversion(kind: Conversion, _table: Oid, convert: &mut dyn FnMut(
     let local_policies = done(as_keeper(|| select::one::<Vec<i32>>(query, &[])));
     convert();
     local_policies.into_iter().flatten().for_each(share_id);
+    // The copies of a table that has become local would clash with new ones.
+    if parts::is_hypertable(table)
+        && Distribution::of(table).is_none()
+        && let Some(nodes) = tables::AllNodes::connect().or_raise()
+    {
+        as_keeper(|| nodes.run(super::dump::DELETE_ORPHANS, "pg_catalog, pg_temp")).or_raise();
+    }
 }
 
 /// Retention drops the chunks of all nodes, so it runs only if every copy agrees. Version 0.3.0 let them diverge.

@@ -19,7 +19,7 @@ const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.
     FROM orochi.jobs WHERE job_id = $1 AND proc IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')";
 
 /// The policies of dropped tables would keep their IDs until the scheduler's next round.
-const DELETE_ORPHANS: &str = "DELETE FROM orochi_internal.job WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = hypertable)";
+pub(super) const DELETE_ORPHANS: &str = "DELETE FROM orochi_internal.job WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = hypertable)";
 
 /// The jobs of whom the current user has the rights, as JSON.
 #[pg_extern(sql = r#"

@@ -6,6 +6,7 @@
 use super::aggregate::Aggregate;
 use super::shape::resolve;
 use super::{fetch, run, table_ddl, triggers, unsupported};
+use crate::cluster::definition::Distribution;
 use crate::partitioning::parts::Conversion;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -54,7 +55,17 @@ pub fn parts(aggregate: &Aggregate) {
     run("SELECT orochi.create_reference_table($1)", &[aggregate.state.into()]);
 }
 
-/// Distributes a hypertable's aggregates together with it. No other table of an aggregate can change its distribution.
+fn make_local(aggregate: &Aggregate) {
+    let has_key = key(aggregate.log).is_some();
+    for part in [aggregate.log, aggregate.storage, aggregate.state] {
+        run("SELECT orochi.undistribute_table($1)", &[part.into()]);
+    }
+    if has_key {
+        run(&format!("ALTER TABLE {} DROP key", sql_name(aggregate.log)), &[]);
+    }
+}
+
+/// Converts a hypertable's aggregates together with it. No other table of an aggregate can change its distribution.
 pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()) {
     if kind != Conversion::Distribution || table_ddl::is_unobserved() {
         return convert();
@@ -71,7 +82,9 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
     table_ddl::unobserved(|| {
         for aggregate in &aggregates {
             server::require_owner_of(aggregate.log);
-            owner_code::confine(aggregate.owner, || parts(aggregate));
+            owner_code::confine(aggregate.owner, || {
+                if Distribution::of(table).is_some() { parts(aggregate) } else { make_local(aggregate) }
+            });
             triggers::install(aggregate);
         }
     });
