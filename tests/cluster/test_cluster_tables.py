@@ -306,7 +306,7 @@ ALONE = ["id int DEFAULT nextval('numbers'), k int"]
 
 def test_refused_on_a_cluster(cluster, node):
     """What other nodes could not have is refused by name, and what they have already is not touched."""
-    ok(node, "CREATE SEQUENCE numbers CYCLE")
+    ok(node, "CREATE TEMPORARY SEQUENCE numbers")
     for columns in ALONE:
         ok(node, f"CREATE TABLE t ({columns})")
         assert perform(node, "SELECT orochi.create_distributed_table('t', 'k')").error[0] == "0A000"
@@ -332,7 +332,7 @@ CHANGES = [
     "ALTER TABLE t RENAME TO u", "ALTER TABLE u RENAME TO t", "ALTER TABLE t ADD COLUMN id serial",
 ]
 NOT_YET = [
-    "ALTER TABLE t ALTER w TYPE int USING random()",
+    "ALTER TABLE t SET UNLOGGED",
 ]
 
 
@@ -349,11 +349,8 @@ def test_added_columns(cluster, node, making):
         session.close()
     ok(node, "INSERT INTO t SELECT generate_series(101, 200)")
     assert same(cluster, "SELECT count(DISTINCT at1), count(DISTINCT said2), count(DISTINCT at3) FROM t") == [("2", "2", "2")]
-    outcome = perform(node, "ALTER TABLE t ADD id uuid DEFAULT gen_random_uuid()")
-    if "reference" in making:
-        assert outcome.error[0] == "0A000"
-    else:
-        assert same(cluster, "SELECT count(DISTINCT id) FROM t") == [("200",)]
+    ok(node, "ALTER TABLE t ADD id uuid DEFAULT gen_random_uuid()")
+    assert same(cluster, "SELECT count(DISTINCT id) FROM t") == [("200",)]
     ok(node, "DROP TABLE t")
 
 

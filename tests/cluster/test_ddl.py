@@ -90,7 +90,7 @@ def test_shared_sequence(pair):
     assert pair.draw()[0] == 200
     pair.run("ALTER SEQUENCE s INCREMENT -1 MINVALUE -100000000 START -1 RESTART", "SELECT setval('s', -1)")
     assert pair.draw()[-2:] == [-3, -2]
-    for statement, code in (("ALTER SEQUENCE s CYCLE", "0A000"), ("ALTER SEQUENCE s MINVALUE -2 RESTART", "54000"),
+    for statement, code in (("ALTER SEQUENCE s MINVALUE -2 RESTART", "54000"),
                             ("SECURITY LABEL FOR orochi_sequence ON SEQUENCE s IS NULL", "0A000")):
         assert perform(pair.nodes[0], statement).error[0] == code
     pair.run("GRANT UPDATE ON SEQUENCE s TO PUBLIC", "COMMENT ON SEQUENCE s IS 'ids'", "ALTER SEQUENCE s RENAME TO ids")

@@ -191,7 +191,7 @@ def test_pending_foreign_keys(pair, node, way_out):
     pair.create(LINKED, p=DISTRIBUTED)
     assert "app.c, app.r" in pair.nodes[0].notices[-1]
     assert {state(pair.nodes[1], f"DELETE FROM p WHERE k = {k}") for k in range(1, 9)} == {"0A000"}
-    for statement in ("TRUNCATE r CASCADE", "SELECT orochi.undistribute_table('p')", "SELECT orochi.create_distributed_table('r', 'id', 4)",
+    for statement in ("TRUNCATE r CASCADE", "SELECT orochi.create_distributed_table('r', 'id', 4)",
                       "SELECT orochi.create_distributed_table('c', 'k', 5)"):
         assert state(pair.nodes[0], statement) == "0A000", statement
     ok(pair.nodes[node], way_out)
@@ -246,7 +246,9 @@ def test_partition_maintenance(pair, kind):
         assert state(node, "ALTER TABLE t DETACH PARTITION t4") == "23503"
         assert state(node, "CREATE TABLE x PARTITION OF t FOR VALUES FROM (20) TO (30)") == "23514"
         assert not ok(node, "SELECT * FROM orochi.health() h WHERE h::text LIKE '%distributed tables%' AND status <> 'ok'")
-    for statement in ("ALTER TABLE t2 DETACH PARTITION t2a CONCURRENTLY", "SELECT orochi.undistribute_table('t4')",
+    if kind == DISTRIBUTED:
+        assert state(pair.nodes[1], "ALTER TABLE t2 DETACH PARTITION t2a CONCURRENTLY") == "0A000"
+    for statement in ("SELECT orochi.undistribute_table('t4')",
                       "SELECT orochi.create_hypertable('t4', 'day', 5, migrate_data => true)", "SELECT orochi.create_hypertable('t', 'day', 5)",
                       "CREATE TABLE x (LIKE t); SELECT orochi.create_distributed_table('x', 'day', 4); ALTER TABLE t2 ATTACH PARTITION x DEFAULT"):
         assert state(pair.nodes[1], statement) == "0A000", statement

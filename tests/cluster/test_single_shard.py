@@ -166,8 +166,7 @@ def test_migrations(app):
         assert perform(node, "CREATE UNIQUE INDEX CONCURRENTLY odd ON base ((id % 2))").error[0] == "23505"
         assert ok(node, "SELECT 1 FROM pg_index WHERE indexrelid = 'odd'::regclass AND indisvalid") == []
         ok(node, "DROP INDEX odd")
-        for statement in ("CREATE TEMPORARY TABLE own () INHERITS (base)", "ALTER TABLE base ENABLE ALWAYS RULE copied"):
-            assert perform(node, statement).error[0] == "0A000"
+        assert perform(node, "CREATE TEMPORARY TABLE own () INHERITS (base)").error[0] == "0A000"
 
 
 @pytest.mark.slow

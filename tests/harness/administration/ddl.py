@@ -49,7 +49,7 @@ STATEMENTS = {
 def choose(subject, name):
     """An alternative that changes the twin's definition, if there is one."""
     # An aggregate is computed as the owner, and fails if policies apply to that role.
-    if name == "forced row security" and subject.has_aggregate or name == "tablespace" and subject.distribution:
+    if name == "forced row security" and subject.has_aggregate:
         return None
     chance, others, relations = subject.chance, [role for role in ROLES if role != subject.owner], f"{checks.TABLE}, daily"
     before = checks.describe(subject.twin, relations)

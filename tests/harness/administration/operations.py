@@ -20,7 +20,8 @@ def _convert(s, call, distribution, shards):
     s.run(f"SELECT {call}", as_owner=s.chance.random() < 0.5)
     s.distribution = distribution
     assert len(ok(s.home, f"SELECT FROM orochi.distributed_tables WHERE table_name = '{s.table}'::regclass")) == bool(distribution)
-    assert sum(len(ok(node, f"SELECT FROM pg_inherits WHERE inhparent = '{s.table}'::regclass")) for node in s.holders) == shards
+    if distribution or not s.is_hypertable:
+        assert sum(len(ok(node, f"SELECT FROM pg_inherits WHERE inhparent = '{s.table}'::regclass")) for node in s.holders) == shards
 
 
 def _drop_violated_constraint(s):
@@ -29,26 +30,22 @@ def _drop_violated_constraint(s):
         s.both(f"ALTER TABLE {s.table} DROP CONSTRAINT violated")
 
 
-def _can_be_shared(s):
-    return not s.has_tablespace and (not s.distribution or s.kind == "single-shard")
-
-
-@when(_can_be_shared)
+@when(lambda s: s.distribution != "distributed")
 def distribute(s):
     _convert(s, f"create_distributed_table('{s.table}', 'k', {SHARDS})", "distributed", SHARDS)
 
 
-@when(lambda s: _can_be_shared(s) and not s.distribution)
+@when(lambda s: s.distribution != "single-shard")
 def make_single_shard(s):
     _convert(s, f"create_distributed_table('{s.table}', NULL)", "single-shard", int(s.is_hypertable))
 
 
-@when(lambda s: _can_be_shared(s) and not s.is_hypertable)
+@when(lambda s: s.distribution != "reference" and not s.is_hypertable)
 def make_reference(s):
     _convert(s, f"create_reference_table('{s.table}')", "reference", 0)
 
 
-@when(lambda s: s.distribution and not s.is_hypertable)
+@when(lambda s: s.distribution)
 def undistribute(s):
     _convert(s, f"undistribute_table('{s.table}')", None, 0)
 
@@ -197,11 +194,8 @@ def refusal(s):
     """A documented limit, which must change nothing."""
     statements = {
         f"ALTER TABLE {s.table} SET (fillfactor = 11), SET UNLOGGED": s.kind != "single-shard",
-        f"ALTER TABLE {s.table} CLUSTER ON main": s.kind != "single-shard",
-        f"ALTER TABLE {s.table} SET TABLESPACE spare": s.distribution and s.kind != "single-shard",
+        f"ALTER TABLE {s.table} CLUSTER ON main": s.kind not in ("single-shard", "reference"),
         f"CREATE PUBLICATION refused FOR TABLE {s.table}": s.kind == "single-shard",
-        f"SELECT create_distributed_table('{s.table}', 'k', {SHARDS})": s.has_tablespace,
-        f"SELECT undistribute_table('{s.table}')": s.kind == "distributed hypertable",
         f"SELECT create_hypertable('{s.table}', 'at')": s.kind == "reference",
         "ALTER VIEW daily SET (security_invoker)": s.has_aggregate,
         _create_aggregate(s): s.is_hypertable and s.is_secured and not s.has_aggregate,

@@ -18,7 +18,7 @@ SETUP = f"""CREATE SCHEMA north; CREATE SCHEMA south; CREATE SCHEMA common; GRAN
     CREATE TABLE common.history (day date, k int, n bigint, total bigint); GRANT SELECT ON history TO PUBLIC;
     CREATE TABLE north.t (k int, at date, id int, v int, w int, note text DEFAULT 'note', CONSTRAINT main PRIMARY KEY (k, at, id));
     ALTER TABLE t OWNER TO ann; GRANT SELECT, INSERT ON t TO cat"""
-NAMES = """SELECT relname, relnamespace::regnamespace, relowner::regrole, attname, relrowsecurity, relforcerowsecurity, reltablespace <> 0
+NAMES = """SELECT relname, relnamespace::regnamespace, relowner::regrole, attname, relrowsecurity, relforcerowsecurity
     FROM pg_class c JOIN pg_attribute ON attrelid = c.oid AND attnum = 6 WHERE relname IN ('t', 'renamed')"""
 
 
@@ -44,7 +44,7 @@ class Subject:
 
     def read_names(self):
         (self.table, self.schema, self.owner, self.note, *flags), = ok(self.twin, NAMES)
-        self.is_secured, self.is_forced, self.has_tablespace = (flag == "t" for flag in flags)
+        self.is_secured, self.is_forced = (flag == "t" for flag in flags)
 
     @property
     def kind(self):
