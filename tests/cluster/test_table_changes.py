@@ -82,7 +82,10 @@ def test_cycle(pair, kind):
     pair.run("ALTER SEQUENCE s CYCLE")
     assert pair.draw() == list(range(last + 1, last + 211))
     # A rewrite cannot draw from another node's counter.
-    assert state(pair.nodes[1], "ALTER TABLE t ADD d int GENERATED ALWAYS AS IDENTITY (CYCLE)") == "0A000"
+    for source in ("GENERATED ALWAYS AS IDENTITY (CYCLE)", "DEFAULT nextval('s')"):
+        assert state(pair.nodes[1], f"ALTER TABLE t ADD d int {source}") == "0A000"
+    outcome = state(pair.nodes[1], "CREATE SEQUENCE fresh CYCLE; ALTER TABLE t ADD d int DEFAULT nextval('fresh')")
+    assert outcome == (None if kind == REFERENCE else "0A000")
 
 
 @each_kind

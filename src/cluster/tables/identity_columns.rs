@@ -2,8 +2,6 @@
 //!
 //! The column is added with a `nextval` default, which fills the shards, and then becomes an identity column.
 
-use crate::cluster::sequence_home;
-use crate::cluster::session::sequences::not_redirected;
 use crate::pg::catalog::{self, relations::sql_name};
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -113,10 +111,6 @@ unsafe fn create_sequence(table: Oid, column: &ColumnDef, identity: &Constraint)
 
 impl Identity {
     fn complete(&self, table: Oid) {
-        // ALTER SEQUENCE parks the copy again, which would hide its use from the check at commit.
-        if sequence_home::remote_node_of(self.sequence).is_some() && !sequence_home::is_parked(self.sequence) {
-            not_redirected(self.sequence).raise();
-        }
         let (name, column) = (sql_name(table), quote_identifier(&self.column));
         ddl::execute(&format!("ALTER TABLE {name} ALTER {column} DROP DEFAULT"));
         let owned_by = parse_tree::single_statement(&format!(

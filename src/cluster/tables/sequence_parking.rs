@@ -2,7 +2,9 @@
 
 use super::ddl_propagation::run_on;
 use super::{SYSTEM, named, sequences};
+use crate::cluster::session::sequences::not_redirected;
 use crate::cluster::{connection, sequence_home};
+use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
 use crate::pg::compat::{locks, pointers};
 use crate::pg::error::{OrRaise, error_fields};
@@ -21,7 +23,14 @@ pub unsafe extern "C-unwind" fn before_alter(statement: *mut PlannedStmt) -> *mu
         let copy = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
         let alter = &mut *(*copy).utilityStmt.cast::<AlterSeqStmt>();
         let restarts = pointers::<DefElem>(alter.options).iter().any(|it| CStr::from_ptr((**it).defname) == c"restart");
-        if !restarts && sequence_home::remote_node_of(named::relation(alter.sequence)).is_some() {
+        let sequence = named::relation(alter.sequence);
+        if !restarts && sequence_home::remote_node_of(sequence).is_some() {
+            // ADD COLUMN sets the owner after it has filled the rows. Parking the copy again would hide that from the check at commit.
+            if OpenRel::again(sequence).is_some_and(|open| open.rel().is_new_in_transaction())
+                && !sequence_home::is_parked(sequence)
+            {
+                not_redirected(sequence).raise();
+            }
             let restart = pg_sys::makeDefElem(pg_sys::pstrdup(c"restart".as_ptr()), std::ptr::null_mut(), -1);
             alter.options = pg_sys::lappend(alter.options, restart.cast());
         }
