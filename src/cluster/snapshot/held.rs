@@ -109,7 +109,7 @@ pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
 ///
 /// # Safety
 /// `query` must be valid.
-pub unsafe fn is_requested(query: *mut QueryDesc) -> bool {
+unsafe fn is_requested(query: *mut QueryDesc) -> bool {
     // SAFETY: a range table is a list of entries, whose names are terminated.
     unsafe {
         pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter().any(|entry| {

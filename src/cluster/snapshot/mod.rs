@@ -148,40 +148,49 @@ pub fn may_concern(flags: i32) -> bool {
             || orphans::may_exist())
 }
 
+/// What [`before_start`] has found out about a query.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct Start {
+    enclosing: usize,
+    has_held_snapshot: bool,
+}
+
 /// Gives a query that is about to start its snapshots. What it returns is for [`after_start`].
 ///
 /// # Safety
 /// `query` must be valid.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> usize {
-    let before = STARTING.with_borrow(Vec::len);
+pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> Start {
+    let enclosing = STARTING.with_borrow(Vec::len);
     // SAFETY: the caller's promise.
     error_fields::keep(|| unsafe {
         if PLANNED_PART.get() {
             part::check_plan((*query).plannedstmt).or_raise();
         }
-        if !held::give(query).or_raise() && orphans::may_exist() {
+        let has_held_snapshot = held::give(query).or_raise();
+        if !has_held_snapshot && orphans::may_exist() {
             orphans::await_for(query, !HAS_READ.get()).or_raise();
         }
         let point = find_point(query).or_raise();
         STARTING.with_borrow_mut(|starting| starting.push(((*query).snapshot, point)));
-    });
-    before
+        Start { enclosing, has_held_snapshot }
+    })
 }
 
 /// The query has started.
 ///
 /// # Safety
 /// `query` must have its executor state.
-pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, before: usize) {
+pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, start: Start) {
     // SAFETY: ExecutorStart has created the state, and registered the snapshot if there is one.
     unsafe {
         // FOR UPDATE skips rows that the transaction has changed since its snapshot only if both have the same command ID.
-        if (*query).operation == pg_sys::CmdType::CMD_SELECT && held::is_requested(query) {
+        if (*query).operation == pg_sys::CmdType::CMD_SELECT && start.has_held_snapshot {
             (*(*query).estate).es_output_cid = (*(*query).snapshot).curcid;
         }
     }
-    STARTING.with_borrow_mut(|starting| starting.truncate(before));
+    STARTING.with_borrow_mut(|starting| starting.truncate(start.enclosing));
 }
 
 /// What a plan reads.
