@@ -161,8 +161,17 @@ impl Fetcher {
         is_reached
     }
 
-    /// Fetches one version of a row, if it meets the shipped conditions.
+    /// Fetches a row for a recheck into an empty buffer, if it meets the shipped conditions.
     pub fn fetch_row(&mut self, map: &ClusterMap, row: RemoteRow, rows: &mut RowBuffer) -> Result<(), OrochiError> {
+        let mut next = Some(row);
+        while let Some(row) = next {
+            self.fetch_version(map, row, rows)?;
+            next = if rows.len() == 0 { row.successor()? } else { None };
+        }
+        Ok(())
+    }
+
+    fn fetch_version(&mut self, map: &ClusterMap, row: RemoteRow, rows: &mut RowBuffer) -> Result<(), OrochiError> {
         let Some(recheck) = self.query.recheck.as_ref().filter(|_| self.point.is_some()) else {
             return Err(remote_row::concurrent_update("The row is joined with rows on other nodes."));
         };
@@ -170,7 +179,7 @@ impl Fetcher {
             format!("{}tableoid = '{}'::oid AND ctid = '{}'::tid", recheck.template, row.shard.oid, row.ctid());
         let values: Vec<_> = (0..recheck.parameters).map(|index| self.parameter(index)).collect();
         let query = RemoteQuery { template, is_cached: false, ..self.query.clone() };
-        // The query's snapshot does not see a later version. The lock keeps that version visible to a new one.
+        // The query's snapshot does not see a later version. A new one does, unless that version has a successor.
         let held = self.point.take_if(|_| row.is_updated);
         let replies = self.send(&query, map, &Shards::All, [row.shard.node].into(), &values, rows);
         self.point = self.point.take().or(held);

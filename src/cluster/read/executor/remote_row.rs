@@ -73,13 +73,15 @@ pub struct RemoteRow {
     tid: Tid,
     /// It is a later version than the query's snapshot sees.
     pub is_updated: bool,
+    /// Its lock lets other transactions replace that version too.
+    may_change: bool,
 }
 
 impl RemoteRow {
     /// `None` for a row on this node.
     pub fn of(tableoid: u32, tid: Tid) -> Option<Self> {
         let shard = SHARDS.with_borrow(|shards| shards.get((tableoid as usize).checked_sub(1)?).copied())?;
-        Some(Self { shard, tid, is_updated: false })
+        Some(Self { shard, tid, is_updated: false, may_change: false })
     }
 
     pub fn ctid(&self) -> String {
@@ -105,16 +107,23 @@ impl RemoteRow {
             let detail = match point {
                 None => "The query holds no snapshot on the node with the row.",
                 Some(_) if next == row.tid => return Ok(None),
-                Some(_) if !lock.blocks_updates => {
-                    "FOR KEY SHARE does not keep the new version from changing during the recheck."
-                }
+
                 Some(_) => {
-                    row = Self { tid: next, is_updated: true, ..row };
+                    row = Self { tid: next, is_updated: true, may_change: !lock.blocks_updates, ..row };
                     continue;
                 }
             };
             return if lock.skips_locked { Ok(None) } else { Err(concurrent_update(detail)) };
         }
+    }
+
+    /// The version that has replaced a locked one since. It inherits the lock.
+    pub fn successor(self) -> Result<Option<Self>, OrochiError> {
+        if !self.may_change {
+            return Ok(None);
+        }
+        let tid = self.latest_version(&connection::to(self.shard.node)?)?;
+        Ok((tid != self.tid).then_some(Self { tid, ..self }))
     }
 
     /// The version that was locked, and whether a later command of this transaction has written it.
