@@ -1,4 +1,4 @@
-//! Runs code with another session's `DateStyle` and `IntervalStyle`, while results stay in the portable format.
+//! Runs code with another session's `DateStyle`, `IntervalStyle` and `extra_float_digits`, while results stay in the portable format.
 
 use crate::pg::pg_sys::{self, DestReceiver, QueryDesc, TupleDesc, TupleTableSlot};
 use crate::pg::server::session_settings;
@@ -21,6 +21,7 @@ pub struct Styles {
     date: c_int,
     order: c_int,
     interval: c_int,
+    float_digits: c_int,
 }
 
 thread_local! {
@@ -32,9 +33,16 @@ impl Styles {
     /// `None` if they are the portable ones.
     pub fn current() -> Option<Self> {
         // SAFETY: only the main thread changes settings.
-        let styles =
-            unsafe { Self { date: pg_sys::DateStyle, order: pg_sys::DateOrder, interval: pg_sys::IntervalStyle } };
-        ((styles.date as u32, styles.interval as u32) != (pg_sys::USE_ISO_DATES, pg_sys::INTSTYLE_POSTGRES))
+        let styles = unsafe {
+            Self {
+                date: pg_sys::DateStyle,
+                order: pg_sys::DateOrder,
+                interval: pg_sys::IntervalStyle,
+                float_digits: pg_sys::extra_float_digits,
+            }
+        };
+        ((styles.date as u32, styles.interval as u32) != (pg_sys::USE_ISO_DATES, pg_sys::INTSTYLE_POSTGRES)
+            || styles.float_digits < 1)
             .then_some(styles)
     }
 
@@ -44,6 +52,8 @@ impl Styles {
         session_settings::set_scoped(c"DateStyle", DATE_STYLES.get(self.date as usize).copied(), false);
         session_settings::set_scoped(c"DateStyle", DATE_ORDERS.get(self.order as usize).copied(), false);
         session_settings::set_scoped(c"IntervalStyle", INTERVAL_STYLES.get(self.interval as usize).copied(), false);
+        let digits = std::ffi::CString::new(self.float_digits.to_string()).ok();
+        session_settings::set_scoped(c"extra_float_digits", digits.as_deref(), false);
     }
 }
 
