@@ -102,7 +102,7 @@ impl Transfer {
         let send = || relocation::send_rows(leaf, snapshot, tids, to, &links, progress::add_rows);
         // Only rows in stripes are compressed, and can go to the object store.
         server::with_setting(c"orochi.row_store_rows", Some(c"0"), || {
-            if relocation::is_verbatim(leaf) { send() } else { staging::as_loader(leaf, send) }
+            if relocation::is_verbatim() { send() } else { staging::as_loader(leaf, send) }
         })
     }
 

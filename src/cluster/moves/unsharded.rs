@@ -3,7 +3,6 @@
 
 use super::{capture, catalog, staging};
 use crate::cluster::definition;
-use crate::cluster::tables::relocation;
 use crate::partitioning::moving;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relation_kind;
@@ -22,10 +21,7 @@ pub fn with_storage(group: &str) -> impl Iterator<Item = Oid> {
 /// Locks the target's table against autovacuum, and returns its OID and name.
 pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
     let table = staging::find(name);
-    if !relocation::is_verbatim(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock).rel()) {
-        let what = format!("cannot move table {name}, because it has no columns other than generated ones");
-        return Err(OrochiError::Unsupported { what, hint: Some("Add a column, or drop the table.") });
-    }
+    drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
     if !unsharded::is_remote(table) || moving::has_rows(table) {
         return Err(misplaced(name));
     }

@@ -16,16 +16,15 @@ use std::rc::Rc;
 
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Whether other nodes will store the table's rows as they are. Otherwise they get an ordinary COPY: older versions know no other,
-/// and PostgreSQL reads no fields for a table that has only generated columns.
-pub fn is_verbatim(table: Rel) -> bool {
-    map::cluster_version() >= Version::V2 && stored_columns(table).iter().any(|column| column.attgenerated == 0)
+/// Whether other nodes will store rows as they are. Older versions get an ordinary COPY.
+pub fn is_verbatim() -> bool {
+    map::cluster_version() >= Version::V2
 }
 
 /// The statement, and the columns that it expects.
 fn copy_statement(from: Rel, to: &str) -> (String, Vec<FormData_pg_attribute>) {
     let mut columns = stored_columns(from);
-    if is_verbatim(from) {
+    if is_verbatim() {
         let names = quote_literal(serde_json::json!(column_names(from)).to_string());
         return (format!("COPY {to} FROM STDIN ({COPY_OPTION} {names})"), columns);
     }
