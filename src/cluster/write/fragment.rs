@@ -4,8 +4,9 @@ use super::tree::{self, set};
 use super::{pushdown, target};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{deparse, part};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{self, unsharded};
 use crate::pg::error::OrochiError;
+use crate::pg::executor::values::attributes;
 use crate::pg::node::{Ref, children, field};
 use crate::pg::pg_sys::{self, Query, RTEKind, RangeTblEntry};
 use crate::pg::statement::supplied_columns;
@@ -60,7 +61,7 @@ pub fn is_part(entry: Ref<RangeTblEntry>) -> bool {
     field!(entry.alias).is_some_and(|alias| part::version(&alias.name()).is_some())
 }
 
-/// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type.
+/// The fragment for an INSERT without its rows. They are its parameter, an array of the table's row type unless it [`takes_json`].
 pub fn insert_sql(
     table: Rel,
     statement: Ref<Query>,
@@ -72,12 +73,38 @@ pub fn insert_sql(
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
     let columns = Vec::from_iter(columns.map(|column| column.attnum).filter(|column| !omitted.contains(column)));
     // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
-    let rows = format!(
-        "SELECT {} FROM pg_catalog.unnest($1::pg_catalog.text::{}[])",
-        column_list(table, &columns),
-        table.sql_name()
-    );
+    let rows = match takes_json(table) {
+        true => json_rows(table, &columns),
+        false => format!(
+            "SELECT {} FROM pg_catalog.unnest($1::pg_catalog.text::{}[])",
+            column_list(table, &columns),
+            table.sql_name()
+        ),
+    };
     insert_from(table, statement, (&columns, &rows), supplied, version)
+}
+
+/// Whether inserted rows are JSON objects, with the text of each value under its column's number. In the table's row type, the domain of a
+/// generated column would check the null that is sent for it.
+pub fn takes_json(table: Rel) -> bool {
+    // SAFETY: the descriptor of an open table.
+    let has_generated = unsafe { attributes(table.desc()) }.iter().any(|column| column.attgenerated != 0);
+    has_generated
+        && tree::table_columns(table)
+            .iter()
+            .any(|column| column.attgenerated != 0 && catalog::type_kind(column.atttypid) == pg_sys::TYPTYPE_DOMAIN)
+}
+
+fn json_rows(table: Rel, columns: &[i16]) -> String {
+    let (all, mut values, mut fields) = (tree::table_columns(table), Vec::new(), String::new());
+    for number in columns {
+        let kind = catalog::base_type(all[*number as usize - 1].atttypid);
+        // A field of a JSON type would keep the string's quotes.
+        let field = if [pg_sys::JSONOID, pg_sys::JSONBOID].contains(&kind) { pg_sys::TEXTOID } else { kind };
+        values.push(format!("\"{number}\"::{}", catalog::type_name(kind)));
+        fields += &format!(", \"{number}\" {}", catalog::type_name(field));
+    }
+    format!("SELECT {} FROM json_to_recordset($1::text::json) AS (unused text{fields})", values.join(", "))
 }
 
 fn column_list(table: Rel, columns: &[i16]) -> String {

@@ -3,7 +3,7 @@
 use crate::cluster::codec::Encoder;
 use crate::cluster::map::NodeId;
 use crate::cluster::write::row_store::Row;
-use crate::cluster::write::tree;
+use crate::cluster::write::{fragment, tree};
 use crate::pg::memory::new_context;
 use crate::pg::{Rel, pg_sys};
 use std::collections::BTreeMap;
@@ -14,6 +14,7 @@ const BATCH_BYTES: usize = 1 << 20;
 pub struct InsertBuffer {
     /// The position of each column that is not dropped. Generated columns have no encoder.
     columns: Vec<(usize, Option<Encoder>)>,
+    is_json: bool,
     /// Without the closing brace.
     arrays: BTreeMap<NodeId, Vec<u8>>,
     order: Vec<NodeId>,
@@ -34,28 +35,38 @@ impl InsertBuffer {
             .collect();
         // SAFETY: the new context is deleted with the current one.
         let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi insert buffer") };
-        Self { columns, arrays: BTreeMap::new(), order: Vec::new(), scratch }
+        Self { columns, is_json: fragment::takes_json(table), arrays: BTreeMap::new(), order: Vec::new(), scratch }
     }
 
     /// # Safety
     /// `row` must have the table's columns.
     pub unsafe fn push(&mut self, node: NodeId, row: Row) {
         let array = self.arrays.entry(node).or_default();
-        array.extend_from_slice(if array.is_empty() { b"{\"(" } else { b",\"(" });
-        for (number, (position, encoder)) in self.columns.iter_mut().enumerate() {
-            array.extend((number > 0).then_some(b','));
-            if let (Some(encoder), Some(value)) = (encoder, row.value(*position)) {
-                // SAFETY: the value has the column's type, and its text is copied at once.
-                unsafe {
-                    let previous = pg_sys::MemoryContextSwitchTo(self.scratch);
-                    quote(encoder.encode(value).to_bytes(), array);
-                    pg_sys::MemoryContextSwitchTo(previous);
-                }
+        let first = if self.is_json { b'[' } else { b'{' };
+        array.push(if array.is_empty() { first } else { b',' });
+        let texts = self.columns.iter_mut().map(|(position, encoder)| {
+            // SAFETY: the encoder is for the column's type, and the text is copied before its memory is reset.
+            let text = encoder.as_mut().zip(row.value(*position)).map(|(encoder, value)| unsafe {
+                let previous = pg_sys::MemoryContextSwitchTo(self.scratch);
+                let text = encoder.encode(value);
+                pg_sys::MemoryContextSwitchTo(previous);
+                text
+            });
+            (*position + 1, text)
+        });
+        if self.is_json {
+            let fields = texts.filter_map(|(number, text)| Some((number.to_string(), text?.to_string_lossy())));
+            array.extend(serde_json::Value::from_iter(fields).to_string().bytes());
+        } else {
+            array.extend_from_slice(b"\"(");
+            for (index, (_, text)) in texts.enumerate() {
+                array.extend((index > 0).then_some(b','));
+                text.into_iter().for_each(|text| quote(text.to_bytes(), array));
             }
+            array.extend_from_slice(b")\"");
         }
-        // SAFETY: the context holds only texts that have been copied.
+        // SAFETY: the context is the buffer's own, and its texts have been copied.
         unsafe { pg_sys::MemoryContextReset(self.scratch) };
-        array.extend_from_slice(b")\"");
         self.order.push(node);
     }
 
@@ -69,7 +80,7 @@ impl InsertBuffer {
 
     pub fn take(&mut self) -> Batch {
         let arrays = std::mem::take(&mut self.arrays).into_iter().map(|(node, mut text)| {
-            text.push(b'}');
+            text.push(if self.is_json { b']' } else { b'}' });
             (node, CString::new(text).ok())
         });
         Batch { arrays: arrays.collect(), order: std::mem::take(&mut self.order) }

@@ -77,6 +77,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     }
     if fragment::is_part(tree::target(query)) {
         views::restore_checks(query);
+        normalize::keep_an_assignment(query);
         return Ok(None);
     }
     // A foreign key action on a distributed table runs on each node that has the referenced row.

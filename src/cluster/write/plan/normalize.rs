@@ -2,7 +2,7 @@
 
 use crate::cluster::definition;
 use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{fragment, views};
+use crate::cluster::write::{fragment, target, views};
 use crate::pg::node::{NodeRef, Ref, field, items};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::{self, CmdType, NodeTag, OnConflictAction, Query, RTEKind, TargetEntry};
@@ -71,19 +71,7 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
     if let Some(conflict) =
         field!(statement.onConflict).filter(|conflict| conflict.action == OnConflictAction::ONCONFLICT_UPDATE)
     {
-        // On a partitioned table, PostgreSQL expects an assignment to remain after rewriting.
-        let unchanged_key = HashKey::of(table).filter(|_| conflict.onConflictSet.is_null()).and_then(|key| {
-            let column = tree::table_columns(table).into_iter().find(|column| match key.column() {
-                0 => is_assignable(column),
-                number => column.attnum == number,
-            })?;
-            Some(
-                tree::column(statement.resultRelation, &column)
-                    .node()
-                    .as_target(column.attnum, &table.column_name(column.attnum)),
-            )
-        });
-        let entries = items!(conflict.onConflictSet, TargetEntry).chain(unchanged_key);
+        let entries = items!(conflict.onConflictSet, TargetEntry);
         set!(conflict, onConflictSet = restore_defaults(entries, statement, table));
     }
     for action in
@@ -93,9 +81,18 @@ pub fn for_fragments(statement: Ref<Query>, table: Rel) {
     }
 }
 
-/// Whether UPDATE can set a column to something other than DEFAULT.
-pub fn is_assignable(column: &pg_sys::FormData_pg_attribute) -> bool {
-    !column.attisdropped && column.attgenerated == 0 && column.attidentity as u8 != b'a'
+/// The rewriter drops `SET generated = DEFAULT`, but an upsert into a partitioned table expects an assignment to remain.
+pub fn keep_an_assignment(fragment: Ref<Query>) {
+    if let Some(conflict) = field!(fragment.onConflict)
+        && conflict.action == OnConflictAction::ONCONFLICT_UPDATE
+        && conflict.onConflictSet.is_null()
+    {
+        let columns = tree::table_columns(target::open(tree::target(fragment).relid).rel());
+        let stored = columns.iter().find(|column| !column.attisdropped && column.attgenerated as u8 != b'v');
+        let unchanged = stored
+            .map(|column| tree::column(fragment.resultRelation, column).node().as_target(column.attnum, "unchanged"));
+        set!(conflict, onConflictSet = Vec::from_iter(unchanged));
+    }
 }
 
 /// Restores `column = DEFAULT` where nothing else can be assigned. The rewriter drops it for generated columns, and expands it for

@@ -5,7 +5,7 @@ use crate::cluster::write::{fragment, target, transition, tree};
 use crate::pg::Rel;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, child, field};
+use crate::pg::node::{Ref, child};
 use crate::pg::pg_sys::{self, CmdType, Query};
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
@@ -41,12 +41,7 @@ pub fn statement(statement: Ref<Query>) -> Result<(), OrochiError> {
             "Merge into the table.",
         ));
     }
-    let assigns_nothing = field!(statement.onConflict).is_some_and(|conflict| {
-        conflict.action == pg_sys::OnConflictAction::ONCONFLICT_UPDATE && conflict.onConflictSet.is_null()
-    });
-    if assigns_nothing && !tree::table_columns(target::open(table).rel()).iter().any(super::normalize::is_assignable) {
-        return Err(unsupported("upsert into distributed", table, "All its columns are generated.", "Use DO NOTHING."));
-    }
+
     if uses_system_columns(statement) {
         let detail = "The statement uses a system column, whose values are specific to one node.";
         return Err(unsupported("modify distributed", table, detail, "Identify rows by their primary key."));
