@@ -99,6 +99,8 @@ pub fn survives_deparsing(query: Ref<Query>) -> bool {
             && items!(level.rtable, RangeTblEntry).all(|entry| {
                 !entry.security_barrier
                     && entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE
+// In the action of a rule. The deparser would omit the tables that it refers to.
+&& (entry.rtekind != RTEKind::RTE_VALUES || !entry.lateral)
                     && !(has_whole_rows && has_duplicate_names(entry))
             })
     })

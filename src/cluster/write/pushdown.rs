@@ -69,3 +69,17 @@ pub fn calls_user_code(tree: NodeRef) -> bool {
         |function| !catalog::is_builtin(function) && shippable::of_function(function) > Shippability::Random;
     tree.contains(&mut |node| node.functions().into_iter().any(is_user_code) || volatile::node_observes_changes(node))
 }
+
+/// Whether RETURNING uses anonymous records of joined relations, such as the whole row of a subquery.
+pub fn returns_joined_records(statement: Ref<Query>) -> bool {
+    children!(statement.returningList).into_iter().flat_map(tree::columns).any(|column| is_record(column.node()))
+}
+
+pub fn is_record(value: NodeRef) -> bool {
+    [pgrx::pg_sys::RECORDOID, pgrx::pg_sys::RECORDARRAYOID].contains(&value.result_type())
+}
+
+/// A value as it passes through a node and back. Only this backend can interpret an anonymous record, so that travels as its bytes.
+pub fn in_transit(value: NodeRef) -> NodeRef {
+    if is_record(value) { tree::relabeled(value, pgrx::pg_sys::BYTEAOID) } else { value }
+}

@@ -394,3 +394,10 @@ pub fn insert_into(table: Rel) -> Ref<Query> {
     set!(query, commandType = CmdType::CMD_INSERT, rtable = vec![entry], resultRelation = 1);
     query
 }
+
+/// The same value under a type with the same representation.
+pub fn relabeled(value: NodeRef, kind: Oid) -> NodeRef {
+    let form = pg_sys::CoercionForm::COERCE_IMPLICIT_CAST;
+    // SAFETY: returns a new node above a well-formed expression.
+    unsafe { Ref::of(pg_sys::makeRelabelType(value.raw(), kind, -1, pg_sys::InvalidOid, form)) }.node()
+}

@@ -80,7 +80,7 @@ pub fn restore_checks(fragment: Ref<Query>) {
             None => node.map_children(&mut |child| restore(child, fragment)),
         }
     }
-    if matches!(fragment.commandType, pg_sys::CmdType::CMD_INSERT | pg_sys::CmdType::CMD_UPDATE)
+    if fragment.commandType != pg_sys::CmdType::CMD_DELETE
         && let Some(first) = items!(fragment.returningList, TargetEntry).next()
     {
         set!(first, expr = restore(first.value(), fragment));

@@ -76,6 +76,9 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, non_local: &[NonLoca
     {
         return Some(format!("rows of \"{}\" that are not co-located", relation.entry.name()));
     }
+    if pushdown::returns_joined_records(statement) {
+        return Some("an anonymous record in RETURNING".into());
+    }
     if statement.commandType == CmdType::CMD_MERGE {
         return merge::pushdown_obstacle(statement, table, &key, non_local);
     }

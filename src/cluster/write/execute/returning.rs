@@ -7,6 +7,7 @@ use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::row_store::RowStore;
 use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{locality, pushdown, volatile};
+use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{NodeTag, Query};
@@ -34,13 +35,15 @@ pub fn with_projection(
     let Some(result) = returned.filter(|_| folds_late || needs_coordinator(statement)) else {
         return write(statement, dispatcher, returned);
     };
+    let statement = tree::as_query(compat::expand_returning(statement));
     // RETURNING needs at least one column.
     let mut inputs = vec![tree::boolean(true)];
     let outputs = tree::target_list(
-        items!(statement.returningList, TargetEntry).map(|entry| tree::over_inputs(entry.value(), &mut inputs)),
+        items!(statement.returningList, TargetEntry)
+            .map(|entry| restore_records(tree::over_inputs(entry.value(), &mut inputs))),
     );
     set!(statement, returningList = tree::target_list(inputs.clone()));
-    let rows = RowStore::new(inputs);
+    let rows = RowStore::new(inputs.into_iter().map(pushdown::in_transit));
     let projection = tree::select(outputs, Some(store_entry(NAME, &rows)), Vec::new());
     if !volatile::observes_changes(projection.node()) {
         let count = write(statement, dispatcher, Some(&rows))?;
@@ -67,7 +70,16 @@ fn needs_coordinator(statement: Ref<Query>) -> bool {
     let Some(list) = child!(statement.returningList) else { return false };
     let is_in_list = |query| list.contains(&mut |node| node.cast() == Some(query));
     pushdown::returns_pseudo_type(statement)
+        || pushdown::returns_joined_records(statement)
         || pushdown::obstacle(list, Shippability::NodeDependent).is_some()
         || tree::has(list, NodeTag::T_SubLink)
             && locality::non_local(statement).iter().any(|relation| is_in_list(relation.query))
+}
+
+/// Makes an expression read its columns in the form of [`pushdown::in_transit`].
+fn restore_records(value: NodeRef) -> NodeRef {
+    tree::map_columns(value, &mut |column| match pushdown::is_record(column.node()) {
+        true => tree::relabeled(pushdown::in_transit(column.node()).as_column(1, column.varattno), column.vartype),
+        false => column.node(),
+    })
 }

@@ -1,12 +1,12 @@
 //! Refuses writes that would behave differently on a cluster.
 
 use crate::cluster::write::errors::unsupported;
-use crate::cluster::write::{fragment, target, transition, tree};
+use crate::cluster::write::{fragment, transition, tree};
 use crate::pg::Rel;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, child};
-use crate::pg::pg_sys::{self, CmdType, Query};
+use crate::pg::pg_sys::{self, Query};
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
     // SAFETY: reads a variable of this process.
@@ -33,14 +33,6 @@ pub fn transition_tables(table: Rel) -> Result<(), OrochiError> {
 
 pub fn statement(statement: Ref<Query>) -> Result<(), OrochiError> {
     let table = tree::target(statement).relid;
-    if statement.commandType == CmdType::CMD_MERGE && !statement.withCheckOptions.is_null() {
-        return Err(unsupported(
-            "merge into distributed",
-            table,
-            "The target is a view WITH CHECK OPTION.",
-            "Merge into the table.",
-        ));
-    }
 
     if uses_system_columns(statement) {
         let detail = "The statement uses a system column, whose values are specific to one node.";

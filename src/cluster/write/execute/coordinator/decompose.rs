@@ -7,7 +7,7 @@ use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::{pushdown, views};
 use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, bool_expr, case_when, child, items, null_test};
+use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, items, null_test};
 use crate::pg::pg_sys::{self, CmdType, JoinType, NodeTag, NullTestType, Query, TargetEntry};
 
 // The first columns of both the selection and the projection. The location is null for a row that MERGE inserts.
@@ -64,9 +64,13 @@ impl Builder {
         condition: Option<NodeRef>,
     ) -> Vec<Ref<TargetEntry>> {
         let (mut assignments, mut new_key) = (Vec::new(), None);
+        let earlier = self.junk.len() as i32;
         for entry in entries {
+            renumber_subqueries(entry.value(), earlier);
             if entry.resjunk {
-                self.junk.push(tree::over_inputs(entry.value(), &mut self.inputs));
+                let subquery = tree::over_inputs(entry.value(), &mut self.inputs);
+                condition.into_iter().for_each(|condition| run_only_if(subquery, condition));
+                self.junk.push(subquery);
             } else if entry.value().tag() == NodeTag::T_SetToDefault {
                 assignments.push(entry);
             } else {
@@ -94,7 +98,7 @@ impl Builder {
     fn redirect(&mut self, clause: Option<NodeRef>, target: i32) -> Vec<NodeRef> {
         let mut change = |column: Ref<pg_sys::Var>| match column.varno == target {
             true => tree::renumbered(column, 1, column.varattno).node(),
-            false => self.compute(column.node(), None),
+            false => self.compute(pushdown::in_transit(column.node()), None),
         };
         clause.map_or_else(Vec::new, |clause| tree::map_columns(clause, &mut change).list_members())
     }
@@ -135,9 +139,14 @@ impl Decomposed {
         builder.values = builder.inputs.iter().zip(1..).map(|(input, number)| input.as_column(1, number)).collect();
         let fragment = builder.fragment(statement);
         let Builder { inputs, values, junk, new_keys, .. } = builder;
-        if is_merge && !junk.is_empty() || values.iter().copied().any(pushdown::is_pseudo_type) {
-            let detail = "The statement returns whole rows of a subquery, or is a MERGE that assigns several columns from one subquery.";
-            return Err(unsupported("modify distributed", target.table.oid(), detail, "Name the columns one by one."));
+        if values.iter().copied().any(pushdown::is_pseudo_type) {
+            let detail = "RETURNING uses a column of a pseudo-type from a joined relation.";
+            return Err(unsupported(
+                "modify distributed",
+                target.table.oid(),
+                detail,
+                "Cast it to text in that relation.",
+            ));
         }
         let outputs = inputs.into_iter().map(|input| if is_merge { above_merge_join(input, selection) } else { input });
         set!(selection, targetList = tree::target_list(outputs), returningList = Nil, withCheckOptions = Nil);
@@ -193,4 +202,29 @@ fn above_merge_join(value: NodeRef, merge: Ref<Query>) -> NodeRef {
         }
     }
     value
+}
+
+/// Each action of a MERGE numbers its multiple-column assignments from 1, but all are part of one projection.
+fn renumber_subqueries(value: NodeRef, earlier: i32) {
+    value.walk(|node| {
+        if let Some(link) = node.cast::<pg_sys::SubLink>().filter(|link| link.subLinkId != 0) {
+            set!(link, subLinkId = link.subLinkId + earlier);
+        } else if let Some(output) =
+            node.cast::<pg_sys::Param>().filter(|it| it.paramkind == pg_sys::ParamKind::PARAM_MULTIEXPR)
+        {
+            set!(output, paramid = output.paramid + (earlier << 16));
+        }
+    });
+}
+
+/// A projection runs the correlated subquery of such an assignment for every row. LIMIT 0 keeps it from evaluating anything.
+fn run_only_if(subquery: NodeRef, condition: NodeRef) {
+    let query = subquery.cast::<pg_sys::SubLink>().and_then(|link| child!(link.subselect)).map(tree::as_query);
+    let Some(query) = query.filter(|query| query.is_correlated()) else { return };
+    let condition = condition.copy();
+    tree::columns(condition).into_iter().for_each(|column| set!(column, varlevelsup = 1));
+    if query.limitCount.is_null() {
+        set!(query, limitOption = pg_sys::LimitOption::LIMIT_OPTION_COUNT);
+    }
+    set!(query, limitCount = Some(case_when(condition, child!(query.limitCount), bigint(0))));
 }
