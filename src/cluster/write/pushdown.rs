@@ -3,6 +3,7 @@
 use super::locality::NonLocal;
 use super::tree::{self, Nil, set};
 use super::volatile;
+use crate::cluster::connection::relay;
 use crate::cluster::deparse::operators;
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::catalog::{self, Function};
@@ -13,7 +14,8 @@ use crate::pg::pg_sys::{NodeTag, Query, Var};
 pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
     let mut found =
         operators::unshippable(tree).map(|construct| format!("{construct} with an operator outside pg_catalog"));
-    let has_default_styles = shippable::has_default_output_styles();
+    // From cluster version 2 on, fragments run with the client's styles.
+    let has_same_styles = shippable::has_default_output_styles() || relay::is_available();
     tree.contains(&mut |node| {
         let class = if node.cast::<Var>().is_some() { Shippability::Portable } else { shippable::of_node(node) };
         let formats = || {
@@ -22,7 +24,7 @@ pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
         };
         if class > limit || limit < Shippability::NodeDependent && volatile::node_observes_changes(node) {
             found = Some(describe(node));
-        } else if !has_default_styles && formats() {
+        } else if !has_same_styles && formats() {
             found = Some(describe(node) + " with this DateStyle, IntervalStyle or extra_float_digits");
         }
         found.is_some()

@@ -146,6 +146,13 @@ impl RowStore {
         unsafe { pg_sys::tuplestore_putvalues(self.store, self.descriptor(), values.as_mut_ptr(), nulls.as_mut_ptr()) };
     }
 
+    /// Adds a row from the text of each column.
+    pub fn push_texts(&self, texts: &[Option<std::ffi::CString>]) {
+        self.push_values(self.columns().iter().enumerate().map(|(position, column)| {
+            Some(Decoder::new(column.atttypid, column.atttypmod).decode(texts.get(position)?.as_ref()?))
+        }));
+    }
+
     /// Adds rows that another node has sent.
     pub fn decode(&self, answer: &Answer) {
         let mut decoders = self.decoders.borrow_mut();

@@ -1,6 +1,7 @@
 //! Relations that a fragment needs and its node does not have. The coordinator reads them once, and sends a few rows as VALUES,
 //! and more through an [`exchange`].
 
+use super::callback::Callbacks;
 use super::exchange::{self, Delivery};
 use super::subquery::Subqueries;
 use crate::cluster::shippable::{self, Shippability};
@@ -80,11 +81,12 @@ pub fn substitute(relation: &NonLocal, columns: &[NodeRef], values: Vec<Vec<Node
 }
 
 /// Prepares the clauses that only the node with the row can evaluate: ON CONFLICT, RETURNING and the checks of views.
-pub fn make_self_contained(
+pub fn make_self_contained<'a>(
     statement: Ref<Query>,
     dispatcher: Dispatcher,
-    subqueries: &Subqueries,
-) -> Result<(), OrochiError> {
+    subqueries: &'a Subqueries,
+) -> Result<Callbacks<'a>, OrochiError> {
+    let callbacks = Callbacks::extract(statement, dispatcher, subqueries);
     let refuse = |what: String| {
         let detail =
             format!("ON CONFLICT, RETURNING or a view's check option uses {what}, which other nodes cannot evaluate.");
@@ -110,8 +112,9 @@ pub fn make_self_contained(
         return refuse(what);
     }
     all_sent.into_iter().for_each(|(relation, sent)| sent.substitute(&relation));
+    callbacks.insert_calls();
     finish(statement, dispatcher);
-    Ok(())
+    Ok(callbacks)
 }
 
 /// The last step before a statement is deparsed.

@@ -1,6 +1,7 @@
 //! The ClusterWrite node. It performs the whole write when it is first asked for a row, and then returns the stored RETURNING rows.
 
 mod broadcast;
+pub mod callback;
 mod constants;
 mod coordinator;
 mod exchange;

@@ -166,7 +166,7 @@ fn deparse_and_run(
             if plan.strategy != Strategy::Insert {
                 return modify::run(statement, dispatcher, &subqueries, returned);
             }
-            broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
+            let _callbacks = broadcast::make_self_contained(statement, dispatcher, &subqueries)?;
             let sql = fragment::insert_sql(
                 table,
                 statement,

@@ -52,6 +52,16 @@ impl<'a> Subqueries<'a> {
         result
     }
 
+    /// Runs `body` with the statement's snapshot, from within a fragment or a nested statement.
+    pub fn with_own_snapshot<R>(&self, body: impl FnOnce() -> R) -> R {
+        // SAFETY: the executor has registered the snapshot. After an error, the abort pops it.
+        unsafe { pg_sys::PushActiveSnapshot(self.estate.es_snapshot) };
+        let result = body();
+        // SAFETY: pushed above.
+        unsafe { pg_sys::PopActiveSnapshot() };
+        result
+    }
+
     /// A copy of a query that lasts until the end of the statement.
     pub fn keep(&self, query: Ref<Query>) -> Ref<Query> {
         // SAFETY: the context belongs to the running executor, and the previous one is restored.

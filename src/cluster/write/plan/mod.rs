@@ -13,6 +13,7 @@ pub mod validate;
 
 pub use placement::place;
 
+use super::execute::callback;
 use super::fragment;
 use super::participant::control;
 use super::tree::{self, Nil, set};
@@ -193,6 +194,7 @@ fn reads_late(statement: Ref<Query>, has_writable_ctes: bool, is_unbatched: bool
         child!(statement.returningList).is_some_and(|returned| tree::has(returned, NodeTag::T_SubLink));
     (has_writable_ctes || is_unbatched) && reads_distributed()
         || has_writable_ctes && pushdown::calls_user_code(statement.node())
+        || callback::may_read(statement)
         || returns_subquery && reads_distributed() && !locality::non_local(statement).is_empty()
 }
 

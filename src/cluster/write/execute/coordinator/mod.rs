@@ -45,7 +45,7 @@ pub fn run(
 ) -> Result<u64, OrochiError> {
     let table = dispatcher.target.table;
     let steps = Decomposed::new(statement, dispatcher.target)?;
-    broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
+    let _callbacks = broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
     // FOR UPDATE applies the policies for UPDATE.
     let locks = statement.commandType == CmdType::CMD_UPDATE || tree::target(statement).securityQuals.is_null();
     let (count, expected, locations) = if volatile::observes_changes(steps.selection.node()) {
