@@ -619,6 +619,9 @@ REVOKE EXECUTE ON FUNCTION orochi_internal.exchange_rows_support(internal) FROM 
 CREATE FUNCTION orochi_internal.exchange_rows(exchange bigint) RETURNS SETOF record
     LANGUAGE c STABLE STRICT PARALLEL RESTRICTED SUPPORT orochi_internal.exchange_rows_support AS 'MODULE_PATHNAME', 'exchange_rows_wrapper';
 
+CREATE FUNCTION orochi_internal.evaluate_on(node integer, callback integer, output integer, result anyelement, VARIADIC "any") RETURNS anyelement
+    LANGUAGE c AS 'MODULE_PATHNAME', 'evaluate_on_wrapper';
+
 -- An untyped argument resolves to text, and would otherwise be ambiguous between a digest and the summaries.
 CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
     LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);

@@ -27,7 +27,7 @@ const RANDOM: &str = "random random_normal gen_random_uuid uuidv4 uuidv7 clock_t
 /// Immutable, but computed from OIDs.
 const BY_OID: &str = "hashenum hashenumextended satisfies_hash_partition";
 /// Functions of Orochi that trust any call in a deparsed statement.
-const RESERVED: [&str; 3] = ["exchange_add", "exchange_request", "exchange_rows"];
+const RESERVED: [&str; 4] = ["evaluate_on", "exchange_add", "exchange_request", "exchange_rows"];
 
 thread_local! {
     /// The planner asks again for each join order.
