@@ -68,7 +68,7 @@ impl Dispatcher<'_> {
         } else {
             self.run(tasks, check_as).map_err(|error| volatile::explain_domain_recheck(error, self.target.table))?
         };
-        if let Some(tables) = self.transition_tables {
+        if let Some(tables) = self.transition_tables.filter(|_| !self.scope.collects_transition_rows()) {
             tasks.iter().try_for_each(|task| {
                 if task.node == self.target.map.me { tables.add_own() } else { tables.add_of(task.node) }
             })?;
@@ -89,8 +89,8 @@ impl Dispatcher<'_> {
         let (local, remote): (Vec<&Task>, Vec<_>) = tasks.iter().partition(|task| task.node == self.target.map.me);
         let nodes: Vec<_> = remote.iter().map(|task| task.node).collect();
         connection::budget::before_local_write()?;
-        // Transition tables are collected by the AFTER triggers of each fragment.
-        let defers_triggers = self.transition_tables.is_none();
+        // Otherwise the AFTER triggers of each fragment collect its transition tables.
+        let defers_triggers = self.transition_tables.is_none() || self.scope.collects_transition_rows();
         self.scope.with_user_code(&nodes, || {
             self.scope.join_on(&nodes, defers_triggers)?;
             let replies = remote.iter().map(|task| send(task, check_as)).collect::<Result<Vec<_>, _>>()?;

@@ -18,6 +18,7 @@ mod participant;
 mod plan;
 mod pushdown;
 mod reference;
+pub mod remote_actions;
 mod row_store;
 mod scope;
 mod target;
@@ -49,8 +50,8 @@ pub fn register() {
 pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
     // SAFETY: the result relation belongs to the started query, which has modified no row yet.
     unsafe {
-        participant::scope::after_start(query);
-        if let Some(table) = triggers::disable_in_fragment(query) {
+        let is_in_remote_scope = participant::scope::after_start(query);
+        if let Some(table) = triggers::disable_in_fragment(query, is_in_remote_scope) {
             reference::capture::attach_to_fragment(table, (*query).estate);
         }
     }

@@ -8,10 +8,11 @@ use super::participant::control::Request;
 use super::participant::scope::{self as local, Join};
 use crate::cluster::connection::relay::visibility::{self, OpenScope};
 use crate::cluster::connection::{self, relay};
-use crate::cluster::map::NodeId;
+use crate::cluster::map::{self, NodeId};
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{CommandId, EState};
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{CommandId, EState, Snapshot};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -27,6 +28,8 @@ pub struct Scope {
     participants: RefCell<BTreeSet<NodeId>>,
     /// ClusterWrite nodes that have not finished.
     writers: Cell<usize>,
+    /// The statement's, if several writers share one snapshot on each node.
+    snapshot: Cell<Option<Snapshot>>,
     /// Nodes run triggers or functions that may use further nodes.
     pub runs_user_code: Cell<bool>,
 }
@@ -42,7 +45,8 @@ impl Scope {
     }
 
     /// Adds a writer to the scope of an executor state.
-    pub fn shared(estate: *mut EState, command_id: CommandId) -> Rc<Self> {
+    pub fn shared(state: Ref<EState>, command_id: CommandId) -> Rc<Self> {
+        let estate = state.raw();
         SHARED.with_borrow_mut(|scopes| {
             scopes.retain(|(_, scope)| scope.strong_count() > 0);
             if let Some(scope) =
@@ -50,6 +54,7 @@ impl Scope {
             {
                 scope.writers.set(scope.writers.get() + 1);
                 scope.open();
+                scope.snapshot.set(Some(state.es_snapshot));
                 return scope;
             }
             let scope = Self::new(command_id);
@@ -61,6 +66,16 @@ impl Scope {
     /// To be called before a fragment that may not be the last one for its node.
     pub fn open(&self) {
         self.is_open.set(true);
+    }
+
+    /// From now on, each fragment sees the transactions that earlier ones have waited for.
+    pub fn use_new_snapshots(&self) {
+        self.snapshot.take();
+    }
+
+    /// Whether nodes report the rows of transition tables when the scope ends.
+    pub fn collects_transition_rows(&self) -> bool {
+        self.is_open.get() && relay::is_available()
     }
 
     /// Whether the scope is open. If so, it has now begun on these nodes.
@@ -85,14 +100,22 @@ impl Scope {
 
     /// Makes the next fragment on each of these other nodes part of the scope.
     pub fn join_on(&self, nodes: &[NodeId], defers_triggers: bool) -> Result<(), OrochiError> {
-        if self.begin_on(nodes)? { Request::Join { defers_triggers }.send(nodes) } else { Ok(()) }
+        if self.begin_on(nodes)? {
+            Request::Join { defers_triggers, shares_snapshot: self.snapshot.get().is_some() }.send(nodes)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs a fragment on the coordinator, where triggers are queued with those of the user's statement.
     pub fn join_locally<R>(&self, sql: &str, defers_triggers: bool, run: impl FnOnce() -> R) -> R {
         let _running = self.name.get().map(OpenScope::enter_fragment);
-        let _expected =
-            self.is_open.get().then(|| local::expect_local(sql, Join { command_id: self.command_id, defers_triggers }));
+        let _expected = self.is_open.get().then(|| {
+            local::expect_local(
+                sql,
+                Join { command_id: self.command_id, defers_triggers, snapshot: self.snapshot.get() },
+            )
+        });
         run()
     }
 
@@ -121,7 +144,8 @@ impl Scope {
         }
         let nodes = Vec::from_iter(self.participants.take());
         let at_once = if self.runs_user_code.get() { 1 } else { usize::MAX };
-        nodes.chunks(at_once).try_for_each(|nodes| self.with_user_code(nodes, || Request::End.send(nodes)))
+        let end = map::current()?.filter(|_| relay::is_available()).map_or(Request::End, |map| Request::EndFor(map.me));
+        nodes.chunks(at_once).try_for_each(|nodes| self.with_user_code(nodes, || end.send(nodes)))
     }
 }
 

@@ -105,46 +105,65 @@ pub fn has_own_triggers(table: Rel) -> bool {
 
 /// Whether modifying a table may fire user triggers.
 pub fn has_triggers(table: Rel) -> bool {
-    !user_triggers(table).is_empty()
+    UserTriggers::of(table).any
 }
 
-/// Those of the table itself, and of the tables that its foreign keys cascade to.
-fn user_triggers(table: Rel) -> Vec<Trigger> {
-    const CHECKS: [u32; 4] = [
-        pg_sys::F_RI_FKEY_NOACTION_DEL,
-        pg_sys::F_RI_FKEY_NOACTION_UPD,
-        pg_sys::F_RI_FKEY_RESTRICT_DEL,
-        pg_sys::F_RI_FKEY_RESTRICT_UPD,
-    ];
-    let (mut found, mut visited, mut pending) = (Vec::new(), vec![table.oid()], with_those_of_partitions(table));
-    while let Some(trigger) = pending.pop() {
-        let other = trigger.tgconstrrelid;
-        if !trigger.tgisinternal {
-            found.push(trigger);
-        } else if is_referenced_side(&trigger)
-            && !CHECKS.contains(&trigger.tgfoid.to_u32())
-            && !visited.contains(&other)
-        {
-            visited.push(other);
-            pending.extend(with_those_of_partitions(OpenRel::table(other, pg_sys::AccessShareLock).rel()));
+/// The user triggers that modifying a table may fire: its own, and those of the tables that its foreign keys cascade to.
+#[derive(Default)]
+pub struct UserTriggers {
+    pub any: bool,
+    /// Statement triggers of foreign key actions.
+    pub per_cascaded_statement: bool,
+    pub cascades_to: Vec<Oid>,
+}
+
+impl UserTriggers {
+    pub fn of(table: Rel) -> Self {
+        const CHECKS: [u32; 4] = [
+            pg_sys::F_RI_FKEY_NOACTION_DEL,
+            pg_sys::F_RI_FKEY_NOACTION_UPD,
+            pg_sys::F_RI_FKEY_RESTRICT_DEL,
+            pg_sys::F_RI_FKEY_RESTRICT_UPD,
+        ];
+        let (mut found, mut reached, mut visited) = (Self::default(), Vec::new(), 0);
+        let mut next = with_those_of_partitions(table);
+        while let Some(triggers) = next {
+            for trigger in triggers {
+                if !trigger.tgisinternal {
+                    found.any = true;
+                    found.per_cascaded_statement |=
+                        visited > 0 && trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 == 0;
+                } else if is_referenced_side(&trigger)
+                    && !CHECKS.contains(&trigger.tgfoid.to_u32())
+                    && !reached.contains(&trigger.tgconstrrelid)
+                {
+                    reached.push(trigger.tgconstrrelid);
+                }
+            }
+            let Some(other) = reached.get(visited) else { return Self { cascades_to: reached, ..found } };
+            next = with_those_of_partitions(OpenRel::table(*other, pg_sys::AccessShareLock).rel());
+            visited += 1;
         }
+        Self { any: true, per_cascaded_statement: true, cascades_to: reached }
     }
-    found
 }
 
-/// The range or list partitions of a distributed table may have triggers of their own.
-fn with_those_of_partitions(table: Rel) -> Vec<Trigger> {
+/// The range or list partitions of a distributed table may have triggers of their own. `None` if one of them is locked.
+fn with_those_of_partitions(table: Rel) -> Option<Vec<Trigger>> {
     let mut found = triggers(table);
     if table.is_partitioned() {
         // These write only to a shard that is co-located with the row.
         found.retain(|trigger| trigger.tgisinternal || !crate::pg::commands::row_trigger::is_invalidation(trigger));
     }
-    found.extend(user_partitions(table).flat_map(|partition| with_those_of_partitions(partition.rel())));
-    found
+    for partition in user_partitions(table) {
+        found.extend(with_those_of_partitions(partition?.rel())?);
+    }
+    Some(found)
 }
 
 /// The partitions directly below a distributed table, other than shards, or the descendants of an inheritance parent.
-pub fn user_partitions(table: Rel) -> impl Iterator<Item = OpenRel> {
+/// `None` stands for one that DDL has locked: a write must not wait for a partition that it may not need.
+pub fn user_partitions(table: Rel) -> impl Iterator<Item = Option<OpenRel>> {
     let has_any =
         table.is_partitioned() && !definition::has_own_shards(table.oid()) && Distribution::of(table.oid()).is_some();
     let is_parent = table.has_children() && unsharded::is(table.oid());
@@ -153,7 +172,7 @@ pub fn user_partitions(table: Rel) -> impl Iterator<Item = OpenRel> {
         .or_else(|| is_parent.then(|| partition::below(table.oid())))
         .into_iter()
         .flatten()
-        .map(|member| OpenRel::table(member, pg_sys::AccessShareLock))
+        .map(|member| OpenRel::try_table(member, pg_sys::AccessShareLock))
 }
 
 /// Whether row security applies to the current user.

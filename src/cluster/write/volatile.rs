@@ -100,7 +100,7 @@ pub fn defaults_observe_changes(table: Rel, given: &[i16]) -> bool {
 /// For CHECK constraints.
 pub fn checks_observe_changes(table: Rel) -> bool {
     expressions::table_checks(table).into_iter().any(observes_changes)
-        || target::user_partitions(table).any(|partition| checks_observe_changes(partition.rel()))
+        || target::user_partitions(table).any(|partition| partition.is_none_or(|it| checks_observe_changes(it.rel())))
 }
 
 pub const ALL_EVENTS: u32 = pg_sys::TRIGGER_TYPE_INSERT | pg_sys::TRIGGER_TYPE_UPDATE | pg_sys::TRIGGER_TYPE_DELETE;
@@ -127,7 +127,8 @@ pub fn storing_observes_changes(table: Rel, events: u32) -> bool {
     let (conditions, functions): (Vec<_>, Vec<_>) = target::triggers(table).iter().map(code).unzip();
     functions.into_iter().flatten().any(function_observes_changes)
         || conditions.into_iter().flatten().chain(expressions::table_checks(table)).any(observes_changes)
-        || target::user_partitions(table).any(|partition| storing_observes_changes(partition.rel(), events))
+        || target::user_partitions(table)
+            .any(|partition| partition.is_none_or(|it| storing_observes_changes(it.rel(), events)))
 }
 
 /// Whether a tree calls a STABLE user function, which must not see the rows that its statement has written.

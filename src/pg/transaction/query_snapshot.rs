@@ -103,6 +103,12 @@ impl KeptSnapshot {
         Self(unsafe { pg_sys::GetTransactionSnapshot() })
     }
 
+    /// # Safety
+    /// `snapshot` must stay registered while the result is used, which must not be released.
+    pub unsafe fn borrowed(snapshot: pg_sys::Snapshot) -> Self {
+        Self(snapshot)
+    }
+
     /// To be called before the transaction commits, or prepares.
     pub fn release(self) {
         // SAFETY: registered in `take`, with that owner.

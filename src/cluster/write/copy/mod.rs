@@ -204,7 +204,7 @@ unsafe fn insert_in_batches(
         let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
         let text = fragment::insert_sql(table, tree::insert_into(table), supplied, &[], target.map.version)?;
         pg_sys::AfterTriggerBeginQuery();
-        let triggers = Triggers::of_copy(estate, table);
+        let triggers = Triggers::without_plan(estate, table, pg_sys::CmdType::CMD_INSERT, &[]);
         let scope = Scope::new(pg_sys::GetCurrentCommandId(true));
         scope.runs_user_code.set(target::has_triggers(table) || volatile::checks_observe_changes(table));
         let is_ordered = volatile::storing_observes_changes(table, pg_sys::TRIGGER_TYPE_INSERT);

@@ -111,7 +111,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
             state.plan.ctes.iter().map(|scan| Ref::of(pg_sys::ExecInitNode(scan.raw(), estate, flags))).collect();
         state.snapshots = snapshot::point((*estate).es_snapshot);
         state.scope = Some(if (*(*estate).es_plannedstmt).hasModifyingCTE {
-            Scope::shared(estate, command_id)
+            Scope::shared(Ref::of(estate), command_id)
         } else {
             Scope::new(command_id)
         });

@@ -3,6 +3,7 @@
 use super::insert::Inserter;
 use super::subquery::Subqueries;
 use super::{broadcast, modify, returning};
+use crate::cluster::connection::relay;
 use crate::cluster::deparse::template;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::write::dispatch::{Dispatcher, Task};
@@ -30,10 +31,12 @@ pub fn run(
     let entry = tree::target(plan.statement);
     let table = target::open(entry.relid);
     let target = Target::new(table.rel(), &plan.distribution)?;
-    if plan.has_querying_policies
-        || target::has_triggers(target.table)
-        || volatile::checks_observe_changes(target.table)
-    {
+    let fired = target::UserTriggers::of(target.table);
+    let only_inserts = plan.statement.commandType == CmdType::CMD_INSERT && plan.statement.onConflict.is_null();
+    if fired.per_cascaded_statement && !only_inserts && relay::is_available() {
+        scope.open();
+    }
+    if plan.has_querying_policies || fired.any || volatile::checks_observe_changes(target.table) {
         scope.runs_user_code.set(true);
     }
     if plan.strategy == Strategy::Replicate {

@@ -1,4 +1,4 @@
-//! Each node runs the foreign key actions for its own shards, so their statement triggers fire once per node.
+//! At cluster version 1, each node runs the foreign key actions for its own shards, so their statement triggers fire once per node.
 //! Their writes to other nodes would be repeated, and are refused.
 
 use crate::cluster::definition::Distribution;

@@ -5,6 +5,7 @@
 
 use super::replay::{self, Changes};
 use super::scope;
+use super::statement_triggers::Report;
 use crate::cluster::connection::relay::visibility::ScopeId;
 use crate::cluster::connection::{self, Shape};
 use crate::cluster::map::NodeId;
@@ -32,9 +33,16 @@ pub enum Request {
     /// The next fragment belongs to the innermost scope.
     Join {
         defers_triggers: bool,
+        /// It reads with the snapshot at which the scope began.
+        #[serde(default)]
+        shares_snapshot: bool,
     },
     /// Ends the innermost scope, and fires its triggers.
     End,
+    /// The same, with statement triggers left to this node. Since cluster version 2.
+    EndFor(NodeId),
+    /// To that node, while the triggers fire.
+    Report(Report),
     Replay(Changes),
 }
 
@@ -65,8 +73,10 @@ impl Request {
         match self {
             Self::Begin => scope::begin(None),
             Self::BeginNamed(id) => scope::begin(Some(id)),
-            Self::Join { defers_triggers } => scope::expect_remote(defers_triggers)?,
-            Self::End => scope::end()?,
+            Self::Join { defers_triggers, shares_snapshot } => scope::expect_remote(defers_triggers, shares_snapshot)?,
+            Self::End => scope::end(None)?,
+            Self::EndFor(origin) => scope::end(Some(origin))?,
+            Self::Report(report) => report.apply(),
             Self::Replay(changes) => replay::apply(&changes)?,
         }
         Ok(())

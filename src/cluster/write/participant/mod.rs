@@ -4,3 +4,4 @@ pub mod cascade;
 pub mod control;
 pub mod replay;
 pub mod scope;
+pub mod statement_triggers;

@@ -15,7 +15,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Datum, ResultRelInfo, Trigger, TupleTableSlot};
 use crate::pg::{OpenRel, Rel, check_for_interrupts};
 use serde::{Deserialize, Serialize};
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
 #[derive(Serialize, Deserialize)]
@@ -83,14 +83,19 @@ pub fn apply(changes: &Changes) -> Result<(), OrochiError> {
 }
 
 /// Locks the table until the end of the transaction. The user needs no privilege on its schema.
-fn open(changes: &Changes) -> Result<OpenRel, OrochiError> {
+pub fn open_by_name(schema: &CStr, table: &CStr) -> OpenRel {
     // SAFETY: the names are terminated, and outlive the lookup.
     let oid = crate::pg::server::as_superuser(|| unsafe {
-        let name = pg_sys::makeRangeVar(changes.schema.as_ptr().cast_mut(), changes.table.as_ptr().cast_mut(), -1);
+        let name = pg_sys::makeRangeVar(schema.as_ptr().cast_mut(), table.as_ptr().cast_mut(), -1);
         pg_sys::RangeVarGetRelidExtended(name, pg_sys::RowExclusiveLock as i32, 0, None, null_mut())
     });
-    match Distribution::of(oid) {
-        Some(Distribution::Reference) => Ok(target::open(oid)),
+    target::open(oid)
+}
+
+fn open(changes: &Changes) -> Result<OpenRel, OrochiError> {
+    let open = open_by_name(&changes.schema, &changes.table);
+    match Distribution::of(open.rel().oid()) {
+        Some(Distribution::Reference) => Ok(open),
         _ => {
             Err(OrochiError::WrongObject { what: format!("{:?} is not a reference table on this node", changes.table) })
         }

@@ -1,8 +1,8 @@
 //! Captures transition table rows on a participant, by substituting an internal function for the trigger's.
 
-use super::{AFTER_UPDATE, BEFORE_UPDATE, DELETED, INSERTED};
+use super::{for_each_row, stores};
 use crate::cluster::write::target::hides_rows;
-use crate::pg::check_for_interrupts;
+use crate::cluster::write::triggers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::memory::ContextOwned;
@@ -52,26 +52,7 @@ pub fn may_see_all(table: Oid) -> bool {
 pub unsafe fn keep(table: *mut ResultRelInfo) {
     // SAFETY: the caller's promise; what a statement knows of triggers is its own copy, with a place for each one's function.
     unsafe {
-        let all = &*(*table).ri_TrigDesc;
-        for number in 0..usize::try_from(all.numtriggers).unwrap_or(0) {
-            let trigger = &mut *all.triggers.add(number);
-            if trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 != 0 {
-                continue;
-            }
-            if trigger.tgoldtable.is_null() && trigger.tgnewtable.is_null() {
-                trigger.tgenabled = pg_sys::TRIGGER_DISABLED as _;
-                continue;
-            }
-            // Whether it fires is decided where it does.
-            (trigger.tgenabled, trigger.tgqual) = (pg_sys::TRIGGER_FIRES_ALWAYS as _, std::ptr::null_mut());
-            *(*table).ri_TrigFunctions.add(number) = pg_sys::FmgrInfo {
-                fn_addr: Some(copy_tables),
-                fn_oid: trigger.tgfoid,
-                fn_stats: pg_sys::TrackFunctionsLevel::TRACK_FUNC_ALL as u8,
-                fn_mcxt: pg_sys::CurrentMemoryContext,
-                ..Default::default()
-            };
-        }
+        triggers::replace_functions(table, Some(copy_tables));
         if KEPT.with_borrow(|kept| kept.capacity() == 0) {
             ContextOwned::bind_to(pg_sys::TopTransactionContext, Forget);
         }
@@ -106,25 +87,18 @@ unsafe extern "C-unwind" fn copy_tables(call: FunctionCallInfo) -> Datum {
     // SAFETY: called as a trigger, whose stores have rows of its table. They are read by a pointer of our own; the copies belong to the subtransaction.
     unsafe {
         let trigger = &*(*call).context.cast::<pg_sys::TriggerData>();
-        let is_update = trigger.tg_event & pg_sys::TRIGGER_EVENT_OPMASK == pg_sys::TRIGGER_EVENT_UPDATE;
-        let letters = if is_update { [BEFORE_UPDATE, AFTER_UPDATE] } else { [DELETED, INSERTED] };
+
         let slot =
             pg_sys::MakeSingleTupleTableSlot((*trigger.tg_relation).rd_att, &raw const pg_sys::TTSOpsMinimalTuple);
         let mut kept = take().or_raise();
-        for (letter, store) in letters.into_iter().zip([trigger.tg_oldtable, trigger.tg_newtable]) {
-            if store.is_null() || kept.copies.iter().any(|(_, known, _)| *known == store) {
+        for (letter, store) in stores(trigger) {
+            if kept.copies.iter().any(|(_, known, _)| *known == store) {
                 continue;
             }
             let owner = std::ptr::replace(&raw mut pg_sys::CurrentResourceOwner, pg_sys::CurTransactionResourceOwner);
             let mut copy = RowQueue::new(slot, pg_sys::CurTransactionContext);
             pg_sys::CurrentResourceOwner = owner;
-            let pointer = pg_sys::tuplestore_alloc_read_pointer(store, pg_sys::EXEC_FLAG_REWIND as i32);
-            pg_sys::tuplestore_select_read_pointer(store, pointer);
-            pg_sys::tuplestore_rescan(store);
-            while pg_sys::tuplestore_gettupleslot(store, true, false, slot) {
-                check_for_interrupts();
-                copy.push(slot);
-            }
+            for_each_row(store, slot, || copy.push(slot));
             kept.copies.push((letter, store, copy));
         }
         put(kept);

@@ -1,7 +1,7 @@
 //! Transition tables of statement triggers, which fire on the coordinator and see the rows of all nodes.
 //!
 //! Each participant captures the rows that it modified ([`kept`]). The coordinator fetches them and adds them to
-//! PostgreSQL's transition tables.
+//! PostgreSQL's transition tables. Within a statement scope, [`super::participant::statement_triggers`] delivers them instead.
 
 mod kept;
 
@@ -11,9 +11,11 @@ use crate::cluster::codec::Decoder;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::pg::Rel;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CmdType, EState, ResultRelInfo, TransitionCaptureState, TupleTableSlot};
+use std::ffi::CStr;
 use std::ptr::null_mut;
 
 /// The transition tables, by the letters that stand before their rows in what nodes send.
@@ -52,8 +54,7 @@ impl Tables {
     pub unsafe fn of(estate: *mut EState, table: Rel, does: impl Fn(CmdType::Type) -> bool) -> Option<Self> {
         // SAFETY: the caller's promise; the node is zeroed, then filled.
         has_any(table).then(|| unsafe {
-            let bare = pg_sys::palloc0(size_of::<ResultRelInfo>()).cast::<ResultRelInfo>();
-            pg_sys::InitResultRelInfo(bare, table.raw(), 0, null_mut(), 0);
+            let bare = super::triggers::result_relation(table);
             let triggers = std::mem::replace(&mut (*bare).ri_TrigDesc, null_mut());
             let [inserts, updates, deletes] =
                 [CmdType::CMD_INSERT, CmdType::CMD_UPDATE, CmdType::CMD_DELETE].map(|what| match does(what) {
@@ -77,24 +78,28 @@ impl Tables {
     /// The same of another node.
     pub fn add_of(&self, node: NodeId) -> Result<(), OrochiError> {
         let reply = connection::to(node)?.query_reading("SELECT orochi_internal.changed_rows()", &[])?;
-        // SAFETY: the table is open, and nodes have the same columns; each text is a letter and a row, and the slot is emptied before the row's memory goes.
+        while let Some(answer) = reply.next()? {
+            self.add_texts((0..answer.rows()).filter_map(|row| answer.value(row, 0)));
+        }
+        Ok(())
+    }
+
+    /// Adds a batch of rows, each after the letter of its transition table.
+    pub fn add_texts(&self, texts: impl Iterator<Item = impl AsRef<CStr>>) {
+        let _scratch = ScratchContext::enter();
+        // SAFETY: the table is open, and the decoder returns values of its row type.
         unsafe {
             let table = Rel::new((*self.bare).ri_RelationDesc);
             let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
             let mut decoder = Decoder::new((*(*table.raw()).rd_rel).reltype, -1);
-            while let Some(answer) = reply.next()? {
-                let _scratch = ScratchContext::enter();
-                for text in (0..answer.rows()).filter_map(|row| answer.value(row, 0)) {
-                    let Some(letter) = text.to_bytes().first() else { continue };
-                    let row = decoder.decode(&text[1..]);
-                    pg_sys::ExecStoreHeapTupleDatum(row, slot);
-                    self.add(*letter, slot);
-                    pg_sys::ExecClearTuple(slot);
-                }
+            for text in texts {
+                let Some(letter) = text.as_ref().to_bytes().first() else { continue };
+                pg_sys::ExecStoreHeapTupleDatum(decoder.decode(&text.as_ref()[1..]), slot);
+                self.add(*letter, slot);
+                pg_sys::ExecClearTuple(slot);
             }
             pg_sys::ExecDropSingleTupleTableSlot(slot);
         }
-        Ok(())
     }
 
     /// # Safety
@@ -119,6 +124,30 @@ impl Tables {
                 pg_sys::ExecClearTuple(pg_sys::ExecGetTriggerOldSlot(estate, bare));
                 pg_sys::heap_freetuple(old);
             }
+        }
+    }
+}
+
+/// The transition tables that a trigger is called with, and their letters.
+pub fn stores(call: &pg_sys::TriggerData) -> impl Iterator<Item = (u8, *mut pg_sys::Tuplestorestate)> {
+    let is_update = call.tg_event & pg_sys::TRIGGER_EVENT_OPMASK == pg_sys::TRIGGER_EVENT_UPDATE;
+    let letters = if is_update { [BEFORE_UPDATE, AFTER_UPDATE] } else { [DELETED, INSERTED] };
+    letters.into_iter().zip([call.tg_oldtable, call.tg_newtable]).filter(|(_, store)| !store.is_null())
+}
+
+/// Calls `each` with one row after the other in `slot`.
+///
+/// # Safety
+/// `slot` must be one for minimal tuples with the store's columns.
+pub unsafe fn for_each_row(store: *mut pg_sys::Tuplestorestate, slot: *mut TupleTableSlot, mut each: impl FnMut()) {
+    // SAFETY: a read pointer of its own leaves other readers undisturbed.
+    unsafe {
+        let pointer = pg_sys::tuplestore_alloc_read_pointer(store, pg_sys::EXEC_FLAG_REWIND as i32);
+        pg_sys::tuplestore_select_read_pointer(store, pointer);
+        pg_sys::tuplestore_rescan(store);
+        while pg_sys::tuplestore_gettupleslot(store, true, false, slot) {
+            check_for_interrupts();
+            each();
         }
     }
 }

@@ -44,6 +44,7 @@ pub fn run(
     returned: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
     let table = dispatcher.target.table;
+    dispatcher.scope.use_new_snapshots();
     let steps = Decomposed::new(statement, dispatcher.target)?;
     let _callbacks = broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
     // FOR UPDATE applies the policies for UPDATE.
