@@ -42,6 +42,7 @@ pub mod placement;
 pub mod raft;
 pub mod read;
 pub mod removal;
+mod row_location;
 pub mod sequence_home;
 mod sequence_values;
 pub mod session;

@@ -81,7 +81,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             write::leave_out(query);
         }
         if (*query).operation == CmdType::CMD_SELECT
-            && !(*(*query).plannedstmt).rowMarks.is_null()
+            && !(*(*query).estate).es_junkFilter.is_null()
             && !write::is_alone()
         {
             reserve::require();

@@ -38,7 +38,7 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::hold();
             cluster::placement::cutover::before_planning(query);
         }
-        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !(*query).rowMarks.is_null() && !write::is_alone() {
+        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !write::is_alone() {
             reserve::hold();
             reserve::require();
             write::cursors::add_keys(query);

@@ -14,6 +14,7 @@ pub use planner::row_locks::add_lock_nodes;
 pub use planner::statistics::describe_key;
 
 use crate::cluster::map;
+use crate::cluster::row_location::has_row_locations;
 use crate::pg::catalog::unsharded;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, PlannerInfo, RelOptInfo};
@@ -48,7 +49,8 @@ pub unsafe extern "C-unwind" fn prepare(
     if planner::table_scope::resolve(query, text, &map) && map.nodes.len() > 1 {
         // WHERE CURRENT OF needs a cursor's row marks. A query that the write path has assembled has no text, and cannot be deparsed.
         let is_cursor = options & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0;
-        let keeps_top_level = is_cursor && !query.rowMarks.is_null() || text.is_none_or(CStr::is_empty);
+        let keeps_top_level =
+            is_cursor && (!query.rowMarks.is_null() || has_row_locations(query)) || text.is_none_or(CStr::is_empty);
         query_pushdown::apply(query, &map, parameters, keeps_top_level);
     }
 }

@@ -4,52 +4,21 @@
 //! LockRows ignores the row.
 
 use crate::cluster::connection::{self, Link};
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::map;
 use crate::cluster::part;
+use crate::cluster::row_location::{RemoteShard, numbered_shard};
 use crate::cluster::snapshot::{self, Isolation, Point};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys;
 use crate::pg::statement::{CheckAs, Deparsed};
 use crate::pg::{OpenRel, server};
 use pgrx::PgSqlErrorCode;
-use std::cell::RefCell;
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
-
-/// OIDs below this belong to system catalogs.
-const MAX_SHARD_NUMBER: u32 = pg_sys::FirstGenbkiObjectId;
 
 /// Whether a visible row was written by the remote transaction itself. The sum extends `xmin` to 64 bits.
 const IS_OWN_VERSION: &str = "CASE WHEN age(xmin) < 2147483647 THEN pg_xact_status((pg_current_xact_id()::text::bigint \
     + age(pg_current_xact_id()::xid) - age(xmin))::text::xid8) = 'in progress' END";
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct RemoteShard {
-    pub node: NodeId,
-    /// On that node.
-    pub oid: u32,
-    table: Oid,
-    /// Invalid for the current user.
-    reader: Oid,
-}
-
-thread_local! {
-    /// The shards that this session has numbered.
-    static SHARDS: RefCell<Vec<RemoteShard>> = const { RefCell::new(Vec::new()) };
-}
-
-pub fn shard_number(node: NodeId, oid: u32, (table, reader): (Oid, Oid)) -> Result<u32, OrochiError> {
-    let shard = RemoteShard { node, oid, table, reader };
-    SHARDS.with_borrow_mut(|shards| {
-        // Rows of a shard mostly come together.
-        let index = shards.iter().rposition(|known| *known == shard).unwrap_or_else(|| {
-            shards.push(shard);
-            shards.len() - 1
-        });
-        let number = u32::try_from(index + 1).ok().filter(|number| *number < MAX_SHARD_NUMBER);
-        number.ok_or_else(|| OrochiError::TooMuch { what: "this session has locked rows in too many shards".into() })
-    })
-}
 
 /// A block and an offset.
 pub type Tid = (u32, u16);
@@ -80,7 +49,7 @@ pub struct RemoteRow {
 impl RemoteRow {
     /// `None` for a row on this node.
     pub fn of(tableoid: u32, tid: Tid) -> Option<Self> {
-        let shard = SHARDS.with_borrow(|shards| shards.get((tableoid as usize).checked_sub(1)?).copied())?;
+        let shard = numbered_shard(tableoid)?;
         Some(Self { shard, tid, is_updated: false, may_change: false })
     }
 

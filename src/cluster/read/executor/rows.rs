@@ -5,6 +5,7 @@ use crate::cluster::codec::{Decoder, Encoder};
 use crate::cluster::connection::Shape;
 use crate::cluster::map::NodeId;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery};
+use crate::cluster::row_location::shard_number;
 use crate::pg::client::libpq::Answer;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
@@ -150,7 +151,7 @@ impl RowBuffer {
                     .and_then(|shard| shard.parse().ok())
                     .zip(text(width + 1).and_then(parse_tid))
                     .ok_or_else(unexpected)?;
-                self.locations.push((remote_row::shard_number(node, shard, table)?, tid));
+                self.locations.push((shard_number(node, shard, table)?, tid));
             }
             // SAFETY: each value comes from its column's decoder.
             unsafe {

@@ -9,6 +9,7 @@ use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, ro
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
+use crate::cluster::row_location::has_row_locations;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::shippable;
 use crate::cluster::{map, part, snapshot};
@@ -142,7 +143,8 @@ impl Table {
         let mut unshipped = conditions(rel.restrictions());
         unshipped.retain(|condition| !deparser.is_shippable(*condition));
         let has_local_filter = !unshipped.is_empty();
-        let locking = row_locks::prepare(root, rel, has_single_key, has_local_filter);
+        let locking =
+            row_locks::prepare(root, rel, has_single_key, has_local_filter || has_row_locations(root.query()));
         // SAFETY: core would make this call right after the hook.
         unsafe { pg_sys::generate_gather_paths(root.raw(), rel.raw(), false) };
         if (!root.is_covered_by(rel) || root.query().is_grouped()) && join_inputs::is_shippable(root, rel) {
@@ -375,7 +377,7 @@ impl Table {
                 "Use TABLESAMPLE SYSTEM or BERNOULLI, with arguments that do not depend on other rows.",
             );
         }
-        if !self.is_unsharded() && !self.system_columns().is_empty() {
+        if !self.is_unsharded() && !self.system_columns().is_empty() && !has_row_locations(self.root.query()) {
             return refuse("system columns", "Rows on different nodes may have the same ctid. Use the table's key.");
         }
         Ok(())

@@ -64,7 +64,7 @@ pub fn columns<'a>(
     }
     let sql = |number: i16| match number.into() {
         0 => format!("{}.*::{}", template::alias(1), table.sql_name()),
-        pg_sys::TableOidAttributeNumber => local_table_oid(table),
+        pg_sys::TableOidAttributeNumber if unsharded::is(table.oid()) => local_table_oid(table),
         _ => table.sql_column(number),
     };
     used.into_iter().map(|(number, column)| (column, sql(number))).unzip()
