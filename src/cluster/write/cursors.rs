@@ -1,17 +1,19 @@
-//! WHERE CURRENT OF. A cursor FOR UPDATE has the primary keys of its rows among its hidden columns, and the condition becomes a comparison with them.
+//! WHERE CURRENT OF. A cursor has the primary keys or the locations of its rows among its hidden columns, and the condition becomes a comparison with them.
 
+use super::dispatch::Dispatcher;
 use super::errors::unsupported;
-use super::target;
-use crate::cluster::definition::Distribution;
-use crate::pg::compat::{list, pointers};
+use super::row_store::Row;
+use super::tree::{self, set};
+use super::{cursor_location, fragment, target};
+use crate::cluster::row_location::LOCATION_PREFIX;
+use crate::pg::catalog::unsharded;
+use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::values::{attributes, fetch_columns};
-use crate::pg::ffi::unguarded;
+use crate::pg::node::{NodeRef, Ref, children, items};
+
+use crate::pg::Rel;
 use crate::pg::memory::ContextOwned;
-use crate::pg::pg_sys::{
-    self, CurrentOfExpr, Node, NodeTag, ParamListInfo, PlanState, Query, TargetEntry, TupleTableSlot,
-};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::pg_sys::{self, CurrentOfExpr, NodeTag, ParamListInfo, PlanState, Query, TargetEntry, TupleTableSlot};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::RefCell;
 use std::ffi::{CStr, CString};
@@ -40,15 +42,24 @@ impl Drop for Watching {
     }
 }
 
-/// The columns of a table's primary key, as those of the relation with this number, and their names in a cursor.
-fn key_columns(table: Rel, relation: i32) -> Vec<(*mut pg_sys::Var, CString)> {
-    // SAFETY: the table is open.
-    let columns = table.primary_key().into_iter().map(|number| unsafe {
-        let column = &attributes(table.desc())[usize::from(number.unsigned_abs()) - 1];
-        let name = CString::new(format!("{PREFIX}{}_{number}", table.oid().to_u32())).unwrap_or_default();
-        (pg_sys::makeVar(relation, number, column.atttypid, column.atttypmod, column.attcollation, 0), name)
-    });
-    columns.collect()
+/// The columns that identify a row, as those of the relation with this number, and their names in a cursor.
+fn key_columns(table: Rel, relation: i32, by_location: bool) -> Vec<(NodeRef, String)> {
+    let all = tree::table_columns(table);
+    let key = table.primary_key().into_iter().map(|number| tree::column(relation, &all[number as usize - 1]).node());
+    let (prefix, columns) = if by_location {
+        (LOCATION_PREFIX, cursor_location::columns(table, relation))
+    } else {
+        (PREFIX, key.collect())
+    };
+    columns.into_iter().zip((1..).map(|number| format!("{prefix}{}_{number}", table.oid().to_u32()))).collect()
+}
+
+/// Whether a query only scans one table, so that PostgreSQL finds its row without FOR UPDATE under any plan.
+fn is_simply_updatable(query: Ref<Query>) -> bool {
+    tree::entries(query).count() == 1
+        && !(query.is_grouped() || query.hasWindowFuncs || query.hasTargetSRFs || query.hasSubLinks)
+        && query.sortClause.is_null()
+        && query.distinctClause.is_null()
 }
 
 /// Adds the hidden columns to the query of a cursor.
@@ -57,24 +68,39 @@ fn key_columns(table: Rel, relation: i32) -> Vec<(*mut pg_sys::Var, CString)> {
 /// `query` must be analysed, and about to be planned.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn add_keys(query: *mut Query) {
-    // SAFETY: the caller's promise; its tables are locked.
-    unsafe {
-        // Those of other statements are no cursors, whoever plans them so.
-        let is_select = (*query).commandType == pg_sys::CmdType::CMD_SELECT;
-        for mark in pointers::<pg_sys::RowMarkClause>((*query).rowMarks).into_iter().filter(|_| is_select) {
-            let relation = (*mark).rti.cast_signed();
-            let entry = pg_sys::list_nth((*query).rtable, relation - 1).cast::<pg_sys::RangeTblEntry>();
-            if (*entry).rtekind != pg_sys::RTEKind::RTE_RELATION
-                || !matches!(target::distribution((*entry).relid).or_raise(), Some(Distribution::Hash { .. }))
-            {
-                continue;
-            }
-            for (column, name) in key_columns(target::open((*entry).relid).rel(), relation) {
-                let place = pointers::<TargetEntry>((*query).targetList).len() as i16 + 1;
-                let hidden = pg_sys::makeTargetEntry(column.cast(), place, pg_sys::pstrdup(name.as_ptr()), true);
-                (*query).targetList = pg_sys::lappend((*query).targetList, hidden.cast());
-            }
+    // SAFETY: the planner's argument is a well-formed tree that may be edited.
+    let query = unsafe { Ref::of(query) };
+    if query.commandType != pg_sys::CmdType::CMD_SELECT {
+        return;
+    }
+    let is_locking = !query.rowMarks.is_null();
+    // The planner must go on refusing or fetching the user's own system columns.
+    let allows_locations = tree::columns(query.node()).iter().all(|column| {
+        column.varattno >= 0
+            || query.entry(column.varno).is_some_and(|entry| unsharded::is(entry.relid))
+                && (!is_locking || i32::from(column.varattno) == pg_sys::SelfItemPointerAttributeNumber)
+    });
+    let locked = items!(query.rowMarks, RowMarkClause).map(|mark| mark.rti.cast_signed());
+    for relation in locked.chain((!is_locking && is_simply_updatable(query)).then_some(1)) {
+        let entry = query.entry(relation).filter(|entry| fragment::is_distributed(*entry));
+        let Some(entry) = entry.filter(|entry| target::distribution(entry.relid).or_raise().is_some()) else {
+            continue;
+        };
+        let open = target::open(entry.relid);
+        let table = open.rel();
+        // A primary key does not cover inheritance children.
+        let by_location =
+            !is_locking || table.primary_key().is_empty() || table.has_children() && !table.is_partitioned();
+        if by_location && !allows_locations {
+            continue;
         }
+        let mut targets = children!(query.targetList);
+        for (column, name) in key_columns(table, relation, by_location) {
+            let hidden = column.as_target(targets.len() as i16 + 1, &name);
+            set!(hidden, resjunk = true);
+            targets.push(hidden.node());
+        }
+        set!(query, targetList = targets);
     }
 }
 
@@ -130,7 +156,7 @@ unsafe extern "C-unwind" fn next_row(top: *mut PlanState) -> *mut TupleTableSlot
 /// `statement` must be analysed and write to the table; `parameters` must be those of its execution, or null.
 pub unsafe fn with_key(
     statement: *mut Query,
-    table: pg_sys::Oid,
+    dispatcher: Dispatcher,
     parameters: ParamListInfo,
 ) -> Result<*mut Query, OrochiError> {
     // SAFETY: the caller's promise; the tag says which type a node has, and types of keys have an equality. Values are copied.
@@ -141,41 +167,29 @@ pub unsafe fn with_key(
         }
         let cursor = name(condition.cast(), parameters)?;
         let (top, row) = current(&cursor)?;
-        let key = key_columns(OpenRel::table(table, pg_sys::NoLock).rel(), (*statement).resultRelation);
-        let is_equal = |(column, name): &(*mut pg_sys::Var, CString)| {
-            let [place] = hidden(top, |other| other == name.to_bytes())[..] else { return None };
-            let pg_sys::Var { vartype, vartypmod, varcollid, .. } = **column;
-            let kind = &*pg_sys::lookup_type_cache(vartype, pg_sys::TYPECACHE_EQ_OPR as i32);
-            fetch_columns(row, place + 1);
-            // The side of an outer join that has no row.
-            let (value, is_null) = (*(*row).tts_values.add(place), *(*row).tts_isnull.add(place));
-            let value = if is_null { value } else { unguarded::datumCopy(value, kind.typbyval, kind.typlen.into()) };
-            let value =
-                pg_sys::makeConst(vartype, vartypmod, varcollid, kind.typlen.into(), value, is_null, kind.typbyval);
-            let none = pg_sys::InvalidOid;
-            Some(pg_sys::make_opclause(
-                kind.eq_opr,
-                pg_sys::BOOLOID,
-                false,
-                column.cast(),
-                value.cast(),
-                none,
-                varcollid,
-            ))
+        let (table, relation) = (dispatcher.target.table, (*statement).resultRelation);
+        let find = |by_location| {
+            let values = key_columns(table, relation, by_location).into_iter().map(|(column, name)| {
+                let [place] = hidden(top, |other| other == name.as_bytes())[..] else { return None };
+                Some((column, Row::new(row)?.constant(place, tree::base_null(column))))
+            });
+            values.collect::<Option<Vec<_>>>().filter(|values| !values.is_empty())
         };
-        let all: Option<Vec<_>> =
-            (!row.is_null() && !key.is_empty()).then(|| key.iter().map(is_equal).collect()).flatten();
-        let Some(all) = all else {
-            let hint = "The table needs a primary key, and the cursor has to read it once, FOR UPDATE.";
+        let all = if let Some(key) = find(false) {
+            key.into_iter().map(|(column, value)| tree::equality(column, value)).collect()
+        } else if let Some(location) = find(true) {
+            cursor_location::conditions(location.into_iter().map(|(_, value)| value).collect(), relation, dispatcher)?
+        } else {
+            let hint = "Name the table once in the cursor's FROM clause, and add FOR UPDATE.";
             return Err(unsupported(
                 "use WHERE CURRENT OF on distributed",
-                table,
+                table.oid(),
                 format!("Cursor {cursor:?} does not identify a row."),
                 hint,
             ));
         };
         let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
-        (*(*statement).jointree).quals = pg_sys::make_ands_explicit(list(all)).cast::<Node>();
+        set!(tree::join_tree(Ref::of(statement)), quals = tree::all_of(all));
         Ok(statement)
     }
 }

@@ -6,6 +6,7 @@
 //! coordinator and replicated as rows.
 
 pub mod copy;
+mod cursor_location;
 pub mod cursors;
 mod dispatch;
 mod distribution_key;

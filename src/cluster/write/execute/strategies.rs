@@ -158,7 +158,7 @@ fn deparse_and_run(
     // SAFETY: the executor state outlives this call, and the parameters are those of the statement.
     let (estate, statement) = unsafe {
         let estate = Ref::of(node.state);
-        (estate, Ref::of(cursors::with_key(plan.statement.copy().raw(), table.oid(), estate.es_param_list_info)?))
+        (estate, Ref::of(cursors::with_key(plan.statement.copy().raw(), dispatcher, estate.es_param_list_info)?))
     };
     let subqueries = ctes
         .iter()

@@ -1,0 +1,83 @@
+//! Identifies the row of a cursor by its location, where no locked primary key does.
+
+use super::dispatch::{Dispatcher, Task};
+use super::row_store::RowStore;
+use super::scope::Scope;
+use super::tree;
+use crate::cluster::codec::Encoder;
+use crate::cluster::map::NodeId;
+use crate::cluster::part;
+use crate::cluster::read::RemoteRow;
+use crate::pg::catalog::{relations, unsharded};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, build, null_test};
+use crate::pg::partition::HashKey;
+use crate::pg::{Rel, pg_sys, server};
+use std::ffi::CString;
+
+/// `tableoid`, `ctid` and the distribution column, if there is one. That tells the node.
+pub fn columns(table: Rel, relation: i32) -> Vec<NodeRef> {
+    let key = HashKey::of(table).and_then(|key| (key.column() as usize).checked_sub(1));
+    let mut columns = vec![
+        tree::system_column(relation, pg_sys::TableOidAttributeNumber, pg_sys::OIDOID),
+        tree::system_column(relation, pg_sys::SelfItemPointerAttributeNumber, pg_sys::TIDOID),
+    ];
+    columns.extend(key.map(|position| tree::column(relation, &tree::table_columns(table)[position]).node()));
+    columns
+}
+
+/// Locks the latest version of the row whose [`columns`] had these values, and returns the conditions that select it.
+pub fn conditions(
+    mut values: Vec<NodeRef>,
+    relation: i32,
+    dispatcher: Dispatcher,
+) -> Result<Vec<NodeRef>, OrochiError> {
+    let Some(oid) = tree::datum(values[0]).map(|oid| oid.value() as u32) else { return Ok(vec![tree::boolean(false)]) };
+    dispatcher.scope.use_new_snapshots();
+    let (target, outside) = (dispatcher.target, Dispatcher { scope: &Scope::default(), ..dispatcher });
+    let node = target.node_of(values.get(2).copied().and_then(tree::datum));
+    let shard = match RemoteRow::of(oid, Default::default()) {
+        Some(row) => row.shard.oid.to_string(),
+        None if unsharded::is(target.table.oid()) => relations::sql_name(oid.into()),
+        None => oid.to_string(),
+    };
+    let (name, alias) = (target.table.sql_name(), part::alias(target.map.version, 0));
+    let lock = format!(
+        "SELECT FROM {name} AS {alias} WHERE tableoid = $1::text::oid AND ctid = $2::text::tid FOR NO KEY UPDATE"
+    );
+    [values[0], _] = latest_version(outside, node, &[CString::new(shard).ok(), text(values[1])])?;
+    loop {
+        // The lock waits for a concurrent update, or fails above READ COMMITTED.
+        let parameters = &[text(values[0]), text(values[1])];
+        outside.read(&[Task { parameters, ..Task::new(node, &lock, None) }])?;
+        let [_, latest] = latest_version(outside, node, parameters)?;
+        if std::mem::replace(&mut values[1], latest).equals(latest) {
+            break;
+        }
+    }
+    let matches = |(column, value): (NodeRef, NodeRef)| match value.is_null_constant() {
+        true => null_test(column, pg_sys::NullTestType::IS_NULL),
+        false => tree::equality(column, value),
+    };
+    Ok(columns(target.table, relation).into_iter().zip(values).map(matches).collect())
+}
+
+fn text(constant: NodeRef) -> Option<CString> {
+    // SAFETY: the encoder is for the constant's type.
+    Some(unsafe { Encoder::new(constant.result_type()).encode(tree::datum(constant)?) }.to_owned())
+}
+
+/// Follows the update chain from a shard's name or OID and a ctid. Returns `tableoid` and `ctid`.
+fn latest_version(
+    dispatcher: Dispatcher,
+    node: NodeId,
+    parameters: &[Option<CString>],
+) -> Result<[NodeRef; 2], OrochiError> {
+    let sql = "SELECT shard::oid, currtid2(shard::text, $2::text::tid) FROM regclassin(textout($1::text)) shard";
+    let types = [pg_sys::OIDOID, pg_sys::TIDOID].map(build::null);
+    let found = RowStore::new(types);
+    // The function needs a privilege on the shard itself, and runs no user code.
+    server::as_superuser(|| dispatcher.read(&[Task { parameters, ..Task::new(node, sql, Some(&found)) }]))?;
+    let row = found.rows().next().ok_or_else(|| OrochiError::Internal(format!("node {node} has returned no ctid")))?;
+    Ok([0, 1].map(|position| row.constant(position, types[position])))
+}
