@@ -29,6 +29,9 @@ pub unsafe fn statement(query: *mut Query) -> String {
     // SAFETY: the lists are replaced in a deep copy, which the deparser may also modify.
     unsafe {
         let original = normalize(compat::expand_returning(Ref::of(query)));
+        if (*query).querySource != pg_sys::QuerySource::QSRC_ORIGINAL {
+            original.walk(|node| node.cast().into_iter().for_each(join_old_first));
+        }
         let copy = Ref::of(original.copy().raw::<Query>());
         copy.levels().into_iter().for_each(show_joined_entries);
         copy.levels().into_iter().for_each(|level| name_actual_entries(level.node(), level, 0));
@@ -89,4 +92,16 @@ fn name_actual_entries(node: NodeRef, query: Ref<Query>, depth: u32) {
         };
     }
     node.for_each_child(|child| name_actual_entries(child, query, depth + u32::from(child.cast::<Query>().is_some())));
+}
+
+/// The action of a rule has OLD last in FROM, after the LATERAL subqueries that refer to it.
+fn join_old_first(query: Ref<Query>) {
+    let Some(from) = field!(query.jointree) else { return };
+    let mut joined = crate::pg::node::children!(from.fromlist);
+    let last = joined.last().and_then(|item| query.entry(item.cast::<pg_sys::RangeTblRef>()?.rtindex));
+    if last.is_some_and(|entry| !entry.lateral) {
+        joined.rotate_right(1);
+        // SAFETY: the query is the deparser's own copy.
+        unsafe { (*from.raw()).fromlist = crate::pg::node::list_of(joined) };
+    }
 }
