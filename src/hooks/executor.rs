@@ -133,6 +133,10 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             true => guard::names::translated(finish),
             false => finish(),
         }
+        if write::remote_actions::are_queued() {
+            reserve::require();
+            write::remote_actions::after_finish(query);
+        }
         cluster::session::sequences::synchronize();
         if analyzed::is_noting(query) {
             reserve::require();
