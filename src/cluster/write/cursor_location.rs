@@ -7,7 +7,7 @@ use super::tree;
 use crate::cluster::codec::Encoder;
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
-use crate::cluster::read::RemoteRow;
+use crate::cluster::row_location::numbered_shard;
 use crate::pg::catalog::{relations, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, build, null_test};
@@ -36,8 +36,8 @@ pub fn conditions(
     dispatcher.scope.use_new_snapshots();
     let (target, outside) = (dispatcher.target, Dispatcher { scope: &Scope::default(), ..dispatcher });
     let node = target.node_of(values.get(2).copied().and_then(tree::datum));
-    let shard = match RemoteRow::of(oid, Default::default()) {
-        Some(row) => row.shard.oid.to_string(),
+    let shard = match numbered_shard(oid) {
+        Some(shard) => shard.oid.to_string(),
         None if unsharded::is(target.table.oid()) => relations::sql_name(oid.into()),
         None => oid.to_string(),
     };
@@ -62,13 +62,14 @@ pub fn conditions(
     Ok(columns(target.table, relation).into_iter().zip(values).map(matches).collect())
 }
 
-fn text(constant: NodeRef) -> Option<CString> {
+/// A constant as a parameter.
+pub fn text(constant: NodeRef) -> Option<CString> {
     // SAFETY: the encoder is for the constant's type.
     Some(unsafe { Encoder::new(constant.result_type()).encode(tree::datum(constant)?) }.to_owned())
 }
 
 /// Follows the update chain from a shard's name or OID and a ctid. Returns `tableoid` and `ctid`.
-fn latest_version(
+pub fn latest_version(
     dispatcher: Dispatcher,
     node: NodeId,
     parameters: &[Option<CString>],

@@ -84,7 +84,7 @@ fn select(
             }
             Ok(())
         };
-        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher)?;
+        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
         subqueries.with_new_snapshot(|| subqueries.with(target_scan::NAME, &rows).run(query, keep))?;
         if !locks
             || locations.lock(dispatcher, statement.commandType == CmdType::CMD_DELETE, attempt < ORDERED_ATTEMPTS)?

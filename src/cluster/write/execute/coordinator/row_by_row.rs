@@ -1,15 +1,17 @@
 //! Statements whose conditions see the rows written so far, as in `DELETE FROM t WHERE row_count() > 3`.
 //!
-//! Each selected row is locked and written before the conditions are evaluated for the next one. If a row has changed, the remaining
-//! ones are only locked, and the selection starts again without those that are written.
+//! Each selected row is locked and written before the conditions are evaluated for the next one. If a row has changed, UPDATE and DELETE
+//! recheck its latest version, as EvalPlanQual does. If it may have moved to another partition, and in MERGE, the remaining
+//! rows are only locked, and the selection starts again without those that are written.
 
 use super::decompose::{ACTION, Decomposed};
-use super::row_locks::RowLocations;
+use super::row_locks::{self, RowLocations};
 use super::{CONFLICT, MAX_ATTEMPTS, target_scan, write_singly};
+use crate::cluster::connection::relay;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::errors::concurrent_update;
 use crate::cluster::write::execute::subquery::Subqueries;
-use crate::cluster::write::row_store::RowStore;
+use crate::cluster::write::row_store::{Row, RowStore};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
@@ -29,7 +31,7 @@ pub fn run(
     let (mut count, mut expected, mut written) = (0, 0, RowLocations::default());
     for _ in 0..MAX_ATTEMPTS {
         let (mut matched, mut has_conflict, mut has_inserted) = (RowLocations::default(), false, false);
-        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher)?;
+        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
         subqueries.with(target_scan::NAME, &rows).run(query, |row| {
             if row.value(ACTION).is_none() {
                 return Ok(());
@@ -42,11 +44,31 @@ pub fn run(
             }
             let (_scratch, mut own) = (ScratchContext::enter(), RowLocations::default());
             let exists = own.add(row);
-            has_conflict |= locks && !own.lock(dispatcher, statement.commandType == CmdType::CMD_DELETE, true)?;
-            if !has_conflict {
-                let selected = RowStore::new(steps.selection.outputs().map(Ref::value));
+            let (deletes, selected) = (
+                statement.commandType == CmdType::CMD_DELETE,
+                RowStore::new(steps.selection.outputs().map(Ref::value)),
+            );
+            let mut select = |row| {
                 selected.push(row);
                 written.add(row);
+            };
+            if !locks || own.lock(dispatcher, deletes, true)? {
+                if !has_conflict {
+                    select(row);
+                }
+            } else if !has_conflict && statement.commandType != CmdType::CMD_MERGE && relay::is_available() {
+                let Some(latest) = row_locks::lock_latest(row, dispatcher, deletes)? else {
+                    has_conflict = dispatcher.target.table.is_partitioned();
+                    return Ok(());
+                };
+                let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, Some(latest))?;
+                subqueries
+                    .with(target_scan::NAME, &rows)
+                    .execute(query, |top| Row::all_of(top).take(1).for_each(select));
+            } else {
+                has_conflict = true;
+            }
+            if selected.len() > 0 {
                 has_inserted |= !exists;
                 expected += 1;
                 count += write_singly(&selected, steps, dispatcher, subqueries, returned)?;

@@ -6,7 +6,9 @@ use crate::cluster::part;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::scope::Scope;
+use crate::cluster::write::{cursor_location, tree};
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::ItemPointerData;
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -72,4 +74,26 @@ fn count(batch: &[Location], dispatcher: Dispatcher, locking: &str) -> Result<u6
     let (node, shard, _) = batch[0];
     let parameters = &[shard.to_string(), format!("{{{}}}", tids.join(","))].map(|text| CString::new(text).ok());
     dispatcher.read(&[Task { parameters, ..Task::new(node, &sql, None) }])
+}
+
+/// A node, and constants for `tableoid` and `ctid`.
+pub type Version = (NodeId, [NodeRef; 2]);
+
+/// Locks the latest version of a selected row that has changed. `None` if it has left its shard. An open scope must hold a snapshot on
+/// the node, which keeps the update chain from being pruned.
+pub fn lock_latest(row: Row, dispatcher: Dispatcher, deletes: bool) -> Result<Option<Version>, OrochiError> {
+    let Some((node, shard, _)) = location(row) else { return Ok(None) };
+    let columns = super::target_scan::location(1);
+    let mut version = [SHARD, TID].map(|position| row.constant(position, columns[position].as_null()));
+    let outside = Dispatcher { scope: &Scope::default(), ..dispatcher };
+    loop {
+        let latest = cursor_location::latest_version(outside, node, &version.map(cursor_location::text))?;
+        let Some(tid) = tree::datum(latest[TID]).filter(|_| !latest[TID].equals(version[TID])) else { return Ok(None) };
+        // SAFETY: the value of a constant of type tid.
+        let tid = pgrx::itemptr::item_pointer_get_both(unsafe { *tid.cast_mut_ptr::<ItemPointerData>() });
+        if RowLocations([(node, shard, tid)].into()).lock(dispatcher, deletes, true)? {
+            return Ok(Some((node, latest)));
+        }
+        version = latest;
+    }
 }

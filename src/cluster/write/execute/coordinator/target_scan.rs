@@ -1,5 +1,6 @@
 //! Fetches the target's rows with their locations, as a relation that stands for the table in a query.
 
+use super::row_locks::Version;
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::execute::subquery::store_entry;
@@ -23,11 +24,12 @@ pub fn location(index: i32) -> [NodeRef; 3] {
     LOCATION.map(|(number, kind)| tree::system_column(index, number, kind))
 }
 
-/// Returns the rows that `selection` may need, and a copy of it that reads them as [`NAME`].
+/// Returns the rows that `selection` may need, or `only` one, and a copy of it that reads them as [`NAME`].
 pub fn fetch(
     statement: Ref<Query>,
     selection: Ref<Query>,
     dispatcher: Dispatcher,
+    only: Option<Version>,
 ) -> Result<(RowStore, Ref<Query>), OrochiError> {
     let (index, entry, target) = (statement.resultRelation, tree::target(statement), dispatcher.target);
     let (used, columns) = (tree::used_columns(selection, index), tree::table_columns(target.table));
@@ -43,11 +45,13 @@ pub fn fetch(
     let is_filtered = statement.commandType != CmdType::CMD_MERGE || entry.securityQuals.is_null();
     let mut conditions = tree::restrictions(statement, index);
     conditions.retain(|condition| is_filtered && pushdown::obstacle(*condition, Shippability::Formatting).is_none());
+    let wanted = only.into_iter().flat_map(|(_, values)| location(1).into_iter().zip(values));
+    conditions.extend(wanted.map(|(column, value)| tree::equality(column, value)));
+    let nodes = only.map_or_else(|| distribution_key::nodes(statement, target), |(node, _)| vec![node]);
     let sql = |node| {
         fragment::sql(tree::select_from(statement, entry, outputs(node), conditions.clone()), target.map.version)
     };
-    let fragments: Vec<_> =
-        distribution_key::nodes(statement, target).into_iter().map(|node| (node, sql(node))).collect();
+    let fragments: Vec<_> = nodes.into_iter().map(|node| (node, sql(node))).collect();
     let rows = RowStore::new(outputs(0));
     dispatcher.read(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql, Some(&rows)))))?;
 
