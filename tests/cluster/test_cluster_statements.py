@@ -310,7 +310,7 @@ def test_where_current_of(pair, making):
             END LOOP; END $$""", node)
     assert pair.are_equal()
     unlocked = perform(pair.nodes[0], "DECLARE c CURSOR FOR TABLE t; MOVE c; DELETE FROM t WHERE CURRENT OF c")
-    assert unlocked.status == "DELETE 1" if making == REFERENCE else unlocked.error[0] == "0A000"
+    assert unlocked.status == "DELETE 1"
 
 
 def test_whether_a_row_was_inserted(pair):

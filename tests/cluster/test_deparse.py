@@ -158,12 +158,12 @@ def test_implicit_operators(sessions, table, condition):
     pytest.param("NULLIF(" * 40 + "t.mail" + ", t.confirmed)" * 40 + " IS NULL", id="nested"),
 ])
 def test_operators_that_cannot_be_shipped(sessions, table, condition):
-    """The coordinator evaluates them for UPDATE and DELETE; an upsert is refused."""
+    """The coordinator evaluates them."""
     compare(sessions, table, f"DELETE FROM {table} t WHERE {condition}")
     compare(sessions, table, f"UPDATE {table} t SET low = ({condition})::int WHERE id = 20")
     assert "on the coordinator" in str(ok(sessions[1], f"EXPLAIN DELETE FROM {table} t WHERE {condition}"))
     upsert = f"INSERT INTO {table} AS t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET low = 0 WHERE {condition}"
-    assert effect(sessions[1], table, upsert) == ("0A000" if table == "sharded" else effect(sessions[0], table, upsert))
+    compare(sessions, table, upsert)
 
 
 @each_table

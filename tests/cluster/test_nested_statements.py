@@ -114,8 +114,8 @@ def test_foreign_key_actions(db):
     trigger(db, "INSERT INTO log VALUES (coalesce(OLD.id + 100, 0)) ON CONFLICT (id) DO UPDATE SET note = 'again'", event="AFTER DELETE")
     script = ("INSERT INTO parent SELECT generate_series(1, 12)", FILL, "DELETE FROM parent")
     check(db, *script)
-    db.define("CREATE OR REPLACE TRIGGER fire AFTER DELETE ON t EXECUTE FUNCTION on_t()")
-    assert attempt(db.nodes[0], *script).sqlstate == "0A000"
+    db.define("DROP TRIGGER fire ON t; CREATE TRIGGER fire AFTER DELETE ON t EXECUTE FUNCTION on_t()")
+    check(db, *script)
 
 
 @pytest.mark.slow

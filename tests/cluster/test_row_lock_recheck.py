@@ -156,11 +156,12 @@ def test_policies_apply_to_the_new_version(cluster, sides):
 
 
 def test_key_share(cluster, sides):
-    """It ignores updates of other columns. A changed key cannot be rechecked."""
+    """It ignores updates of other columns, and rechecks rows whose key may have changed."""
     query = "SELECT id, amount FROM stock WHERE amount + 0 * random() > 0 ORDER BY id FOR KEY SHARE"
     for writer, reader in sides:
         ok(reader, f"BEGIN; DECLARE c CURSOR FOR {query}")
         ok(writer, "UPDATE stock SET amount = 4")
         assert ok(reader, "FETCH ALL c") == [(str(i), "5") for i in range(1, 25)]
         ok(reader, "COMMIT")
-    assert race(cluster, *sides[1], "SELECT FROM stock FOR UPDATE; UPDATE stock SET amount = 3", query).error[0] == "40001"
+    expected, found = (race(cluster, *side, f"SELECT FROM stock FOR UPDATE; {CHANGE}", query) for side in sides)
+    assert expected.rows and found == expected
