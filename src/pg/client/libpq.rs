@@ -76,6 +76,8 @@ functions! {
     PQgetvalue: fn(Opaque, c_int, c_int) -> *const c_char;
     PQcmdTuples: fn(Opaque) -> *const c_char;
     PQclear: fn(Opaque);
+    PQsslStruct: fn(Opaque, *const c_char) -> Opaque;
+    PQgssEncInUse: fn(Opaque) -> c_int;
 }
 
 static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
@@ -377,6 +379,17 @@ impl Connection {
     pub fn cancel_request(&self) -> CancelRequest {
         // SAFETY: the connection is open or null.
         CancelRequest(unsafe { (self.library.PQgetCancel)(self.raw.get()) }, self.library)
+    }
+
+    /// OpenSSL's `SSL`; null without TLS.
+    pub(super) fn tls_session(&self) -> Opaque {
+        // SAFETY: the connection is open or null, and the name is terminated.
+        unsafe { (self.library.PQsslStruct)(self.raw.get(), c"OpenSSL".as_ptr()) }
+    }
+
+    pub(super) fn uses_gss_encryption(&self) -> bool {
+        // SAFETY: the connection is open or null.
+        unsafe { (self.library.PQgssEncInUse)(self.raw.get()) != 0 }
     }
 
     pub fn swap(&self, other: &Self) {

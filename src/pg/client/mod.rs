@@ -1,6 +1,7 @@
 //! Connections to other servers through libpq.
 
 pub mod libpq;
+pub mod reattach;
 pub mod remote;
 pub mod row_buffer;
 pub mod socket;

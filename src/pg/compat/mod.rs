@@ -14,6 +14,7 @@ mod pathkeys;
 mod plans;
 mod queries;
 pub mod range;
+pub mod session;
 pub mod table_am;
 mod vacuum;
 pub mod workers;

@@ -1,6 +1,7 @@
 //! Version differences in the background worker and shared memory APIs.
 
 use std::ffi::{CStr, c_int};
+use std::net::SocketAddr;
 
 use crate::pg::pg_sys;
 
@@ -86,7 +87,7 @@ pub fn setting_memory(bytes: usize) -> *mut std::ffi::c_void {
 /// The leading fields of `Port` in `libpq/libpq-be.h`, which pgrx leaves opaque. Only PostgreSQL creates one.
 #[repr(C)]
 pub struct Port {
-    socket: c_int,
+    pub socket: c_int,
     is_nonblocking: bool,
     protocol: u32,
     local_address: SocketAddress,
@@ -110,6 +111,41 @@ struct SocketAddress(libc::sockaddr_storage, libc::socklen_t);
 impl Port {
     pub fn is_unix_socket(&self) -> bool {
         c_int::from(self.remote_address.0.ss_family) == libc::AF_UNIX
+    }
+
+    /// `None` for a Unix socket.
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        let storage = &raw const self.remote_address.0;
+        // SAFETY: `sockaddr_storage` is initialized, and has the size and alignment for every family.
+        let (v4, v6) = unsafe { (*storage.cast::<libc::sockaddr_in>(), *storage.cast::<libc::sockaddr_in6>()) };
+        match c_int::from(v4.sin_family) {
+            libc::AF_INET => Some((v4.sin_addr.s_addr.to_ne_bytes(), u16::from_be(v4.sin_port)).into()),
+            libc::AF_INET6 => Some((v6.sin6_addr.s6_addr, u16::from_be(v6.sin6_port)).into()),
+            _ => None,
+        }
+    }
+
+    /// Changes `inet_client_addr()` and `inet_client_port()`. The log and `pg_stat_activity` have their own copies.
+    pub fn set_client_address(&mut self, address: Option<SocketAddr>) {
+        let storage = &raw mut self.remote_address.0;
+        // SAFETY: `sockaddr_storage` has the size and alignment for every family, and zeros are valid in all.
+        let (family, length) = unsafe {
+            storage.write_bytes(0, 1);
+            match address {
+                Some(SocketAddr::V4(address)) => {
+                    let v4 = &mut *storage.cast::<libc::sockaddr_in>();
+                    (v4.sin_addr.s_addr, v4.sin_port) = (address.ip().to_bits().to_be(), address.port().to_be());
+                    (libc::AF_INET, size_of_val(v4))
+                }
+                Some(SocketAddr::V6(address)) => {
+                    let v6 = &mut *storage.cast::<libc::sockaddr_in6>();
+                    (v6.sin6_addr.s6_addr, v6.sin6_port) = (address.ip().octets(), address.port().to_be());
+                    (libc::AF_INET6, size_of_val(v6))
+                }
+                None => (libc::AF_UNIX, size_of::<libc::sa_family_t>()),
+            }
+        };
+        (self.remote_address.0.ss_family, self.remote_address.1) = (family as _, length as _);
     }
 
     pub fn user_name(&self) -> &CStr {

@@ -5,6 +5,8 @@
 use super::{output_styles, trigger_depth};
 use crate::pg::ffi::unguarded;
 use crate::pg::pg_sys::{self, QueryDesc, ScanDirection};
+use crate::pg::server::setting_changes;
+use crate::pg::statement::{self, hidden};
 use std::cell::Cell;
 
 unsafe extern "C-unwind" {
@@ -20,7 +22,7 @@ thread_local! {
     static PREVIOUS_HOOKS: Cell<Option<(pg_sys::ExecutorRun_hook_type, pg_sys::ExecutorFinish_hook_type)>> = const { Cell::new(None) };
 }
 
-pub(super) fn install_hooks() {
+pub fn install_hooks() {
     if PREVIOUS_HOOKS.get().is_none() {
         // SAFETY: installed once by the main thread, and chained to their predecessors.
         PREVIOUS_HOOKS.set(Some(unsafe {
@@ -34,7 +36,14 @@ pub(super) fn install_hooks() {
 
 fn with_inherited(query: *mut QueryDesc, body: &dyn Fn()) {
     // SAFETY: only called by the hooks, with their started query.
-    trigger_depth::at_minimum(&|| unsafe { output_styles::around_query(query, body) });
+    unsafe {
+        let run = || hidden::during(&|| trigger_depth::at_minimum(&|| output_styles::around_query(query, body)));
+        if statement::is_deparsed((*(*query).plannedstmt).stmt_location) {
+            setting_changes::record(&run)
+        } else {
+            run()
+        }
+    }
 }
 
 unsafe extern "C-unwind" fn executor_run(

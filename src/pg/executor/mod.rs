@@ -1,7 +1,7 @@
 //! The executor and SPI: slots, expressions and nested queries.
 
 pub mod index_expressions;
-mod inherited;
+pub mod inherited;
 pub mod nested_query;
 pub mod output_styles;
 pub mod owned_values;

@@ -43,3 +43,15 @@ pub fn is_superuser(role: &CStr) -> bool {
     // SAFETY: lookups in a shared catalog, by a terminated name. An invalid OID is no superuser's.
     unsafe { pg_sys::superuser_arg(pg_sys::get_role_oid(role.as_ptr(), true)) }
 }
+
+/// The roles of the clients that have logged in. Takes no lock, so it is an estimate.
+pub fn login_roles() -> Vec<pg_sys::Oid> {
+    // SAFETY: the first `max_connections` entries of the shared array are those of clients. Both fields are aligned words.
+    let read = |index| unsafe {
+        let process = (*pg_sys::ProcGlobal).allProcs.add(index);
+        // Before PostgreSQL 17, `pid` is not cleared at exit.
+        ((&raw const (*process).procLatch.owner_pid).read_volatile(), (&raw const (*process).roleId).read_volatile())
+    };
+    let all = (0..super::max_connections() as usize).map(read);
+    all.filter(|(pid, role)| *pid != 0 && *role != pg_sys::InvalidOid).map(|(_, role)| role).collect()
+}

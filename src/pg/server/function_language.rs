@@ -1,6 +1,6 @@
 //! The language that a function is written in, and the bodies of SQL functions.
 
-use pgrx::pg_catalog::pg_proc::PgProc;
+use pgrx::pg_catalog::pg_proc::{PgProc, ProVolatile};
 
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use std::ffi::CStr;
@@ -44,5 +44,29 @@ pub fn sql_body(function: Oid) -> Option<SqlBody> {
         let body = tree.or_else(|| read(pg_sys::Anum_pg_proc_prosrc).map(SqlBody::Source));
         pg_sys::ReleaseSysCache(tuple);
         body
+    }
+}
+
+/// What a function can leave behind in a backend, apart from the effects of the statements and functions that it runs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Residue {
+    Nothing,
+    /// Cached plans may contain values that were computed for the session.
+    Plans,
+    /// For example an interpreter's global variables, or an open connection.
+    Unknown,
+}
+
+pub fn residue(function: Oid) -> Residue {
+    let Some(found) = PgProc::new(function) else { return Residue::Unknown };
+    let is_from = |library| found.probin().is_some_and(|path| path.rsplit('/').next() == Some(library));
+    // SAFETY: a catalog lookup by a terminated name.
+    let plpgsql = || unsafe { pg_sys::get_language_oid(c"plpgsql".as_ptr(), true) };
+    match found.prolang() {
+        _ if function.to_u32() < pg_sys::FirstNormalObjectId => Residue::Nothing,
+        INTERNAL_LANGUAGE => Residue::Nothing,
+        C_LANGUAGE if found.provolatile() == ProVolatile::Immutable || is_from("orochi") => Residue::Nothing,
+        language if language == SQL_LANGUAGE || language == plpgsql() => Residue::Plans,
+        _ => Residue::Unknown,
     }
 }

@@ -2,9 +2,11 @@
 
 pub mod authentication;
 pub mod background_task;
+pub mod client_info;
 pub mod clients;
 pub mod config_files;
 pub mod database;
+pub mod descriptor_passing;
 pub mod disk;
 pub mod function_language;
 pub mod guc;
@@ -17,11 +19,13 @@ pub mod owner_code;
 pub mod parameter;
 pub mod postmaster;
 pub mod process;
+pub mod protocol_restart;
 pub mod random;
 pub mod recovery;
 pub mod replication;
 pub mod restored;
 pub mod session_settings;
+pub mod setting_changes;
 pub mod shared_words;
 pub mod shmem;
 pub mod slots;

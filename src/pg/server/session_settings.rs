@@ -1,5 +1,6 @@
 //! The session's settings, serialized as for parallel workers.
 
+use crate::pg::compat;
 use std::ffi::CStr;
 
 use crate::pg::pg_sys;
@@ -102,4 +103,14 @@ pub fn set_scoped(name: &CStr, value: Option<&CStr>, is_privileged: bool) {
     let value = value.map_or(std::ptr::null(), CStr::as_ptr);
     // SAFETY: within a transaction; the strings are copied.
     unsafe { pg_sys::set_config_option(name.as_ptr(), value, context, source, action, true, 0, false) };
+}
+
+/// The custom settings, such as `app.tenant`, that this process knows. RESET leaves them defined.
+pub fn placeholders() -> Vec<String> {
+    // SAFETY: no library is loaded meanwhile, and each record has a terminated name.
+    unsafe {
+        let all = compat::session::all_settings().into_iter().map(|record| &*record);
+        let custom = all.filter(|record| record.flags as u32 & pg_sys::GUC_CUSTOM_PLACEHOLDER != 0);
+        custom.map(|record| super::parameter::owned(record.name)).collect()
+    }
 }

@@ -5,6 +5,7 @@
 //! - [`rules`]: keeps rules from being applied twice.
 
 pub mod analysis;
+pub mod hidden;
 pub mod prepared;
 mod privileges;
 pub mod rules;

@@ -39,6 +39,7 @@ pub fn store(name: &CStr, statement: Deparsed) -> Result<(), OrochiError> {
     let source = server::with_snapshot(|| plan_source(statement, &[]))?;
     // SAFETY: the source is complete and unsaved; PostgreSQL takes it over and copies the name.
     unsafe {
+        super::hidden::register(name);
         pg_sys::DropPreparedStatement(name.as_ptr(), false);
         pg_sys::StorePreparedStatement(name.as_ptr(), source, false);
     }
@@ -47,6 +48,7 @@ pub fn store(name: &CStr, statement: Deparsed) -> Result<(), OrochiError> {
 
 /// DEALLOCATE ALL.
 pub fn drop_all() {
+    super::hidden::unregister_all();
     // SAFETY: portals hold their own references to plans.
     unsafe { pg_sys::DropAllPreparedStatements() };
 }

@@ -1,0 +1,114 @@
+//! Version differences in the state of a client backend.
+
+use super::workers::Port;
+use crate::pg::pg_sys;
+
+/// Null in a background worker.
+pub fn port() -> *mut Port {
+    // SAFETY: assigned once, when the process starts.
+    unsafe { pg_sys::MyProcPort.cast() }
+}
+
+/// `None` unless it has the four bytes of protocol 3.0.
+pub fn cancel_key() -> Option<u32> {
+    // SAFETY: assigned once at login, with the stated length.
+    unsafe {
+        #[cfg(feature = "pg18")]
+        return (pg_sys::MyCancelKeyLength == 4).then(|| u32::from_be_bytes(*(&raw const pg_sys::MyCancelKey).cast()));
+        #[cfg(not(feature = "pg18"))]
+        return Some(pg_sys::MyCancelKey as u32);
+    }
+}
+
+/// The records of all settings. They are valid until a library is loaded.
+pub fn all_settings() -> Vec<*mut pg_sys::config_generic> {
+    // SAFETY: the array has that many elements.
+    #[cfg(feature = "pg15")]
+    unsafe {
+        std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize).to_vec()
+    }
+    // SAFETY: the array has that many elements, and belongs to the caller.
+    #[cfg(not(feature = "pg15"))]
+    unsafe {
+        let mut count = 0;
+        let array = pg_sys::get_guc_variables(&mut count);
+        let all = std::slice::from_raw_parts(array, count as usize).to_vec();
+        pg_sys::pfree(array.cast());
+        all
+    }
+}
+
+/// Since PostgreSQL 16. Version 15 does not use the OID.
+pub const F_SYSTEM_USER: u32 = 6311;
+
+/// The authentication method and the identity that make up `system_user`.
+pub type Authentication = (std::ffi::c_uint, std::ffi::CString);
+
+#[cfg(feature = "pg15")]
+pub mod system_user {
+    pub fn get() -> Option<super::Authentication> {
+        None
+    }
+    pub fn set(_: Option<super::Authentication>) {}
+    pub fn publish() -> bool {
+        false
+    }
+}
+
+#[cfg(not(feature = "pg15"))]
+pub mod system_user {
+    use super::{Authentication, pg_sys};
+    use std::cell::RefCell;
+    use std::ffi::{CStr, c_char, c_uint};
+
+    /// `ClientConnectionInfo` of libpq/libpq-be.h.
+    #[repr(C)]
+    struct Info {
+        identity: *const c_char,
+        method: c_uint,
+    }
+
+    unsafe extern "C" {
+        static mut MyClientConnectionInfo: Info;
+        fn hba_authname(method: c_uint) -> *const c_char;
+    }
+
+    /// `USER_AUTH_LAST` of libpq/hba.h.
+    const LAST_METHOD: c_uint = if cfg!(feature = "pg18") { 15 } else { 14 };
+
+    thread_local! {
+        /// Owns the identity that [`set`] has installed.
+        static ADOPTED: RefCell<Option<Authentication>> = const { RefCell::new(None) };
+    }
+
+    pub fn get() -> Option<Authentication> {
+        // SAFETY: the identity is null or a terminated string.
+        unsafe {
+            let Info { identity, method } = MyClientConnectionInfo;
+            (!identity.is_null()).then(|| (method, CStr::from_ptr(identity).into()))
+        }
+    }
+
+    /// Takes effect in new parallel workers, at the end of the login, and with [`publish`].
+    pub fn set(authentication: Option<Authentication>) {
+        ADOPTED.set(authentication.filter(|(method, _)| *method <= LAST_METHOD));
+        let (method, identity) = ADOPTED.with_borrow(|adopted| {
+            adopted.as_ref().map_or((0, std::ptr::null()), |(method, identity)| (*method, identity.as_ptr()))
+        });
+        // SAFETY: the string lives until the next call.
+        unsafe { MyClientConnectionInfo = Info { identity, method } };
+    }
+
+    /// Defines `system_user`, which is possible once in a process. Returns whether it is defined.
+    pub fn publish() -> bool {
+        // SAFETY: the method is in range, and the strings are copied.
+        unsafe {
+            if pg_sys::GetSystemUser().is_null()
+                && let Some((method, identity)) = get()
+            {
+                pg_sys::InitializeSystemUser(identity.as_ptr(), hba_authname(method));
+            }
+            !pg_sys::GetSystemUser().is_null()
+        }
+    }
+}
