@@ -215,11 +215,46 @@ def test_user_code_gains_no_role(cluster):
     for statement, expected in attempts.items():
         code = f"SELECT public.attempt($try${statement}$try$)"
         ok(session, as_keeper(probe(WHO, keys=key)))
-        assert ok(session, probe(code, keys=key)) == ok(session, on_node_2(code)) == [(expected,)], statement
+        assert ok(session, on_node_2(code)) == ok(session, probe(code, keys=key)) == [(expected,)], statement
         deferred = perform(session, probe(f"{statement}; SELECT session_user || ' ' || current_user", "at_commit", key))
         assert deferred.error[0] == expected if expected.isdigit() else deferred.notices == [f"NOTICE:  {expected}"], statement
+        ok(session, "RESET ROLE")
         assert sqlstate(session, on_node_2(statement)) == (expected if expected.isdigit() else None), statement
         assert ok(session, on_node_2(WHO)) == [("gateway gateway none off",)], statement
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", [
+    "SET app.x = 'a'", "SET LOCAL app.x = 'a'", "SELECT set_config('app.x', 'a', true)", "RESET app.x", "SET ROLE clerk", "SET LOCAL ROLE clerk",
+    "SET work_mem = 100; SET LOCAL work_mem = 200", "SET search_path = app, public; SET TIME ZONE 'Asia/Tokyo'",
+    "SELECT attempt('SET app.x = 1')", "SELECT attempt('SET app.x = 1; SELECT 1 / 0')", "SELECT as_keeper('SELECT set_config(''app.x'', ''k'', false)')",
+])
+def test_set_in_remote_code(cluster, code):
+    code, key = f"{code}; SELECT 1", key_on(cluster, 2)
+    show = "SELECT current_user || string_agg(current_setting(name), ' ') FROM unnest('{app.x,work_mem,search_path,timezone}'::text[]) name"
+    look, reset = (show, probe(show)), "RESET ROLE; RESET ALL; SET app.x = 'client'"
+    change, deferred = probe(code, keys=key), probe(code, "at_commit", key)
+    nested = f"INSERT INTO probe VALUES ({key_on(cluster, 3)}, $outer${change}$outer$)"
+    compare(cluster, reset, *look, change, *look, reset, "BEGIN", "SAVEPOINT s", change, *look, "ROLLBACK TO s", *look, probe(code), *look, "COMMIT", *look,
+            reset, "BEGIN", change, "ROLLBACK", *look, deferred, *look, reset, "BEGIN", deferred, "SET CONSTRAINTS ALL IMMEDIATE", *look, "COMMIT",
+            reset, "BEGIN", nested, *look, "COMMIT", *look)
+
+
+@pytest.mark.slow
+def test_set_in_a_trigger_of_copy(cluster):
+    with closing(cluster.connect(user="gateway")) as session, session.cursor() as cursor:
+        cursor.copy_expert("COPY probe (k, code) FROM STDIN", io.StringIO(f"{key_on(cluster, 2)}\tSELECT set_config('app.x', 'copied', false)\n"))
+        assert ok(session, "SHOW app.x") == [("copied",)]
+
+
+@pytest.mark.slow
+def test_shipped_statements_are_not_listed(cluster):
+    key = key_on(cluster, 2)
+    listing = "SELECT string_agg(statement, ',') FROM pg_prepared_statements"
+    compare(cluster, as_keeper(probe("SELECT 'secret'")), *[probe(listing)] * 3, probe(listing, "at_commit"),
+            probe("SELECT attempt('SELECT 1 / count(*) FROM pg_prepared_statement()')"), probe("SELECT 1 / count(*) FROM pg_prepared_statements", keys=key),
+            "BEGIN", probe(f"DECLARE c CURSOR FOR {listing}; SELECT 1", keys=key), probe("FETCH c", keys=key), "COMMIT",
+            probe("PREPARE own AS SELECT 1; SELECT 1", keys=key), probe(listing, keys=key), failures=1)
 
 
 def test_security_definer_is_confined(cluster):

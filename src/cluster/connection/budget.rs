@@ -2,18 +2,21 @@
 //!
 //! A session first acquires a *share*, which allows one connection to every node, so sessions cannot deadlock over
 //! connections to different nodes. If no share is free, the session queues. While sessions are queued, shares are
-//! released between transactions, and idle sessions are woken to release theirs.
+//! passed on between transactions, together with their connections, and idle sessions are woken to pass on theirs.
 //!
 //! A queued session may hold row locks that share holders wait for. It is *urgent*: it goes first, turns are cut short for it,
 //! and it times out after [`LIMIT`]. To keep that rare, a session that has lost its share queues again before it writes.
 
 use super::capacity::Capacity;
+use super::handover::Released;
 use super::turn::Turn;
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::error::OrochiError;
+use crate::pg::memory::exhaustion;
 use crate::pg::pg_sys;
+use crate::pg::server::descriptor_passing::Inbox;
 use crate::pg::server::shmem::{self, Area};
 use crate::pg::server::{self, process};
 use crate::workers;
@@ -34,6 +37,10 @@ const HEAD_START: Duration = Duration::from_secs(30);
 const LIMIT: Duration = Duration::from_secs(10);
 /// Who waits longer is told of by `orochi.health()`.
 const LONG: Duration = Duration::from_secs(5);
+/// How long a handover waits for the end of read-only transactions on other nodes.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Replaces the ticket of a session that has been granted a share. The low bits are the grantor's process ID.
+const GRANTED: u64 = 1 << 63;
 const CHECK: &str = "node connections";
 
 /// A session that has a share, or waits for one.
@@ -49,6 +56,7 @@ struct Seat {
     since: AtomicI64,
     /// Others wait for its locks.
     gives_up: AtomicBool,
+    is_urgent: AtomicBool,
 }
 
 /// The shares of this server's sessions.
@@ -115,6 +123,16 @@ fn seat(shares: &'static Shares) -> Option<&'static Seat> {
 
 /// Takes part no more.
 fn leave() {
+    if let Some((shares, seat)) = AREA.get().zip(MINE.get()) {
+        // A termination does not unwind the wait.
+        if seat.ticket.load(Acquire) != 0 {
+            shares.dequeue(seat);
+            Inbox::unlink();
+        }
+        if !seat.is_busy.load(Relaxed) && !exhaustion::is_exiting() {
+            shares.hand_over(seat, Duration::ZERO);
+        }
+    }
     release();
     if let Some(seat) = MINE.take() {
         seat.session.store(0, Release);
@@ -133,12 +151,15 @@ pub fn take() -> Result<(), OrochiError> {
         shares.capacity.begin_ramp_up();
     }
     WAS_EVICTED.set(false);
-    if has_queue || !shares.try_take() {
-        Line::join(shares, seat).wait()?;
-    }
+    let released = if has_queue || !shares.try_take() { Line::join(shares, seat).wait()? } else { None };
     seat.shares.store(1, Relaxed);
     TURN.set(Some(Turn::begin()));
-    Ok(())
+    released.map_or(Ok(()), Released::resume)
+}
+
+/// Extends the session's turn by this much work.
+pub(super) fn charge(work: Duration) {
+    TURN.set(TURN.get().map(|turn| turn.with_more_work(work)));
 }
 
 /// Before a write to this node's shards. The transaction will probably need other nodes too, and had better wait without row locks.
@@ -193,10 +214,11 @@ pub fn at_end_of_transaction() {
         if shares.waiting.load(Relaxed) > 0 {
             // The last session to be admitted may have added its side share.
             let is_exceeded = shares.taken.load(Relaxed) > shares.limit.load(Relaxed) + 1;
-            if !turn.is_over(is_exceeded || shares.urgent.load(Relaxed) > 0) {
+            if !turn.is_over(is_exceeded || shares.urgent.load(Relaxed) > 0) || shares.first().is_none() {
                 return;
             }
             WAS_EVICTED.set(!super::is_unused());
+            shares.hand_over(seat, RELEASE_TIMEOUT);
             super::close_idle(0);
         }
         if super::is_unused() {
@@ -222,13 +244,45 @@ impl Shares {
         self.taken.fetch_update(AcqRel, Relaxed, |taken| (taken < budget).then_some(taken + 1)).is_ok()
     }
 
-    fn first(&self) -> Option<&Seat> {
+    /// The first session in the queue, and its ticket.
+    fn first(&self) -> Option<(u64, &Seat)> {
         let tickets = self.seats().iter().map(|seat| (seat.ticket.load(Acquire), seat));
-        tickets.filter(|(ticket, _)| *ticket > 0).min_by_key(|(ticket, _)| *ticket).map(|(_, seat)| seat)
+        tickets.filter(|(ticket, _)| (1..GRANTED).contains(ticket)).min_by_key(|(ticket, _)| *ticket)
+    }
+
+    /// Grants this session's share and connections to the first in the queue, unless the limit is exceeded. Raises nothing.
+    fn hand_over(&self, seat: &Seat, timeout: Duration) {
+        let held = seat.shares.load(Relaxed);
+        let is_exceeded = self.taken.load(Relaxed) >= self.limit.load(Relaxed) + held;
+        if held == 0 || is_exceeded || self.first().is_none() || !super::in_transaction().is_empty() {
+            return;
+        }
+        if has_side_share() {
+            super::side::close_idle();
+        }
+        let released = Released::from_session(timeout);
+        while let Some((ticket, next)) = self.first() {
+            let session = next.session.load(Relaxed) as i32;
+            released.offer_to(session);
+            if next.ticket.compare_exchange(ticket, GRANTED | server::my_pid() as u64, AcqRel, Relaxed).is_ok() {
+                seat.shares.fetch_sub(1, Relaxed);
+                return process::wake(session);
+            }
+        }
+    }
+
+    /// Ends a wait, and frees a share that was granted but not accepted.
+    fn dequeue(&self, seat: &Seat) {
+        if seat.ticket.swap(0, AcqRel) >= GRANTED {
+            self.taken.fetch_sub(1, AcqRel);
+        }
+        self.waiting.fetch_sub(1, AcqRel);
+        self.urgent.fetch_sub(seat.is_urgent.load(Relaxed).into(), AcqRel);
+        self.wake_first();
     }
 
     fn wake_first(&self) {
-        self.first().inspect(|seat| process::wake(seat.session.load(Relaxed) as i32));
+        self.first().inspect(|(_, seat)| process::wake(seat.session.load(Relaxed) as i32));
     }
 
     /// Wakes an idle session, so that it looks whether somebody waits.
@@ -246,29 +300,35 @@ impl Shares {
 struct Line {
     shares: &'static Shares,
     seat: &'static Seat,
-    is_urgent: bool,
+    inbox: Option<Inbox>,
 }
 
 impl Line {
     fn join(shares: &'static Shares, seat: &'static Seat) -> Self {
-        let is_urgent = is_urgent();
+        let (is_urgent, inbox) = (is_urgent(), Inbox::open().ok());
+        seat.is_urgent.store(is_urgent, Relaxed);
         let ticket = workers::now() as u64 + if is_urgent { 1 } else { HEAD_START.as_micros() as u64 };
         shares.urgent.fetch_add(is_urgent.into(), AcqRel);
         seat.gives_up.store(false, Relaxed);
         seat.since.store(workers::now(), Relaxed);
         seat.ticket.store(ticket, Release);
         shares.waiting.fetch_add(1, AcqRel);
-        Self { shares, seat, is_urgent }
+        Self { shares, seat, inbox }
     }
 
     /// Waits for a share. A participant's wait is limited, because others may be waiting for its coordinator's share.
-    fn wait(&self) -> Result<(), OrochiError> {
+    fn wait(&self) -> Result<Option<Released>, OrochiError> {
         let began = Instant::now();
         let is_limited = super::participant::is_active();
         // SAFETY: a variable of this process.
         let patience = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
         for number in server::my_pid() as usize.. {
-            let is_first = self.shares.first().is_some_and(|first| std::ptr::eq(first, self.seat));
+            let ticket = self.seat.ticket.load(Acquire);
+            if ticket >= GRANTED {
+                self.seat.ticket.store(0, Release);
+                return Ok(self.inbox.as_ref().and_then(|inbox| Released::receive(inbox, (ticket - GRANTED) as i32)));
+            }
+            let is_first = self.shares.first().is_some_and(|(_, first)| std::ptr::eq(first, self.seat));
             if is_first {
                 if self.shares.try_take() {
                     break;
@@ -295,16 +355,13 @@ impl Line {
                 });
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
 impl Drop for Line {
     fn drop(&mut self) {
-        self.seat.ticket.store(0, Release);
-        self.shares.waiting.fetch_sub(1, AcqRel);
-        self.shares.urgent.fetch_sub(self.is_urgent.into(), AcqRel);
-        self.shares.wake_first();
+        self.shares.dequeue(self.seat);
     }
 }
 

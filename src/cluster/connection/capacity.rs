@@ -1,7 +1,8 @@
 //! The default of `orochi.max_node_connections`, which leaves room for the clients of the other nodes.
 //!
-//! A node reports its spare slots with every handshake. Sessions that wait for a share cause handshakes, so the reports are recent when they matter.
+//! A node reports its spare slots with every login and handover, so the reports are recent when they matter.
 
+use super::credentials;
 use super::participant::registry;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::{pg_sys, server};
@@ -26,9 +27,23 @@ pub struct Capacity {
 }
 
 /// How many connections from other nodes fit beside this server's clients.
+///
+/// Participants that are starting or exiting must not count as clients, or each new connection would close another. Only in a transaction.
 pub fn spare_slots() -> u32 {
+    // SAFETY: a catalog lookup by a terminated name.
+    let cluster_role = unsafe { pg_sys::get_role_oid(credentials::ROLE.as_ptr(), true) };
+    let roles = server::clients::login_roles();
+    let participants = roles.iter().filter(|role| **role == cluster_role).count().max(registry::count());
+    slots_beside(roles.len().saturating_sub(participants) as i32)
+}
+
+/// The same if every backend that is logging in turns out to be a client.
+fn assumed_spare_slots() -> u32 {
     // SAFETY: counts the process array under its lock; the invalid OID means all databases.
-    let clients = unsafe { pg_sys::CountDBConnections(pg_sys::InvalidOid) } - registry::count() as i32;
+    slots_beside(unsafe { pg_sys::CountDBConnections(pg_sys::InvalidOid) } - registry::count() as i32)
+}
+
+fn slots_beside(clients: i32) -> u32 {
     (server::max_connections() - RESERVED - clients).max(0) as u32
 }
 
@@ -47,7 +62,7 @@ impl Capacity {
     pub fn per_node(&self) -> u32 {
         let now = workers::now();
         let recent = self.reports.iter().filter(|(_, expiry)| expiry.load(Relaxed) > now);
-        let assumed = (now < self.ramp_up_end.load(Relaxed)).then(spare_slots);
+        let assumed = (now < self.ramp_up_end.load(Relaxed)).then(assumed_spare_slots);
         let half = (server::max_connections() - RESERVED).max(0) as u32 / 2;
         let slots = recent.map(|(slots, _)| slots.load(Relaxed)).chain(assumed).fold(half, u32::min);
         let others = map::current().ok().flatten().map_or(1, |map| map.others().count().max(1));

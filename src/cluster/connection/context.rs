@@ -6,6 +6,7 @@ use super::relay::visibility::Caller;
 use super::{notices, participant, relay};
 use crate::cluster::map::{self, Version};
 use crate::pg::executor::output_styles::Styles;
+use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
 use crate::pg::server::replication;
@@ -116,6 +117,7 @@ impl SessionState {
             search_path: self.search_path.clone(),
             settings,
             styles: self.styles,
+            client: Some(Box::new(ClientInfo::get())),
         }
     }
 }

@@ -260,7 +260,10 @@ impl Link {
 
     /// Whether the connection can be used for another transaction.
     pub fn is_ready(&self) -> bool {
-        let patience = Patience::Session(Some(Instant::now() + ANSWER_TIMEOUT));
+        self.becomes_ready(Patience::Session(Some(Instant::now() + ANSWER_TIMEOUT)))
+    }
+
+    pub(super) fn becomes_ready(&self, patience: Patience) -> bool {
         let has_ended = !self.is_ending.take() || matches!(self.end_script(patience), Ok(Ok(_)));
         // Takes notice of a connection that the other end has closed, maybe after a last word.
         has_ended && (0..2).all(|_| self.connection.receive() != Progress::Failed) && self.is_usable()

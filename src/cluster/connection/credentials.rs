@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::ffi::{CStr, CString};
 use std::{fs, io};
 
-pub const ROLE: &CStr = c"orochi_node";
+pub const ROLE: &CStr = crate::cluster::fence::sessions::PARTICIPANT_ROLE;
 
 /// Written when the server joins its cluster.
 const MEMBER_FILE: &str = "orochi_cluster/member.json";
@@ -97,6 +97,11 @@ pub fn password() -> Result<CString, OrochiError> {
 /// The answer to a challenge. It names the node, so it cannot be relayed to another one.
 pub fn proof(node: NodeId, challenge: &str) -> Result<String, OrochiError> {
     sign(&format!("challenge {node} {challenge}"))
+}
+
+/// Entitles a session to a released participant. The coordinator chooses the nonce, so no server can ask for a particular proof.
+pub fn resumption_proof(nonce: &str) -> Result<String, OrochiError> {
+    sign(&format!("resume {nonce}"))
 }
 
 /// Creates the role on this server, or repairs its password and its CONNECT privilege. The caller is a superuser.

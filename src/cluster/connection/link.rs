@@ -29,6 +29,10 @@ pub struct Link {
     _socket: Socket,
     /// The process at the other end.
     process: Cell<i32>,
+    /// Set if another session may take over the connection.
+    pub(super) handover_nonce: Cell<Option<String>>,
+    /// Set if the connection was taken over, so that libpq cannot cancel its statements.
+    pub(super) cancel_packet: Cell<Option<u128>>,
     /// Whether the node has a standby, and when that was read.
     pub(super) has_standby: Cell<Option<(bool, Instant)>>,
     pub(super) replay: RefCell<Option<Box<Replay>>>,
@@ -96,6 +100,8 @@ impl Link {
             connection: start()?,
             _socket: socket,
             process: Cell::new(0),
+            handover_nonce: Cell::new(None),
+            cancel_packet: Cell::new(None),
             has_standby: Cell::new(None),
             replay: RefCell::default(),
             level: Cell::new(0),
@@ -130,6 +136,8 @@ impl Link {
         self.connection.swap(&other.connection);
         self.node.swap(&other.node);
         self.process.swap(&other.process);
+        self.handover_nonce.swap(&other.handover_nonce);
+        self.cancel_packet.swap(&other.cancel_packet);
         self.forget_remote_state();
     }
 

@@ -35,7 +35,10 @@ impl Link {
             protocol: Range::accepted_at(map.cluster_version),
         };
         let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
-            (link, Ok(())) => link,
+            (link, Ok(())) => {
+                link.allow_handover(&map);
+                link
+            }
             (link, Err(Stopped::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(Stopped::Lost))?,
             (link, Err(stopped)) => return Err(link.gone(stopped)),
         };
@@ -70,7 +73,7 @@ pub(super) fn missing(id: NodeId) -> OrochiError {
     }
 }
 
-fn timeout(is_interruptible: bool) -> Patience {
+pub(super) fn timeout(is_interruptible: bool) -> Patience {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     if is_interruptible { Patience::Session(Some(deadline)) } else { Patience::Until(deadline) }
 }

@@ -1,8 +1,8 @@
 //! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
 //!
-//! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`], [`capacity`], [`turn`]: how many there are in all.
+//! - [`link`]: a connection. [`login`]: opening it. [`credentials`]: the cluster secret and role. [`budget`], [`capacity`], [`turn`]: how many there are in all. [`handover`]: passing them to another session.
 //! - [`wait`]: waits on a socket. [`failover`]: reconnecting to a new primary. [`standby`]: waits for replication.
-//! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications.
+//! - [`planned`]: deparsed statements. [`node_query`]: internal ones. [`copy`]: COPY FROM. [`reply`]: results. [`notices`]: notices and notifications. [`remote_settings`]: SET on participants.
 //! - [`side`]: a second connection, outside the transaction. [`callback`]: requests from participants. [`relay`]: their statements for other nodes.
 //! - [`protocol`]: control messages. [`context`]: the session that they describe. [`participant`]: the backend that receives them.
 //! - [`control`], [`nesting`], [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit. `cluster::transaction` ends transactions.
@@ -17,6 +17,7 @@ mod copy;
 pub mod credentials;
 mod events;
 pub mod failover;
+mod handover;
 mod link;
 mod login;
 mod nesting;
@@ -26,6 +27,7 @@ pub mod participant;
 mod planned;
 mod protocol;
 pub mod relay;
+mod remote_settings;
 mod reply;
 pub mod serializable;
 pub mod side;
@@ -114,7 +116,12 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     check_new(id)?;
     close_idle(MOST_IDLE);
     budget::take()?;
+    // The share may have come with connections.
+    if let Some(link) = existing(id) {
+        return Ok(link);
+    }
     let link = Rc::new(failover::open(id)?);
+    budget::charge(turn::NEW_BACKEND);
     finish(&link)?;
     LINKS.with_borrow_mut(|links| links.insert(id, link.clone()));
     Ok(link)

@@ -3,8 +3,8 @@
 //! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
 
 use super::participant::notify;
-use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE};
-use super::{callback, relay};
+use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE, SETTINGS_SQLSTATE};
+use super::{callback, relay, remote_settings};
 use crate::cluster::sequence_values;
 use crate::pg::client::libpq::{Answer, NoticeHandler};
 use crate::pg::error::report::Report;
@@ -39,6 +39,10 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         }
     } else if report.sqlstate == sequence_values::SQLSTATE && notice.error_field(b'F').as_deref() == Some("orochi") {
         sequence_values::receive(&report.message);
+    } else if report.sqlstate == SETTINGS_SQLSTATE {
+        if level == PgLogLevel::INFO && notice.error_field(b'F').as_deref() == Some("orochi") {
+            remote_settings::receive(&report.message);
+        }
     } else if report.sqlstate == RELAY_SQLSTATE {
         if level == PgLogLevel::INFO && notice.error_field(b'F').as_deref() == Some("orochi") {
             relay::receive(report);
@@ -82,9 +86,12 @@ pub(super) fn forward() {
 pub fn deliver() {
     forward();
     // What follows the end of a mirrored subtransaction does not belong to it.
-    if (callback::is_due() || RECEIVED.with_borrow(|received| !received.is_empty())) && relay::has_pending_end() {
+    if (callback::is_due() || remote_settings::is_pending() || RECEIVED.with_borrow(|received| !received.is_empty()))
+        && relay::has_pending_end()
+    {
         return;
     }
+    remote_settings::apply();
     let is_due = |notification: &mut Notification| notification.level >= server::transaction_level();
     for notification in RECEIVED.with_borrow_mut(|received| received.extract_if(.., is_due).collect::<Vec<_>>()) {
         notify::issue(&notification.channel, &notification.payload);
@@ -97,5 +104,6 @@ pub fn discard(level: i32) {
     NOTICES.take();
     sequence_values::apply_received();
     callback::discard(level);
+    remote_settings::discard(level);
     RECEIVED.with_borrow_mut(|received| received.retain(|notification| notification.level < level));
 }

@@ -10,7 +10,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::FormData_pg_attribute;
 use crate::pg::server::identity::role_name;
 use crate::pg::server::{self, session_settings};
-use crate::pg::statement::{CheckAs, Deparsed};
+use crate::pg::statement::Deparsed;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
@@ -23,8 +23,7 @@ const MOST: usize = 400;
 const UNCACHED: u64 = 0;
 
 thread_local! {
-    /// That of the next one.
-    static NUMBER: Cell<u64> = const { Cell::new(1) };
+
     /// See [`Link::always_forward`].
     static FORWARDED: RefCell<Vec<&'static CStr>> = const { RefCell::new(Vec::new()) };
 }
@@ -41,11 +40,14 @@ impl Shape {
     }
 }
 
+/// A statement's text, the OIDs of the roles that it is checked as, and its shape.
+type Key = (String, [u32; 2], Shape);
+
 /// The statements that the other end has planned.
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 pub struct Plans {
-    /// By their texts.
-    numbers: RefCell<HashMap<(String, CheckAs, Shape), u64>>,
+    numbers: RefCell<HashMap<Key, u64>>,
+    last_number: Cell<u64>,
     /// There are others that are not needed any more.
     are_stale: Cell<bool>,
 }
@@ -54,7 +56,8 @@ impl Plans {
     /// The number of a statement, and whether it is still to be prepared.
     fn number(&self, statement: Deparsed, shape: Shape) -> (u64, bool) {
         let mut numbers = self.numbers.borrow_mut();
-        let key = (statement.text.to_owned(), statement.check_as, shape);
+        let key =
+            (statement.text.to_owned(), [statement.check_as.target, statement.check_as.sources].map(u32::from), shape);
         if let Some(number) = numbers.get(&key) {
             return (*number, false);
         }
@@ -62,8 +65,8 @@ impl Plans {
             numbers.clear();
             self.are_stale.set(true);
         }
-        let number = NUMBER.get();
-        NUMBER.set(number + 1);
+        let number = self.last_number.get() + 1;
+        self.last_number.set(number);
         numbers.insert(key, number);
         (number, true)
     }

@@ -8,6 +8,7 @@ use super::relay::visibility::Caller;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
 use crate::pg::executor::output_styles::Styles;
+use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::timestamps::Timestamps;
 use orochi_raft::version::Range;
 use serde::{Deserialize, Serialize};
@@ -24,10 +25,14 @@ pub const STATEMENT_PREFIX: &str = "orochi_";
 pub const NOTIFICATION_SQLSTATE: &str = "00OR1";
 /// The same for a [`Callback`].
 pub const CALLBACK_SQLSTATE: &str = "00OR2";
+/// The same for changed settings.
+pub const SETTINGS_SQLSTATE: &str = "00ORS";
 /// The same for the steps of a nested statement.
 pub const RELAY_SQLSTATE: &str = "00OR9";
 /// The parameter in which a participant reports the result of a [`Message::Request`].
 pub const RESULT: &CStr = c"orochi.result";
+/// The parameter in which a participant reports [`Resumed`].
+pub const RESUMED: &CStr = c"orochi.resumed";
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
@@ -59,6 +64,18 @@ pub enum Message {
     Deliver { process: i32, token: u32, steps: String },
     /// Fires the deferred triggers, as a commit would. Since cluster version 2.
     FireDeferred,
+    /// Resets the participant, which then waits for another session on the same socket. Since cluster version 2.
+    Release { nonce: String, uses_tls: bool },
+}
+
+/// What a released participant tells its next session.
+#[derive(Serialize, Deserialize)]
+pub struct Resumed {
+    pub cancel_packet: u128,
+    pub spare_slots: u32,
+    /// The custom settings that earlier sessions have defined.
+    pub placeholders: Vec<String>,
+    pub has_reset_plans: bool,
 }
 
 /// A node between two failovers.
@@ -119,6 +136,9 @@ pub struct Session {
     /// The client's output formats, unless they are the portable ones. Versions before 0.4.0 ignore them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub styles: Option<Styles>,
+    /// Versions before 0.4.0 ignore it.
+    #[serde(default)]
+    pub client: Option<Box<ClientInfo>>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -6,6 +6,8 @@ use crate::pg::client::libpq::Progress;
 use crate::pg::server::process;
 use crate::pg::{check_for_interrupts, pg_sys};
 use std::ffi::{c_int, c_long};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -132,6 +134,18 @@ pub fn blocking(link: &Link, patience: Patience, call: impl FnOnce() -> bool + S
 
 /// Cancels the current statement. After `false` the request may still arrive, so the connection must not be used for another one.
 pub fn cancel(link: &Link, deadline: Instant) -> bool {
+    if let Some(packet) = link.cancel_packet.get() {
+        let Some(Ok(address)) = link.connection.tcp_stream().map(|stream| stream.peer_addr()) else { return false };
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let send = move || {
+            let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+            stream.set_read_timeout(Some(timeout))?;
+            stream.write_all(&packet.to_be_bytes())?;
+            // The server closes the connection when it has signaled the backend.
+            stream.read(&mut [0])
+        };
+        return blocking(link, Patience::Until(deadline), move || send().is_ok());
+    }
     // libpq has no non-blocking cancellation before version 17.
     let request = link.connection.cancel_request();
     blocking(link, Patience::Until(deadline), move || request.send())

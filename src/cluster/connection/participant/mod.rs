@@ -3,27 +3,29 @@
 //! It becomes a participant by answering a challenge, and then runs each statement in the session that the coordinator describes.
 //!
 //! - [`handshake`]: cluster, node and epoch. [`registry`]: all participants of the server.
-//! - [`session`]: roles and settings. [`notify`]: NOTIFY. [`guards`]: what only a coordinator may do.
+//! - [`session`]: roles and settings. [`notify`]: NOTIFY. [`guards`]: what only a coordinator may do. [`reuse`]: serving another session.
 
 pub mod guards;
 mod handshake;
 pub mod notify;
 pub mod registry;
+pub mod reuse;
 pub(super) mod session;
 
 use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX, SPARE_SLOTS};
-use super::{capacity, credentials, relay, serializable, side, standby};
+use super::{capacity, credentials, relay, remote_settings, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
+use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::output_styles;
+use crate::pg::executor::{inherited, output_styles};
 use crate::pg::memory::tracked_local;
 use crate::pg::node::plan_tree;
 use crate::pg::pg_sys::{self, Node, NodeTag};
 use crate::pg::server::identity::role_oid;
-use crate::pg::server::{self, authentication, locked_settings};
-use crate::pg::statement::{CheckAs, Deparsed, prepared};
+use crate::pg::server::{self, authentication, locked_settings, setting_changes};
+use crate::pg::statement::{CheckAs, Deparsed, hidden, prepared};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};
@@ -85,6 +87,22 @@ fn reserved(operation: &str) -> OrochiError {
     }
 }
 
+/// An expression is being prepared to call a function. Unguarded: it owns nothing.
+pub fn before_call(function: pg_sys::Oid) {
+    #[pg_guard]
+    extern "C-unwind" fn publish_system_user() {
+        if system_user::publish() {
+            reuse::forbid();
+        }
+    }
+    match function.to_u32() {
+        pg_sys::F_SET_CONFIG => setting_changes::expect(),
+        pg_sys::F_PG_PREPARED_STATEMENT => hidden::enable(),
+        F_SYSTEM_USER if is_active() => publish_system_user(),
+        _ => {}
+    }
+}
+
 /// Whether a utility statement is a control message. Raises nothing.
 ///
 /// # Safety
@@ -139,6 +157,10 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             let origin = relay::begin_statement(origin);
             ORIGIN.set(Some(origin));
             notify::set_statement_level(level);
+            hidden::restore();
+            setting_changes::send_to(
+                (origin == Origin::Client && relay::is_available()).then_some(remote_settings::report),
+            );
             timestamps.adopt();
             crate::cluster::sequence_values::adopt(sequences.map(|changes| *changes));
             session::apply(changed, origin)
@@ -153,7 +175,11 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         }
         Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
         Message::FireDeferred => {
-            output_styles::with_adopted(&relay::deferred::fire_here);
+            setting_changes::record(&|| output_styles::with_adopted(&relay::deferred::fire_here));
+            Ok(())
+        }
+        Message::Release { nonce, uses_tls } => {
+            reuse::await_next_session(&nonce, uses_tls);
             Ok(())
         }
         Message::Certify => serializable::certify_for_coordinator(),
@@ -172,6 +198,7 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
         (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
             if ORIGIN.replace(Some(Origin::User)).is_none() {
                 locked_settings::lock();
+                inherited::install_hooks();
                 if let Some([coordinator, _]) = ENDS.get() {
                     registry::enter(coordinator);
                 }

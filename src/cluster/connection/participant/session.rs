@@ -18,6 +18,8 @@ use std::ffi::CString;
 #[derive(Default)]
 struct Desired {
     identity: Option<Identity>,
+    /// User code has run SET ROLE. Unlike an adopted role, that one may end before COMMIT PREPARED.
+    has_own_role: bool,
     code_owner: Option<CString>,
     search_path: CString,
     styles: Option<Styles>,
@@ -44,6 +46,10 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
         if let Some(session) = changed {
             desired.update(session);
         }
+        if std::mem::take(&mut desired.has_own_role) {
+            CurrentUser::clear_context();
+            session_settings::set(c"role", None, true);
+        }
         desired
             .identity
             .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session state".into()))?
@@ -65,6 +71,22 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
     })
 }
 
+/// No statement can run until the next session has been described.
+pub(super) fn forget() {
+    DESIRED.take();
+}
+
+/// User code has changed a setting. From the next statement on, it has the coordinator's value or this node's default.
+pub fn track(name: &str) {
+    if name == "role" {
+        DESIRED.with_borrow_mut(|desired| desired.has_own_role = true);
+    } else if !["search_path", "seed"].contains(&name) && !name.starts_with("transaction_") {
+        let default = Value { wanted: None, is_privileged: true, canonical: None, was_applied: true };
+        DESIRED
+            .with_borrow_mut(|desired| _ = desired.settings.entry(to_c(name.to_ascii_lowercase())).or_insert(default));
+    }
+}
+
 impl Desired {
     fn update(&mut self, session: Session) {
         // If a role does not exist here, the previous identity must not stay valid.
@@ -77,10 +99,13 @@ impl Desired {
         });
         self.code_owner = session.code_owner.map(to_c);
         self.styles = session.styles;
+        if let Some(client) = session.client {
+            client.adopt();
+        }
         self.search_path = to_c(session.search_path);
         let mut previous = std::mem::take(&mut self.settings);
         for setting in session.settings {
-            let (name, wanted) = (to_c(setting.name), Some(to_c(setting.value)));
+            let (name, wanted) = (to_c(setting.name.to_ascii_lowercase()), Some(to_c(setting.value)));
             let old = previous.remove(&name);
             let was_applied = old.as_ref().is_some_and(|old| old.was_applied);
             let canonical = old.filter(|old| old.wanted == wanted).and_then(|old| old.canonical);
