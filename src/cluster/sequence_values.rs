@@ -107,6 +107,15 @@ pub fn discard() {
     DISCARDED_AT.set(next_version());
 }
 
+/// Before a participant serves another session.
+pub fn reset() {
+    VALUES.take();
+    LAST.take();
+    DISCARDED_AT.take();
+    REPORTED.take();
+    VERSION.take();
+}
+
 /// The changes after version `known`, which is advanced.
 pub fn changes_since(known: &Cell<u64>) -> Option<Changes> {
     if known.get() == VERSION.get() || map::cluster_version() < Version::V2 {

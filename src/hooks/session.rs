@@ -11,6 +11,7 @@ use crate::hypertable::stale_plans;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::identity::CurrentUser;
+use crate::pg::server::setting_changes;
 use crate::pg::server::timestamps;
 use crate::pg::statement::{self, analysis};
 use std::ffi::{CStr, c_char};
@@ -149,9 +150,17 @@ pub unsafe extern "C-unwind" fn process_utility(
             reserve::require();
             return statements::after(node);
         }
+        participant::reuse::note_utility_statement((*node).type_);
         timestamps::restore();
         match (*node).type_ {
-            NodeTag::T_ConstraintsSetStmt => crate::pg::executor::output_styles::with_adopted(&next),
+            NodeTag::T_ConstraintsSetStmt => {
+                setting_changes::record(&|| crate::pg::executor::output_styles::with_adopted(&next))
+            }
+            NodeTag::T_CopyStmt => setting_changes::record(&next),
+            NodeTag::T_VariableSetStmt => {
+                setting_changes::expect();
+                next();
+            }
             NodeTag::T_NotifyStmt => notify::execute(node.cast()),
             // A rollback restores the savepoint's security context and then `role`, for which that context must be clear.
             NodeTag::T_TransactionStmt
@@ -170,6 +179,9 @@ pub unsafe extern "C-unwind" fn process_utility(
 }
 
 pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
+    if participant::is_active() {
+        participant::reuse::note_function(function);
+    }
     analysis::is_active() && analysis::watches(function)
         || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
         || gapfill::prevents_inlining(function)

@@ -54,6 +54,10 @@ unsafe extern "C-unwind" fn check_login(port: *const Port) {
     // SAFETY: the port lives as long as the process.
     let port = unsafe { &*port };
     sessions::reserve_slots(port);
+    if port.user_name() == sessions::PARTICIPANT_ROLE {
+        // It can be defined only once, and a participant needs its client's.
+        crate::pg::compat::session::system_user::set(None);
+    }
     if !is_closed() {
         return;
     }

@@ -9,6 +9,7 @@ use std::ffi::CStr;
 
 pub const RAFT_APPLICATION: &CStr = c"orochi cluster";
 pub const PARTICIPANT_APPLICATION: &CStr = c"orochi";
+pub const PARTICIPANT_ROLE: &CStr = c"orochi_node";
 /// Besides one for the heartbeats of each other member: the leader's, and a candidate's, a proposal's or the probe's.
 const FURTHER_RAFT_SESSIONS: usize = 2;
 

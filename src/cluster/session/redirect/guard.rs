@@ -39,6 +39,7 @@ pub fn install() {
 
 /// Unguarded: it owns nothing.
 fn on_call(function: Oid) {
+    participant::before_call(function);
     if let Some(builtin) = Builtin::find(function) {
         check(builtin);
     }
