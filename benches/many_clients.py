@@ -9,6 +9,7 @@ an error, or at full size if a ratio misses its bar.
 import argparse
 import re
 import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +23,7 @@ from scale_out import cpu_seconds  # noqa: E402
 
 FEW, MANY = 50, 200
 MAX_RATIO = 1.5
+PERCENTILES = {"median": 0.5, "p99": 0.99, "p99.9": 0.999, "max": 1}
 
 
 @dataclass
@@ -31,9 +33,14 @@ class Run:
     #: Including those between nodes.
     connections: int
     errors: list[str]
+    #: Of all transactions, in ascending order.
+    latencies_ms: list[float]
 
     def __str__(self) -> str:
-        return f"{self.cpu_ms:.3f} ms of CPU each for {self.transactions} transactions, {self.connections} connections, {len(self.errors)} errors"
+        times = self.latencies_ms or [0]
+        latency = ", ".join(f"{name} {times[int(rank * (len(times) - 1))]:.0f}" for name, rank in PERCENTILES.items())
+        return (f"{self.cpu_ms:.3f} ms of CPU each for {self.transactions} transactions, {self.connections} connections, {len(self.errors)} errors; "
+                f"latency in ms: mean {sum(times) / len(times):.0f}, {latency}")
 
 
 def pgbench(server: Server, *options: object) -> tuple[int, list[str]]:
@@ -44,12 +51,19 @@ def pgbench(server: Server, *options: object) -> tuple[int, list[str]]:
     return sum(map(int, re.findall(r"actually processed: (\d+)", output))), errors or ([output] if done.returncode else [])
 
 
+def take_latencies(server: Server) -> Iterator[float]:
+    for log in server.root.glob("latency.*"):
+        yield from (int(microseconds) / 1000 for microseconds in re.findall(r"^\d+ \d+ (\d+) ", log.read_text(), re.M))
+        log.unlink()
+
+
 def measure(servers: list[Server], clients: int, options: tuple[str, ...], seconds: int) -> Run:
     def connections() -> int:
         return sum(int(server.scalar("SELECT sum(sessions) FROM pg_stat_database")) for server in servers)
 
     def run(index: int) -> tuple[int, list[str]]:
-        return pgbench(servers[index], "-n", "-M", "prepared", "-c", len(range(index, clients, len(servers))), "-T", seconds, *options)
+        return pgbench(servers[index], "-n", "-M", "prepared", "-c", len(range(index, clients, len(servers))), "-T", seconds,
+                       "--log", "--log-prefix", servers[index].root / "latency", *options)
 
     for server in servers:
         server.query("VACUUM ANALYZE")
@@ -58,7 +72,8 @@ def measure(servers: list[Server], clients: int, options: tuple[str, ...], secon
     with ThreadPoolExecutor(len(servers)) as pool:
         results = list(pool.map(run, range(len(servers))))
     used, transactions = sum(map(cpu_seconds, servers)) - used, sum(count for count, _ in results)
-    return Run(1000 * used / max(transactions, 1), transactions, connections() - opened, [error for _, errors in results for error in errors])
+    return Run(1000 * used / max(transactions, 1), transactions, connections() - opened, [error for _, errors in results for error in errors],
+               sorted(latency for server in servers for latency in take_latencies(server)))
 
 
 def main() -> None:
