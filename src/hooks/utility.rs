@@ -304,6 +304,11 @@ impl Call {
                     self.run_keeping_parts(Ref::of(sequence_parking::before_alter(statement.raw())));
                     sequence_parking::after_alter(node.cast());
                 }
+                NodeTag::T_CreateTrigStmt => {
+                    self.run_keeping_parts(statement);
+                    reserve::require();
+                    crate::partitioning::parts::triggers::after_create(node.cast());
+                }
                 NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
                 NodeTag::T_VacuumStmt => {
                     self.run_keeping_parts(statement);

@@ -292,3 +292,15 @@ def test_dump_of_a_single_server(server, database):
     server.run("psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", server.dsn(database), "-f", "-", stdin=dump)
     assert [ok(session, query) for query in queries] == before and len(before[0]) == 2
     session.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_hypertable", [False, True])
+def test_statement_trigger_replaces_row_trigger(pair, is_hypertable):
+    pair.create("""CREATE TABLE t (k int, at date NOT NULL); INSERT INTO t SELECT generate_series(1, 9), '2020-01-01';
+        CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'""", t=DISTRIBUTED)
+    if is_hypertable:
+        ok(pair.nodes[0], "SELECT orochi.create_hypertable('t', 'at', migrate_data => true)")
+    for level in ("ROW", "STATEMENT", "ROW"):
+        pair.run(f"CREATE OR REPLACE TRIGGER skip BEFORE INSERT ON t FOR EACH {level} EXECUTE FUNCTION skip()", "INSERT INTO t TABLE t")
+        pair.same("SELECT count(*) FROM t")

@@ -6,7 +6,7 @@
 //!
 //! - [`statements`]: the utility hook's entry points. [`attachments`]: the registry.
 //! - [`subcommands`] classifies ALTER TABLE, [`alter`] applies it to existing parts, and [`inherit`] to new ones.
-//! - [`schema`], [`privileges`], [`identity`], [`parameters`]: single properties. [`drop_guard`]: cascading drops.
+//! - [`schema`], [`privileges`], [`identity`], [`parameters`], [`triggers`]: single properties. [`drop_guard`]: cascading drops.
 
 mod alter;
 mod attachments;
@@ -18,6 +18,7 @@ mod privileges;
 mod schema;
 pub mod statements;
 pub mod subcommands;
+pub mod triggers;
 
 pub use attachments::{Attachment, Conversion, Ownership, around_conversion, register};
 pub use statements::{FollowUp, Stage};

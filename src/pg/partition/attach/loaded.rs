@@ -105,8 +105,12 @@ fn add_bound_constraint(parent: Oid, table: Oid, modulus: u32, remainder: u32) {
 
 /// Drops a constraint that PostgreSQL derived for a referenced partition, and keeps the foreign key itself. Checks no rows.
 pub fn drop_derived_key(constraint: Oid) {
+    drop_derived(constraints::CATALOG.into(), constraint);
+}
+
+/// The same for any partition's copy of an object.
+pub fn drop_derived(catalog: Oid, object: Oid) {
     use pg_sys::DependencyType::{DEPENDENCY_INTERNAL, DEPENDENCY_PARTITION_PRI, DEPENDENCY_PARTITION_SEC};
-    let catalog = Oid::from(constraints::CATALOG);
     for (on, kind) in [
         (catalog, DEPENDENCY_INTERNAL),
         (catalog, DEPENDENCY_PARTITION_PRI),
@@ -114,11 +118,11 @@ pub fn drop_derived_key(constraint: Oid) {
     ] {
         // SAFETY: changes the catalog by OIDs, as DETACH PARTITION does.
         unsafe {
-            pg_sys::deleteDependencyRecordsForClass(catalog, constraint, on, kind as c_char);
+            pg_sys::deleteDependencyRecordsForClass(catalog, object, on, kind as c_char);
             pg_sys::CommandCounterIncrement();
         }
     }
-    drop_object(catalog, constraint);
+    drop_object(catalog, object);
 }
 
 /// DROP ... RESTRICT without event triggers or privilege checks.
