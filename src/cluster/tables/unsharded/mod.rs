@@ -52,9 +52,7 @@ pub fn keyword(table: Oid) -> &'static str {
 /// The node that has the rows of a locked table.
 pub(super) fn owner(table: Oid) -> Result<NodeId, OrochiError> {
     placement::check_copy(table, None)?;
-    let (map, distribution) = (map::current()?, Distribution::of(table));
-    let find = || map.as_ref()?.groups.get(distribution.as_ref()?.group()?)?.first().copied();
-    find().ok_or_else(|| {
+    map::current()?.and_then(|map| crate::cluster::statistics::owner(&map, table)).ok_or_else(|| {
         OrochiError::Internal(format!("the cluster map has no placement for table {}", relations::sql_name(table)))
     })
 }
