@@ -158,34 +158,34 @@ fn copied_setting(statement: NodeRef) -> Option<CString> {
 
 /// What remains to do for the tables of an extension or schema.
 enum Members {
-    OfNewExtension,
-    OfUpdatedExtension(Vec<Oid>),
-    OfNewSchema(String),
+    NewExtension,
+    UpdatedExtension(Vec<Oid>),
+    NewSchema(String),
 }
 
 impl Members {
     fn before(statement: NodeRef) -> Option<Self> {
         if let Some(alter) = statement.cast::<pg_sys::AlterExtensionStmt>() {
             let tables = extension_tables::before_update(&string!(alter.extname)?, &AllNodes::connect().or_raise()?);
-            Some(Self::OfUpdatedExtension(tables.or_raise()))
+            Some(Self::UpdatedExtension(tables.or_raise()))
         } else if let Some(create) = statement.cast::<pg_sys::CreateSchemaStmt>() {
-            // SAFETY: the role specification comes from the parser, and the result is a terminated name.
             let role = || {
-                field!(create.authrole)
-                    .map(|role| unsafe { std::ffi::CStr::from_ptr(pg_sys::get_rolespec_name(role.raw())) })
+                let role = field!(create.authrole)?;
+                // SAFETY: the role specification comes from the parser, and the result is a terminated name.
+                Some(unsafe { std::ffi::CStr::from_ptr(pg_sys::get_rolespec_name(role.raw())) })
             };
             let name = || string!(create.schemaname).or_else(|| Some(role()?.to_string_lossy().into_owned()));
-            (!create.schemaElts.is_null() && new_tables::is_single_shard_default()).then(name)?.map(Self::OfNewSchema)
+            (!create.schemaElts.is_null() && new_tables::is_single_shard_default()).then(name)?.map(Self::NewSchema)
         } else {
-            (statement.tag() == NodeTag::T_CreateExtensionStmt).then_some(Self::OfNewExtension)
+            (statement.tag() == NodeTag::T_CreateExtensionStmt).then_some(Self::NewExtension)
         }
     }
 
     fn after(&self, nodes: &AllNodes) {
         match self {
-            Self::OfNewExtension => extension_tables::share_lookup_tables(nodes),
-            Self::OfUpdatedExtension(tables) => extension_tables::after_update(tables, nodes).or_raise(),
-            Self::OfNewSchema(name) => done(server::with_system_names(|| {
+            Self::NewExtension => extension_tables::share_lookup_tables(nodes),
+            Self::UpdatedExtension(tables) => extension_tables::after_update(tables, nodes).or_raise(),
+            Self::NewSchema(name) => done(server::with_system_names(|| {
                 pgrx::Spi::run_with_args(
                     "SELECT orochi.distribute_schema(quote_ident($1)::regnamespace)",
                     &[name.as_str().into()],
