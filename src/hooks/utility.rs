@@ -5,8 +5,8 @@ use crate::cluster::connection::participant;
 use crate::cluster::tables::sequence_parking;
 use crate::cluster::tables::unsharded::materialized;
 use crate::cluster::tables::{
-    adapt, alter_table, classification, detach, drop_index, dump, indexes, is_here, only, partitions, repeated,
-    single_shard, statements, write_pause,
+    adapt, alter_table, classification, drop_index, dump, indexes, is_here, only, partitions, repeated, single_shard,
+    statements, write_pause,
 };
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
@@ -217,10 +217,7 @@ impl Call {
                     reserve::require();
                     drop_index::concurrently(node.cast(), self.context)
                 }
-                NodeTag::T_AlterTableStmt if !self.is_subcommand() => {
-                    reserve::require();
-                    detach::concurrently(statement.raw(), self.text, self.is_top_level())
-                }
+
                 _ => false,
             }
         }

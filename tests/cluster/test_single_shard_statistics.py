@@ -12,9 +12,11 @@ pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extens
 TABLE = """CREATE TYPE mood AS ENUM ('low', 'high');
     CREATE TABLE t (id int PRIMARY KEY, k int, m mood, tags text[], during int4range, day date, name text COLLATE "C") WITH (autovacuum_enabled = off);
     CREATE INDEX doubled ON t ((k * 2)); CREATE STATISTICS related ON k, day, (id % 4) FROM t"""
-FILL = """INSERT INTO t SELECT i, i % 7, (enum_range(NULL::mood))[1 + i % 2], ARRAY['a "b', (i % 3)::text], int4range(i, i + i % 5), DATE '2020-01-10' + i % 7, 'n' || i
+FILL = """INSERT INTO t SELECT i, i % 7, (enum_range(NULL::mood))[1 + i % 2], ARRAY['a "b', (i % 3)::text], int4range(i, i + i % 5),
+        DATE '2020-01-10' + i % 7, 'n' || i
     FROM generate_series({0} + 1, {0} + 2000) i"""
-STATISTICS = """SELECT s::text FROM pg_stats s WHERE schemaname = 'app' UNION ALL SELECT s::text FROM pg_stats_ext s UNION ALL SELECT s::text FROM pg_stats_ext_exprs s
+STATISTICS = """SELECT s::text FROM pg_stats s WHERE schemaname = 'app' UNION ALL SELECT s::text FROM pg_stats_ext s
+    UNION ALL SELECT s::text FROM pg_stats_ext_exprs s
     UNION ALL SELECT (relname, relpages, reltuples)::text FROM pg_class WHERE relnamespace = 'app'::regnamespace ORDER BY 1"""
 
 
@@ -45,10 +47,12 @@ def test_statistics_follow_the_owner(app):
 
 
 def test_partitions(app):
-    app.create("CREATE TABLE t (k int PRIMARY KEY) PARTITION BY RANGE (k); CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t SELECT generate_series(1, 30)")
+    app.create("CREATE TABLE t (k int PRIMARY KEY) PARTITION BY RANGE (k); CREATE TABLE rest PARTITION OF t DEFAULT;"
+               "INSERT INTO t SELECT generate_series(1, 30)")
     assert not any(perform(session, "ANALYZE t").notices for session in (app.plain, *app.nodes))
     app.same(STATISTICS)
     assert [ok(node, "SELECT orochi.approximate_row_count('t')") for node in app.nodes] == [[("30",)]] * 3
+    assert [result(node, "ALTER TABLE t DETACH PARTITION rest CONCURRENTLY")[0] for node in app.nodes] == ["0A000"] * 3
 
 
 def test_storage_functions(app):
@@ -56,8 +60,10 @@ def test_storage_functions(app):
         CREATE INDEX words ON "T.x" USING gin ((ARRAY[k])); INSERT INTO "T.x" SELECT i, repeat(md5(i::text), i * 100) FROM generate_series(1, 90) i;
         CREATE TABLE sharded AS TABLE "T.x" WITH NO DATA""", sharded=DISTRIBUTED)
     app.run("INSERT INTO sharded SELECT i, repeat('x', 9000) FROM generate_series(1, 9) i")
-    app.run(*["SELECT brin_summarize_new_values('ranges'), brin_desummarize_range('ranges', 1), brin_summarize_range('ranges', 1), gin_clean_pending_list('words')"] * 3)
-    sizes = """SELECT pg_relation_size(oid), pg_relation_size(oid, 'fsm'), pg_table_size(oid), pg_indexes_size(oid), pg_total_relation_size(oid), pg_relation_size(reltoastrelid),
+    app.run(*["SELECT brin_summarize_new_values('ranges'), brin_desummarize_range('ranges', 1),"
+              " brin_summarize_range('ranges', 1), gin_clean_pending_list('words')"] * 3)
+    sizes = """SELECT pg_relation_size(oid), pg_relation_size(oid, 'fsm'), pg_table_size(oid), pg_indexes_size(oid), pg_total_relation_size(oid),
+        pg_relation_size(reltoastrelid),
         (SELECT pg_relation_size(indexrelid) FROM pg_index WHERE indrelid = reltoastrelid) FROM pg_class WHERE relname IN ('T.x', 'words') ORDER BY relname"""
     total = app.same(f"SET LOCAL ROLE clerk; {sizes}")[0][4]
     assert [result(node, """SELECT orochi.hypertable_size('"T.x"')""") for node in app.nodes] == [[(total,)]] * 3

@@ -186,30 +186,6 @@ def test_tablespaces(pair, kind):
         pair.same(tablespaces("t", "t_pkey", "i", "j"))
 
 
-def test_detach_concurrently(pair):
-    partitions = "".join(f"CREATE TABLE t{k} PARTITION OF t FOR VALUES IN ({k});" for k in range(7))
-    pair.create(f"""CREATE TABLE t (k int PRIMARY KEY) PARTITION BY LIST (k); {partitions} INSERT INTO t SELECT generate_series(0, 6);
-        CREATE TABLE c (k int REFERENCES t); INSERT INTO c VALUES (6)""", t=SINGLE_SHARD, c=SINGLE_SHARD)
-    detach = "ALTER TABLE t DETACH PARTITION t{} {}".format
-    pair.run(*(detach(k, "CONCURRENTLY") for k in range(3)))
-    for statement in (detach(0, "CONCURRENTLY"), detach(3, "FINALIZE"), "SELECT; " + detach(3, "CONCURRENTLY")):
-        pair.same(statement)
-    assert {state(node, detach(6, "CONCURRENTLY")) for node in pair.nodes} == {"23503"}
-    for k, node in enumerate(pair.nodes, 3):
-        reader = pair.nodes[(k + 1) % 3]
-        ok(reader, "BEGIN; TABLE t")
-        ok(node, "SET lock_timeout = '1s'")
-        assert state(node, detach(k, "CONCURRENTLY")) == "55P03"
-        ok(node, "RESET lock_timeout")
-        ok(reader, "COMMIT")
-        ok(pair.plain, detach(k, "CONCURRENTLY"))
-        pair.same("TABLE t ORDER BY k")
-        assert state(node, "SELECT orochi.undistribute_table('t')") == "55000"
-        ok(reader, detach(k, "FINALIZE"))
-        pair.run(f"COMMENT ON TABLE t{k} IS 'equal on all nodes'", f"TABLE t{k}")
-    pair.same("SELECT inhrelid::regclass FROM pg_inherits WHERE inhparent = 't'::regclass")
-
-
 @pytest.mark.once
 def test_new_node_drain_and_restore(installation):
     cluster, spare = (Cluster(installation, size=1) for _ in range(2))

@@ -9,7 +9,6 @@ use super::{catalog, now, restart, settings};
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
-use crate::cluster::tables::detach;
 use crate::cluster::tables::{AllNodes, sequence_placement};
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::unsharded;
@@ -109,7 +108,6 @@ fn switch(running: &Move, nodes: &[NodeId], transfers: Vec<Transfer>) -> Result<
     Request::Lock { group: group(), token: running.token() }.broadcast(nodes)?;
     transfers.into_iter().try_for_each(|transfer| transfer.switch(running.shard))?;
     if catalog::tables(&running.group).into_iter().any(unsharded::is) {
-        detach::require_complete(&catalog::tables(&running.group))?;
         for node in [running.target, running.source] {
             Request::PlaceUnsharded { group: group(), is_here: node == running.target }.run(node)?;
         }

@@ -17,7 +17,7 @@
 //! - [`adapt`]: propagated DDL on the receiving node. [`added`]: defaults of new columns. [`generated_names`]: implicit
 //!   names.
 //! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`only`], [`storage`]: DDL that partitioned
-//!   tables handle differently; also [`identity_columns`]. [`detach`]: DETACH CONCURRENTLY. [`inherited_expressions`]: ATTACH.
+//!   tables handle differently; also [`identity_columns`]. [`inherited_expressions`]: ATTACH.
 //! - [`error_names`], [`trigger_names`], [`introspection`]: keep shards out of errors, triggers and the catalog queries of migration tools.
 //! - [`extension_tables`]: reference tables that belong to an extension.
 //! - [`local_use`]: inheritance and publications, which would see one node only.
@@ -41,7 +41,6 @@ mod database;
 mod ddl_propagation;
 mod definitions;
 mod dependents;
-pub mod detach;
 pub mod drop_index;
 pub mod dump;
 mod elsewhere;

@@ -93,9 +93,8 @@ pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiE
                 AlterTableType::AT_AttachPartition => {
                     prepare_attach(table, named::relation((*partition).name), nodes.as_ref())
                 }
-                AlterTableType::AT_DetachPartition
-                    if (*partition).concurrent && nodes.is_some() && !unsharded::is(table) =>
-                {
+                // A node would not wait for the cursors of other nodes, which would then miss the partition's rows.
+                AlterTableType::AT_DetachPartition if (*partition).concurrent && nodes.is_some() => {
                     refuse("concurrently detach a partition", table, "Omit CONCURRENTLY.")
                 }
                 AlterTableType::AT_DropColumn | AlterTableType::AT_AlterColumnType

@@ -50,7 +50,7 @@ pub fn keyword(table: Oid) -> &'static str {
 }
 
 /// The node that has the rows of a locked table.
-pub(super) fn owner(table: Oid) -> Result<NodeId, OrochiError> {
+fn owner(table: Oid) -> Result<NodeId, OrochiError> {
     placement::check_copy(table, None)?;
     map::current()?.and_then(|map| crate::cluster::statistics::owner(&map, table)).ok_or_else(|| {
         OrochiError::Internal(format!("the cluster map has no placement for table {}", relations::sql_name(table)))
@@ -107,7 +107,6 @@ pub(super) fn lock_everywhere(tables: &[Oid], nodes: Option<&AllNodes>) {
 
 /// Fetches the rows of a locked [`hierarchy`], and removes its labels.
 pub(super) fn make_local(tables: &[Oid]) -> Result<(), OrochiError> {
-    super::detach::require_complete(tables)?;
     for &table in tables {
         let has_rows = |class: pg_sys::FormData_pg_class| {
             class.relispopulated && class.relkind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
