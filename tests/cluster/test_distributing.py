@@ -109,7 +109,7 @@ def test_single_shard_exclusion_constraints(pair):
 def test_upsert_that_only_resets_a_generated_column(pair):
     upsert = "INSERT INTO t (id) OVERRIDING SYSTEM VALUE VALUES (1) ON CONFLICT (id) DO UPDATE SET g = DEFAULT RETURNING *"
     pair.create("CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY UNIQUE, g int GENERATED ALWAYS AS (1) STORED)", t=SINGLE)
-    assert state(pair.nodes[1], upsert) == "0A000"
+    pair.run(upsert, upsert, upsert)
     pair.run("ALTER TABLE t ADD v int", upsert, upsert)
 
 
