@@ -16,6 +16,7 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
+pub mod memory;
 pub mod ranks;
 mod record_block;
 mod records;
