@@ -3,8 +3,8 @@
     make bench-cluster SIZE=full
 
 Scale factor 1; at the small size 0.01. Orders and their items are distributed by the order's key, all others are reference tables; there are primary
-keys. The one server has the tables as plain ones, and once more with the same shards. Each side runs without and with parallel workers, and its better time
-counts. Exits with 1 if a result differs or, at full size, above the bar.
+keys. The one server has the tables as plain ones, and once more with the same shards. Each side runs the plan that its planner
+chooses. Exits with 1 if a result differs or, at full size, above the bar.
 """
 
 import race
@@ -13,10 +13,10 @@ from harness import scratch, settings
 from harness.cluster import Cluster
 from harness.server import Server
 from queries_tpch import queries
-from racers import PARALLEL, SERIAL, Postgres
+from racers import PARALLEL, Postgres
 
 KEYS = {"orders": "o_orderkey", "lineitem": "l_orderkey"}
-CONFIG = {**race.CONFIG, "shared_buffers": "1GB", "orochi.processors": "0", "wal_level": "replica"}
+CONFIG = {"shared_buffers": "1GB", "orochi.processors": "0", "wal_level": "replica"}
 #: Of the cluster's time for all queries over that of one server.
 BAR = 1.5
 
@@ -42,25 +42,21 @@ def load(servers: list[Server], schema: str, scale: float) -> None:
     connection.close()
 
 
-def sides(name: str, server: Server, schema: str) -> list[Postgres]:
-    """Sessions without and with workers."""
-    ours = name == "cluster"
-    return [Postgres(name, server, schema, SERIAL, ours=ours), Postgres(f"{name}, workers", server, schema, PARALLEL, ours=ours)]
-
-
 def main() -> None:
     """Entry point."""
     options = race.arguments(__doc__, scale=settings.size(0.01, 1.0))
-    cluster = Cluster(scratch.installation(), config=CONFIG)
+    config = race.config(options, **CONFIG)
+    cluster = Cluster(scratch.installation(), config=config)
     try:
-        with scratch.server_and_directory("tpch", CONFIG) as (alone, _):
+        with scratch.server_and_directory("tpch", config) as (alone, _):
             tpch.load_side_by_side(alone, options.scale, ("plain", "columnar", "keys"))
             load([alone], "shards", options.scale)
             load(cluster.start().servers, "shards", options.scale)
-            racers = [*sides("plain", alone, "plain"), *sides("shards", alone, "shards"), *sides("cluster", cluster.servers[0], "shards")]
+            racers = [Postgres("plain", alone, "plain", PARALLEL), Postgres("shards", alone, "shards", PARALLEL),
+                      Postgres("cluster", cluster.servers[0], "shards", PARALLEL, ours=True)]
             contest = race.Race("cluster", queries(options.scale), racers, options)
             contest.run()
-            plain, shards, ours = (sum(contest.best(query, name, f"{name}, workers") for query in contest.queries) for name in ("plain", "shards", "cluster"))
+            plain, shards, ours = (sum(contest.best(query, name) for query in contest.queries) for name in ("plain", "shards", "cluster"))
             print(f"sums: plain tables {plain:.2f} s, shards on one server {shards:.2f} s, cluster {ours:.2f} s")
             print(f"cluster:shards on one server: {race.ratio(ours, shards):.2f}")
             contest.bar("cluster:plain tables", race.ratio(ours, plain), BAR)

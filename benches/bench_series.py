@@ -17,17 +17,17 @@ from queries_tsbs import queries
 #: Of our best time over the heap's, or seconds that are good whatever the heap takes.
 SELECTIVE_BAR, SOON = 2.0, 0.002
 #: Of our best time over DuckDB's with 2 threads.
-WHOLE_BAR, CHUNKS_BAR = 2.0, 1.5
+WHOLE_BAR, CHUNKS_BAR = 2.0, 1.1
 
 
 def main():
     """Entry point."""
-    options = race.arguments(__doc__, rows=settings.size(200_000, 5_000_000), chunks=0)
-    with scratch.server_and_directory("series", race.CONFIG) as (server, directory):
-        for schema in ("heap", "columnar"):
+    options = race.arguments(__doc__, rows=settings.size(200_000, 5_000_000), chunks=0, no_heap=False)
+    with scratch.server_and_directory("series", race.config(options)) as (server, directory):
+        for schema in race.methods(options):
             server.query(f"CREATE SCHEMA {schema}")
             tsbs.load(server, schema, schema, options.rows, options.chunks if schema == "columnar" else 0)
-        sides = race.postgres_sides(server) + racers.ducks(directory / "tsbs.duckdb", tsbs.for_duckdb(options.rows))
+        sides = race.postgres_sides(server, options) + racers.ducks(directory / "tsbs.duckdb", tsbs.for_duckdb(options.rows))
         contest = race.Race("chunks" if options.chunks else "series", queries(options.rows), sides, options)
         contest.run()
         bars(contest)
@@ -41,6 +41,7 @@ def bars(contest):
                      SELECTIVE_BAR)
     whole = [query for query in contest.queries if query.kind == "whole"]
     if any(side.name == "DuckDB 2" for side in contest.sides):
+        print(f"geometric mean of ours:DuckDB 2, whole table: {race.geometric_mean(contest.against(query, 'DuckDB 2') for query in whole):.2f}")
         contest.bar_each("ours:DuckDB 2, whole table", ((query, contest.against(query, "DuckDB 2")) for query in whole),
                          CHUNKS_BAR if contest.options.chunks else WHOLE_BAR)
 

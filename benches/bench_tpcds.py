@@ -63,6 +63,8 @@ def has_reason(node):
 def count(contest):
     """Says which queries are not wholly vectorised, and why."""
     serial = next(side for side in contest.sides if side.ours)
+    serial.close()
+    serial.options.update(racers.SERIAL)
     reasons = {query: lacks(serial.plan(query)) for query in contest.queries}
     for query, found in reasons.items():
         if found:
@@ -74,16 +76,17 @@ def main():
     """Entry point."""
     options = race.arguments(__doc__, scale=settings.size(0.05, 1.0), indexes="keys", rounds=settings.size(0, 2), timeout=settings.size(10.0, 300.0),
                              no_heap=False)
-    with scratch.server_and_directory("tpcds", race.CONFIG) as (server, directory):
+    with scratch.server_and_directory("tpcds", race.config(options)) as (server, directory):
         connection = server.connect()
         if not options.no_heap:
             tpcds.load(connection, "heap", "heap", options.scale, "all")
         tpcds.load(connection, "columnar", "columnar", options.scale, options.indexes)
         connection.close()
-        sides = race.postgres_sides(server) + racers.ducks(directory / "tpcds.duckdb", tpcds.for_duckdb(options.scale))
+        sides = race.postgres_sides(server, options) + racers.ducks(directory / "tpcds.duckdb", tpcds.for_duckdb(options.scale))
         # PostgreSQL takes the joins of common table expressions for so small that the heap's nested loops would last for hours.
-        sides[0].options["enable_nestloop"] = "off"
-        contest = race.Race("tpcds", queries(options.scale), sides[1:] if options.no_heap else sides, options)
+        if not options.no_heap:
+            sides[0].options["enable_nestloop"] = "off"
+        contest = race.Race("tpcds", queries(options.scale), sides, options)
         contest.run()
         count(contest)
         if any(side.name == "DuckDB 2" for side in sides):

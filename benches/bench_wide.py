@@ -12,17 +12,17 @@ import wide
 from harness import scratch, settings
 from queries_wide import queries
 
-BAR = 1.5
+BAR, DEFAULTS_BAR, HEAP_BAR = 1.2, 1.5, 1.2
 
 
 def main():
     """Entry point."""
-    options = race.arguments(__doc__, rows=settings.size(50_000, 1_000_000))
-    with scratch.server_and_directory("wide", race.CONFIG) as (server, directory):
-        for schema in ("heap", "columnar"):
+    options = race.arguments(__doc__, rows=settings.size(50_000, 1_000_000), no_heap=False)
+    with scratch.server_and_directory("wide", race.config(options)) as (server, directory):
+        for schema in race.methods(options):
             server.query(f"CREATE SCHEMA {schema}")
             wide.load(server, schema, schema, options.rows)
-        sides = race.postgres_sides(server) + racers.ducks(directory / "wide.duckdb", wide.for_duckdb(options.rows))
+        sides = race.postgres_sides(server, options) + racers.ducks(directory / "wide.duckdb", wide.for_duckdb(options.rows))
         contest = race.Race("wide", queries(), sides, options)
         contest.run()
         bars(contest)
@@ -34,9 +34,10 @@ def bars(contest):
     for other in (side.name for side in contest.sides if not side.ours):
         mean = race.geometric_mean(contest.against(query, other) for query in contest.queries)
         if other == "DuckDB 2":
-            contest.bar(f"geometric mean of ours:{other}", mean, BAR)
+            contest.bar(f"geometric mean of ours:{other}", mean, DEFAULTS_BAR if contest.options.defaults else BAR)
         else:
             print(f"geometric mean of ours:{other}: {mean:.2f}")
+    contest.bar_each("ours:heap", ((query, contest.against(query, "heap")) for query in contest.queries), HEAP_BAR)
 
 
 if __name__ == "__main__":

@@ -45,6 +45,10 @@ def arguments(description, **more):
     parser.add_argument("--timeout", type=float, default=60.0, help="seconds that a query may take")
     parser.add_argument("--explain", type=Path, metavar="DIR", help="write the plan of each query on columnar tables into files there")
     parser.add_argument("--against", type=Path, metavar="FILE", help="show our times beside those of these figures")
+    parser.add_argument("--defaults", action="store_true", help="leave work_mem and jit at PostgreSQL's defaults")
+    if "no_heap" in more:
+        parser.add_argument("--no-heap", action="store_true", help="omit the heap, which takes most of the time")
+        parser.add_argument("--serial", action="store_true", help="also show the times without parallel query, which do not count")
     for name, default in more.items():
         if parser.get_default(name) is None:
             parser.add_argument(f"--{name.replace('_', '-')}", **({"action": "store_true"} if default is False else {"type": type(default)}))
@@ -52,10 +56,22 @@ def arguments(description, **more):
     return parser.parse_args()
 
 
-def postgres_sides(server):
-    """A heap, which may use workers as by default, and columnar tables without and with workers, in schemas of these names."""
-    return [Postgres("heap", server, "heap", PARALLEL), Postgres("columnar", server, "columnar", SERIAL, ours=True),
-            Postgres("columnar, workers", server, "columnar", PARALLEL, ours=True)]
+def config(options, **overrides):
+    """Prints and returns the server's settings."""
+    chosen = {name: value for name, value in {**CONFIG, **overrides}.items() if not (options.defaults and name in ("work_mem", "jit"))}
+    print("Settings: " + ", ".join(f"{name} = {value}" for name, value in chosen.items() if value))
+    return chosen
+
+
+def methods(options):
+    """The access methods to compare. Each has a schema of its name."""
+    return ["columnar"] if options.no_heap else ["heap", "columnar"]
+
+
+def postgres_sides(server, options, database="postgres"):
+    """A session for each access method, in which the planner chooses between serial and parallel plans."""
+    sides = [Postgres(method, server, method, PARALLEL, ours=method == "columnar", database=database) for method in methods(options)]
+    return sides + ([Postgres("serial", server, "columnar", SERIAL, database=database)] if options.serial else [])
 
 
 def ratio(ours, other):
@@ -95,8 +111,6 @@ class Race:
 
     def run(self):
         """All queries; prints a line for each as it is done."""
-        if self.options.explain:
-            self._explain()
         width = max(len(query.title) for query in self.queries)
         duck = any(side.name == "DuckDB 2" for side in self.sides)
         others = ["DuckDB 2", "heap"] if duck else ["heap"]
@@ -110,6 +124,8 @@ class Race:
                 then = self.before.get(query.name, {}).get("ours")
                 cells.append(f"{ratio(self.ours(query), then):.2f}" if then else "")
             print(f"{query.title:{width}} " + " ".join(f"{cell:>{max(9, len(head))}}" for cell, head in zip(cells, heads)), flush=True)
+        if self.options.explain:
+            self._explain()
         self.problems += [f"{query.title}: no side of ours came to an end" for query in self.queries if math.isinf(self.ours(query))]
         for problem in self.problems:
             print(problem)

@@ -27,14 +27,14 @@ class Postgres:
     the other sides, so its results are compared with nothing.
     """
 
-    def __init__(self, name, server, schema, settings, ours=False, once=False, alone=False):
-        self.name, self.ours, self.once, self.alone = name, ours, once, alone
+    def __init__(self, name, server, schema, settings, ours=False, once=False, alone=False, database="postgres"):
+        self.name, self.ours, self.once, self.alone, self.database = name, ours, once, alone, database
         self.server, self.options, self.connection = server, {**settings, "search_path": schema}, None
 
     def _cursor(self):
         if self.connection is None or self.connection.closed:
             self.server.wait_ready()
-            self.connection = self.server.connect(options=self.options, name="bench")
+            self.connection = self.server.connect(self.database, options=self.options, name="bench")
         return self.connection.cursor()
 
     def run(self, query, timeout):
@@ -54,7 +54,8 @@ class Postgres:
     def explain(self, query):
         """The plan, as text."""
         with self._cursor() as cursor:
-            cursor.execute(f"EXPLAIN {query.sql}")
+            # Of a script, the longest statement.
+            cursor.execute(f"EXPLAIN {max(query.sql.split(';'), key=len)}")
             return "\n".join(row[0] for row in cursor.fetchall()) + "\n"
 
     def plan(self, query):
@@ -99,10 +100,10 @@ class Duck:
 
 
 def ducks(path, statements):
-    """DuckDB with 1 and with 2 threads on a new database after the statements; no sides at all if it cannot be had."""
+    """DuckDB with 2 threads on a new database after the statements; no sides at all if it cannot be had."""
     import duck
     connection = duck.create(path, statements)
     if connection is None:
         return []
     connection.execute("SET default_null_order = 'nulls_last_on_asc_first_on_desc'")
-    return [Duck(connection, 1), Duck(connection, 2)]
+    return [Duck(connection, 2)]
