@@ -16,6 +16,7 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
+pub mod jit;
 pub mod memory;
 pub mod ranks;
 mod record_block;
@@ -32,6 +33,8 @@ pub use columnar_scan::{fetches, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {
+    crate::pg::server::shmem::register(&memory::AREA);
+    crate::monitor::metrics::register(memory::measure);
     columnar_scan::node::register();
     vector_aggregate::register();
     vector_join::register();

@@ -30,8 +30,11 @@ static ENABLE_PARALLEL_QUERY: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Vectorized scans rarely saturate more CPUs. `max_parallel_workers_per_gather` (default 2) is usually the tighter limit.
 static PARALLEL_WORKERS: GucSetting<i32> = GucSetting::<i32>::new(4);
 
+static QUERY_MEMORY_MB: GucSetting<i32> = GucSetting::<i32>::new(-1);
+
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    int(text(c"orochi.query_memory_mb", c"Memory that the vectorized nodes of all sessions may use beyond the default work_mem.", c"-1 selects a quarter of the memory that shared_buffers leaves. Sessions in which work_mem is set do not use it."), &QUERY_MEMORY_MB, -1..=i32::MAX, GucContext::Sighup, GucFlags::UNIT_MB);
     boolean(
         text(
             c"orochi.enable_columnar_scan",
@@ -103,6 +106,11 @@ pub fn enable_vectorized_execution() -> bool {
 /// `orochi.enable_parallel_query`.
 pub fn enable_parallel_query() -> bool {
     ENABLE_PARALLEL_QUERY.get()
+}
+
+/// `orochi.query_memory_mb`; `None` if it depends on the machine.
+pub fn query_memory_bytes() -> Option<usize> {
+    usize::try_from(QUERY_MEMORY_MB.get()).ok().map(|megabytes| megabytes << 20)
 }
 
 /// `orochi.parallel_workers`.

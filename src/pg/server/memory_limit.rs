@@ -39,6 +39,24 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     read("/proc/self/cgroup".as_ref())?.lines().filter_map(limit_of).min()
 }
 
+/// The bytes that one process may map (`ulimit -v`).
+pub fn address_space() -> u64 {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
+    // SAFETY: writes only `limit`, and leaves it unchanged on failure.
+    unsafe { libc::getrlimit(libc::RLIMIT_AS, &mut limit) };
+    limit.rlim_cur
+}
+
+/// The size of the file system that holds POSIX shared memory; 0 if it is unknown.
+pub fn dynamic_shared_memory() -> u64 {
+    // SAFETY: the structure has only integers, and the call writes nothing else.
+    unsafe {
+        let mut status: libc::statvfs = std::mem::zeroed();
+        libc::statvfs(c"/dev/shm".as_ptr(), &mut status);
+        status.f_blocks * status.f_frsize
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
