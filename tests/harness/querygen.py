@@ -73,7 +73,19 @@ class Queries(Sources):
                   (self._window, 6), (self._nested, 8), (self._lateral, 4), (self._risky, 6))
         query = r.choices([maker for maker, _ in makers], [weight for _, weight in makers])[0]()
         query.mode = r.choice(_MODES)
+        if r.random() < 0.06 and not query.codes:
+            self._add_volatile(query)
         return query
+
+    def _add_volatile(self, query):
+        """Adds a volatile expression whose result is known, unless its calls are merged or cached."""
+        differs = "(random() <> random())"
+        if self.random.random() < 0.4:
+            query.where.append(differs)
+        elif query.shape in ("aggregate", "groups"):
+            query.items.append(Item(self.random.choice(("count(DISTINCT gen_random_uuid()) - count(*)", f"bool_and{differs}", differs))))
+        else:
+            query.items.append(Item(differs))
 
     # Queries without groups
 
@@ -244,7 +256,8 @@ class Queries(Sources):
             items = [Item(f"{_bytewise(expr)} AS u{n}") for n, expr in enumerate(exprs)]
             branches.append(Query("branch", items, scope.source, self._where(scope, 1)).sql())
         word = r.choice(("UNION", "UNION", "UNION ALL", "EXCEPT", "EXCEPT ALL", "INTERSECT", "INTERSECT ALL"))
-        source = f"({branches[0]} {word} {branches[1]}) u"
+        third = f" {r.choice(('UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT ALL'))} {r.choice(branches)}" if r.random() < 0.25 else ""
+        source = f"({branches[0]} {word} {branches[1]}{third}) u"
         if r.random() < 0.3:
             return Query("set", [Item("count(*)"), Item("count(u.u0)")], source)
         return Query("set", [Item(f"u.u{n}") for n in range(len(names))], source)

@@ -16,6 +16,7 @@ _DEFAULTS = {"int": ("0", "1", "-3", "7", "100"), "float": ("0", "1.5", "-2", "N
              "text": ("", "a", "k00007", "oak 5", "x%"), "bool": ("t", "f"), "date": ("2000-01-01", "2012-02-29"),
              "timestamp": ("2020-01-01", "2025-05-05 05:05"),
              "timestamptz": ("2020-01-01", "2025-03-30 01:30+00"), "interval": ("1 day", "1 mon", "36 hours"), "bytea": ("\\x", "\\x00ff"),
+             "mood": ("calm", "glad"), "inet": ("10.0.0.1", "::1"), "int4[]": ("{}", "{1}"), "jsonb": ("{}", "1"),
              "caseless": ("oak 0", "OAK 1", "elm 2"), "uuid": ("9e3779b9-0000-0000-0000-000000000000",)}
 _PLAIN = {"int": "int4", "float": "float8", "caseless": "text"}
 _RANDOM = {kind.sql: kind.literal for kind in randomtypes.TYPES}
@@ -152,7 +153,7 @@ class Conditions:
             rows = [f"({self.constant(a)}, {self.constant(b)})" for _ in range(2)]
             right = f"{negation}IN ({', '.join(rows)})" if self.maybe(0.4) else f"{r.choice(COMPARISONS)} {rows[0]}"
             return f"({a.sql}, {b.sql}) {right}"
-        if dice < 0.45:
+        if dice < 0.45 and a.family != "int4[]":
             return f"{a.sql} {r.choice(('= ANY', '<> ALL', '< ANY'))} (ARRAY[{', '.join(self.constant(a) for _ in range(3))}])"
         if a.family == "text" and dice < 0.65:
             return self._matching(a, negation)

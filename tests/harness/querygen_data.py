@@ -107,6 +107,10 @@ KINDS = (
     Kind("uuid", "uuid", lambda i: str(uuid.UUID(int=i % 2**64 * 0x9E3779B97F4A7C15 % 2**128)),
          (str(uuid.UUID(int=0)), str(uuid.UUID(int=2**128 - 1)))),
     Kind("bytea", "bytea", _bytes, ("\\x", "\\x00", "\\xff", "\\x" + "00" * 200, "\\x" + "ab" * 3000)),
+    Kind("mood", "mood", lambda i: ("sad", "calm", "glad", "elated")[i % 4], ("sad", "elated")),
+    Kind("inet", "inet", lambda i: f"10.{i // 256 % 256}.0.{i % 256}" + ("/24" if i % 5 == 0 else ""), ("::1", "0.0.0.0/0", "::ffff:10.0.0.1", "10.0.0.1")),
+    Kind("int4[]", "int4[]", lambda i: "{" + ",".join([str(i % 1000)] * (i % 4)) + "}", ("{}", "{NULL}", "{{1,2},{3,4}}", "[0:1]={1,2}", "{1,2}")),
+    Kind("jsonb", "jsonb", lambda i: f'{{"n": {i}, "tags": ["t{i % 3}"]}}', ("null", "{}", "[1]", "1", '"a"', '{"n": null}')),
 )
 _BY_TYPE = {kind.type: kind for kind in KINDS}
 
@@ -125,6 +129,8 @@ class Column:
     tame: bool = True
     #: Distinct values, for columns that tables are joined by.
     distinct: int = 0
+    #: The column's declared type, if that is a domain over its kind.
+    domain: str = None
 
     def learn(self, values):
         """Takes note of the values that the column has."""
@@ -227,6 +233,9 @@ class Table:
             self.values.append(self._key(r, column.kind, few if key == "kf" else many))
         for number in range(r.randrange(5, 12)):
             column = Column(f"c{number}", r.choice(KINDS))
+            # Domains over enums have no operators.
+            if column.kind.family != "mood" and r.random() < 0.15:
+                column.domain = f"{name}_type{number}"
             self.columns.append(column)
             self.values.append(column_values(r, column.kind, rows))
         for column, values in zip(self.columns, self.values):
@@ -245,7 +254,7 @@ class Table:
 
     def definition(self):
         """What is between the parentheses of CREATE TABLE."""
-        return ", ".join(f"{column.name} {column.kind.type}" for column in self.columns)
+        return ", ".join(f"{column.name} {column.domain or column.kind.type}" for column in self.columns)
 
     def copy_text(self, first=0, last=None):
         """Rows in COPY's text format."""

@@ -37,6 +37,9 @@ class Schema:
         self.zone = r.choice(ZONES)
         few, many = r.choice((3, 10, 40)), r.choice((300, 1500, 4000))
         self.steps = [Step("CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")]
+        # A value that is added later sorts out of OID order.
+        self._step("CREATE TYPE mood AS ENUM ('sad', 'glad', 'elated')")
+        self._step("ALTER TYPE mood ADD VALUE 'calm' BEFORE 'glad'")
         self.tables = []
         count = r.randrange(2, 5)
         for number in range(count):
@@ -51,6 +54,9 @@ class Schema:
         r = self.random
         table = Table(r, name, rows, few, many)
         self.tables.append(table)
+        for column in table.columns:
+            if column.domain:
+                self._step(f"CREATE DOMAIN {column.domain} AS {column.kind.type}")
         mixed = len(self.tables) > 1 and r.random() < 0.1
         cut = rows if r.random() < 0.4 else rows - r.randrange(min(rows, 700) + 1)
         doomed = r.random() < 0.3
@@ -117,7 +123,8 @@ class Schema:
             copied = self.random.random() < 0.5
             self._step(f"COPY {table.name} ({names}) FROM STDIN", table.copy_text(first, last), only="h" if copied else None)
             if copied:
-                self._step(f"INSERT INTO {table.name} ({names}) SELECT {names} FROM h.{table.name} WHERE id > {first} AND id <= {last}", only="c")
+                values = ", ".join(column.name + "::text::mood" * (column.kind.family == "mood") for column in table.columns)
+                self._step(f"INSERT INTO {table.name} ({names}) SELECT {values} FROM h.{table.name} WHERE id > {first} AND id <= {last}", only="c")
 
     def _late(self, table, name, cut):
         r = self.random
