@@ -39,7 +39,7 @@ unsafe fn batch_path(path: *mut Path) -> Option<*mut BatchPath> {
     }
 }
 
-/// The inputs whose batches an Append or a SubqueryScan passes on; nothing for other paths.
+/// The inputs whose batches an Append, a SubqueryScan or a Result passes on; nothing for other paths.
 ///
 /// # Safety
 /// `path` must be a path.
@@ -48,7 +48,7 @@ unsafe fn appended(path: *mut Path) -> Vec<*mut Path> {
     unsafe {
         match (*path).type_ {
             NodeTag::T_AppendPath if (*path).pathkeys.is_null() => pointers((*path.cast::<AppendPath>()).subpaths),
-            _ => subquery_scan::subpath(path).into_iter().collect(),
+            _ => subquery_scan::subpath(path).map(|(input, _)| input).into_iter().collect(),
         }
     }
 }
@@ -122,10 +122,28 @@ pub unsafe fn batch_cost(path: *mut Path) -> Cost {
     unsafe {
         match batch_path(path) {
             Some(found) if gives_batches(path) => (*found).batch_cost,
-            None if gives_batches(path) => appended(path).into_iter().map(|part| batch_cost(part)).sum(),
+            None if gives_batches(path) => match subquery_scan::subpath(path) {
+                Some((input, own)) => batch_cost(input) + own,
+                None => append_cost(path),
+            },
             _ => (*path).total_cost,
         }
     }
+}
+
+/// A Parallel Append runs each of its non-partial inputs in one process.
+///
+/// # Safety
+/// `path` must be an AppendPath.
+unsafe fn append_cost(path: *mut Path) -> Cost {
+    // SAFETY: the inputs of a path are paths.
+    let (append, costs) = unsafe {
+        (&*path.cast::<AppendPath>(), appended(path).into_iter().map(|part| batch_cost(part)).collect::<Vec<_>>())
+    };
+    let (whole, partial) =
+        costs.split_at(if append.path.parallel_aware { append.first_partial_path as usize } else { 0 });
+    let even = whole.iter().sum::<Cost>() / f64::from(append.path.parallel_workers + 1);
+    whole.iter().copied().fold(even, f64::max) + partial.iter().sum::<Cost>()
 }
 
 /// A relation's own target, if it can be evaluated for batches.

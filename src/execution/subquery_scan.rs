@@ -1,37 +1,77 @@
-//! Passes batches through a SubqueryScan that only selects and reorders columns.
+//! Passes batches through a SubqueryScan or a projecting Result, evaluating its filter and target list on them.
 
 use super::batch_node::Batch;
+use super::batch_path::{can_project, string_cost};
 use super::batch_source::Source;
 use super::custom_node;
-use super::expression::kind_of;
+use super::expression::{Compiler, Input, Program, Root, kind_of};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys::{self, NodeTag, Path, PlanState};
+use crate::pg::memory::ContextOwned;
+use crate::pg::node::{NodeRef, Ref, children, items, list_of};
+use crate::pg::pg_sys::{self, Cost, NodeTag, Path, PlanState};
+use orochi_kernels::batch::{Column, Kind};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-/// The zero-based column of relation `relation` that an expression is.
-fn column(expression: NodeRef, relation: pg_sys::Index) -> Option<usize> {
-    let var = expression.cast::<pg_sys::Var>().filter(|var| var.varno as pg_sys::Index == relation)?;
-    usize::try_from(var.varattno).ok()?.checked_sub(1)
-}
-
-/// The path of the subquery, if `path` is such a scan.
+/// The input of a path that is such a node, and the cost of its expressions.
 ///
 /// # Safety
 /// `path` must be a well-formed path.
-pub unsafe fn subpath(path: *mut Path) -> Option<*mut Path> {
+pub unsafe fn subpath(path: *mut Path) -> Option<(*mut Path, Cost)> {
     // SAFETY: each cast follows a check of the tag, and every path has a parent and a target.
     unsafe {
-        let scan = match (*path).type_ {
-            NodeTag::T_ProjectionPath => (*path.cast::<pg_sys::ProjectionPath>()).subpath,
-            _ => path,
+        let (input, restrictions) = match (*path).type_ {
+            NodeTag::T_ProjectionPath => ((*path.cast::<pg_sys::ProjectionPath>()).subpath, Vec::new()),
+            NodeTag::T_SubqueryScanPath => {
+                ((*path.cast::<pg_sys::SubqueryScanPath>()).subpath, Ref::of((*path).parent).restrictions())
+            }
+            _ => return None,
         };
-        if (*scan).type_ != NodeTag::T_SubqueryScanPath {
-            return None;
-        }
-        let (rel, outputs) = (&*(*scan).parent, Ref::of((*path).pathtarget).expressions());
-        let is_plain =
-            rel.baserestrictinfo.is_null() && outputs.into_iter().all(|output| column(output, rel.relid).is_some());
-        is_plain.then(|| (*scan.cast::<pg_sys::SubqueryScanPath>()).subpath)
+        let conditions = list_of(restrictions.into_iter().map(|restriction| restriction.condition()));
+        (can_project(conditions) && can_project((*(*path).pathtarget).exprs))
+            .then(|| (input, (*input).rows * string_cost(conditions)))
+    }
+}
+
+/// The compiled expressions of a node.
+struct Projection {
+    program: Program,
+    conditions: Vec<Root>,
+    outputs: Vec<Root>,
+    /// Holds the inputs of the expressions that PostgreSQL evaluates.
+    slot: *mut pg_sys::TupleTableSlot,
+}
+
+type Compiled = Rc<RefCell<Projection>>;
+
+thread_local! {
+    /// PostgreSQL's nodes have no field for private state.
+    static PROJECTIONS: RefCell<BTreeMap<*mut PlanState, Compiled>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Removes a node's entry when its query ends.
+struct Registration(*mut PlanState);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        drop(PROJECTIONS.with_borrow_mut(|all| all.remove(&self.0)));
+    }
+}
+
+struct BatchInput<'a>(&'a Batch);
+
+impl Input for BatchInput<'_> {
+    fn len(&self) -> usize {
+        self.0.len
+    }
+
+    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
+        self.0
+            .columns
+            .get(number)
+            .cloned()
+            .ok_or_else(|| OrochiError::Internal(format!("subquery output has no column {number}")))
     }
 }
 
@@ -39,8 +79,9 @@ pub unsafe fn subpath(path: *mut Path) -> Option<*mut Path> {
 pub struct Passthrough {
     node: *mut PlanState,
     pub child: *mut PlanState,
-    /// The child's column for each output column.
-    pub columns: Vec<usize>,
+    plan: Ref<pg_sys::Plan>,
+    /// The `varno` of the child's columns.
+    relation: i32,
 }
 
 impl Passthrough {
@@ -48,31 +89,104 @@ impl Passthrough {
     /// `node` must be initialized and outlive the result.
     pub unsafe fn of(node: *mut PlanState) -> Option<Self> {
         // SAFETY: the tag of the state determines its type and that of its plan.
-        let (scan, child) = unsafe {
-            if (*node).type_ != NodeTag::T_SubqueryScanState || !(*(*node).state).es_epq_active.is_null() {
-                return None;
-            }
-            (Ref::of((*node).plan.cast::<pg_sys::Scan>()), (*node.cast::<pg_sys::SubqueryScanState>()).subplan)
-        };
-        let columns = items!(scan.plan.targetlist, TargetEntry).map(|entry| column(entry.value(), scan.scanrelid));
-        let columns = columns.collect::<Option<_>>().filter(|_| scan.plan.qual.is_null())?;
-        Some(Self { node, child, columns })
+        unsafe {
+            let plan = (*node).plan;
+            let (child, relation) = match (*node).type_ {
+                NodeTag::T_SubqueryScanState => (
+                    (*node.cast::<pg_sys::SubqueryScanState>()).subplan,
+                    (*plan.cast::<pg_sys::Scan>()).scanrelid as i32,
+                ),
+                NodeTag::T_ResultState if (*plan.cast::<pg_sys::Result>()).resconstantqual.is_null() => {
+                    ((*node).lefttree, pg_sys::OUTER_VAR)
+                }
+                _ => return None,
+            };
+            let found = Self { node, child, plan: Ref::of(plan), relation };
+            let is_usable = !child.is_null() && (*(*node).state).es_epq_active.is_null();
+            (is_usable && (found.compiled().is_some() || found.is_vectorizable())).then_some(found)
+        }
     }
 
-    /// The next batch. `source` keeps the child's reader between calls.
+    fn outputs(&self) -> impl Iterator<Item = NodeRef> + use<> {
+        let plan = self.plan;
+        items!(plan.targetlist, TargetEntry).map(|entry| entry.value())
+    }
+
+    fn input_kinds(&self) -> Vec<Option<Kind>> {
+        // SAFETY: an initialized node has a plan.
+        let plan = unsafe { Ref::of((*self.child).plan) };
+        items!(plan.targetlist, TargetEntry).map(|entry| kind_of(entry.value().result_type())).collect()
+    }
+
+    fn is_vectorizable(&self) -> bool {
+        let _scratch = crate::pg::memory::ScratchContext::enter();
+        // SAFETY: both are lists of the plan's expressions.
+        let is_supported = unsafe { can_project(self.plan.qual) && can_project(list_of(self.outputs())) };
+        is_supported && self.input_kinds().iter().all(Option::is_some)
+    }
+
+    /// The child's column that an output column is.
+    pub fn input_column(&self, output: usize) -> Option<usize> {
+        let var = self.outputs().nth(output)?.cast::<pg_sys::Var>().filter(|var| var.varno == self.relation)?;
+        usize::try_from(var.varattno).ok()?.checked_sub(1)
+    }
+
+    fn compiled(&self) -> Option<Compiled> {
+        PROJECTIONS.with_borrow(|all| all.get(&self.node).cloned())
+    }
+
+    fn compile(&self) -> Result<Compiled, OrochiError> {
+        let plan = self.plan;
+        // SAFETY: the expressions are the node's own. Their state is allocated in the query's context, whose end also removes the entry.
+        let projection = unsafe {
+            let state = (*self.node).state;
+            let caller = pg_sys::MemoryContextSwitchTo((*state).es_query_cxt);
+            ContextOwned::bind(Registration(self.node));
+            let slot = pg_sys::ExecInitExtraTupleSlot(
+                state,
+                (*self.child).ps_ResultTupleDesc,
+                &raw const pg_sys::TTSOpsVirtual,
+            );
+            let mut compiler = Compiler::new(self.relation, self.input_kinds(), self.node, slot);
+            let conditions =
+                children!(plan.qual).into_iter().map(|clause| compiler.add(clause.raw())).collect::<Result<_, _>>()?;
+            let outputs = self.outputs().map(|output| compiler.add(output.raw())).collect::<Result<_, _>>()?;
+            pg_sys::MemoryContextSwitchTo(caller);
+            Rc::new(RefCell::new(Projection { program: compiler.finish(), conditions, outputs, slot }))
+        };
+        PROJECTIONS.with_borrow_mut(|all| all.insert(self.node, projection.clone()));
+        Ok(projection)
+    }
+
+    /// The next batch. `source` keeps the child's reader between the calls of one scan.
     pub fn next(&self, source: &mut Option<Box<Source>>) -> Result<Option<Batch>, OrochiError> {
+        let projection = self.compiled().map_or_else(|| self.compile(), Ok)?;
+        let Projection { program, conditions, outputs, slot } = &mut *projection.borrow_mut();
         // SAFETY: both nodes are initialized, by the type's invariant, and the child is read only through `source`.
         unsafe {
             let source = source.get_or_insert_with(|| {
-                let plan = Ref::of((*self.child).plan);
-                let kinds = items!(plan.targetlist, TargetEntry).map(|entry| kind_of(entry.value().result_type()));
-                Box::new(Source::of_child(self.child, kinds.collect()))
+                program.restart();
+                Box::new(Source::of_child(self.child, self.input_kinds()))
             });
-            let batch = custom_node::instrumented(self.node, || source.next(), |batch| batch.rows.count())?;
-            Ok(batch.map(|batch| Batch {
-                columns: self.columns.iter().map(|column| batch.columns[*column].clone()).collect(),
-                ..batch
-            }))
+            let context = (*self.node).ps_ExprContext;
+            let search = || loop {
+                program.forget_batch();
+                pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
+                let Some(batch) = source.next()? else { return Ok(None) };
+                (*context).ecxt_outertuple = *slot;
+                let (mut rows, mut input) = (batch.rows, BatchInput(&batch));
+                for condition in conditions.iter() {
+                    program.filter(*condition, &mut rows, &mut input)?;
+                }
+                if let Some(instrument) = (*self.node).instrument.as_mut() {
+                    instrument.nfiltered1 += (batch.rows.count() - rows.count()) as f64;
+                }
+                if !rows.is_empty() {
+                    let columns = outputs.iter().map(|output| program.evaluate(*output, &rows, &mut input));
+                    return Ok(Some(Batch { rows, len: batch.len, columns: columns.collect::<Result<_, _>>()? }));
+                }
+            };
+            custom_node::instrumented(self.node, search, |batch| batch.rows.count())
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
 use crate::planner::cte_inlining;
+use crate::planner::set_operations;
 use crate::planner::{self, one_partition};
 
 pub unsafe extern "C-unwind" fn plan(
@@ -76,7 +77,7 @@ unsafe fn plan_here(
     use planner::joined_subqueries::{self, Form, alternative, has_any, is_cheaper, may_have, plan_as};
     // SAFETY: core's arguments. The other forms are made first, for planning uses a query up.
     unsafe {
-        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        let next = plan_form;
         reserve::hold();
         if cluster::tables::introspection::may_concern(query) {
             reserve::require();
@@ -125,6 +126,43 @@ unsafe fn plan_here(
         note_scans(around);
         finish_plan(best);
         best
+    }
+}
+
+/// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
+///
+/// # Safety
+/// As for the hook.
+unsafe extern "C-unwind" fn plan_form(
+    query: *mut Query,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    // SAFETY: each query tree is planned once, with the hook's other arguments. This frame owns nothing that an error could skip.
+    unsafe {
+        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        let mut grouped = std::ptr::null_mut();
+        if set_operations::may_concern(query) {
+            reserve::require();
+            grouped = set_operations::copy_if_any(query);
+        }
+        let mut plan = next(query, text, options, parameters);
+        if !execution::planning::has_scans() || !execution::settings::enable_vectorized_execution() {
+            return plan;
+        }
+        if !grouped.is_null() && (*(*plan).planTree).total_cost > set_operations::MIN_COST {
+            set_operations::rewrite(grouped);
+            let other = next(grouped, text, options, parameters);
+            // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
+            if cluster::map::is_absent() || planner::joined_subqueries::is_cheaper(other, plan) {
+                plan = other;
+            }
+        }
+        if (*plan).jitFlags != 0 {
+            execution::jit::reconsider(plan);
+        }
+        plan
     }
 }
 

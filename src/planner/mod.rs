@@ -5,5 +5,6 @@ pub mod cte_inlining;
 pub mod join_sizes;
 pub mod joined_subqueries;
 pub mod one_partition;
+pub mod set_operations;
 pub mod settings;
 pub mod statistics;

@@ -33,8 +33,8 @@ pub unsafe fn for_each_source(
             return;
         }
         if let Some(scan) = Passthrough::of(node) {
-            if let (Some(column), Some(_)) = (scan.columns.get(place), keys) {
-                for_each_source(scan.child, *column, keys, found);
+            if let (Some(column), Some(_)) = (scan.input_column(place), keys) {
+                for_each_source(scan.child, column, keys, found);
             }
             return;
         }

@@ -1,12 +1,15 @@
 //! Estimates the number of groups. PostgreSQL assumes that a truncated timestamp has as many distinct values as the
-//! original.
+//! original, and likewise for any other expression.
 
 use crate::execution::expression::{interval_length, is_date_bin};
 use crate::execution::ranks::span;
 use crate::pg::compat::{list, pointers};
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::*;
 use std::ffi::CStr;
 
+/// Queries group by expressions to form buckets and categories. These are assumed to number the square root of the rows, or this many.
+const MIN_DERIVED_GROUPS: f64 = 200.0;
 const SECOND: f64 = 1e6;
 const DAY: f64 = 86_400.0 * SECOND;
 
@@ -21,16 +24,20 @@ pub unsafe fn group_count(root: *mut PlannerInfo, groups: &[*mut Node], rows: f6
             let groups = list(groups.iter().copied());
             estimate_num_groups(root, groups, rows, std::ptr::null_mut(), std::ptr::null_mut())
         };
-        let (mut known, mut others) = (1.0, Vec::new());
+        let (mut known, mut derived, mut others) = (1.0, Vec::new(), Vec::new());
         for group in groups {
             match rounded_values(root, *group) {
                 Some(values) => known *= values,
+                None if NodeRef::new(*group).is_some_and(is_derived) => derived.push(*group),
                 None => others.push(*group),
             }
         }
         let expected = core(groups);
         if others.len() == groups.len() {
             return expected;
+        }
+        if !derived.is_empty() {
+            known *= core(&derived).min(rows.sqrt().max(MIN_DERIVED_GROUPS));
         }
         let others = if others.is_empty() { 1.0 } else { core(&others) };
         (known * others).clamp(1.0, expected.max(1.0))
@@ -89,4 +96,8 @@ fn length_of(unit: &[u8]) -> Option<f64> {
         b"year" => 365.2 * DAY,
         _ => return None,
     })
+}
+
+fn is_derived(key: NodeRef) -> bool {
+    key.contains(&mut |node| matches!(node.tag(), NodeTag::T_FuncExpr | NodeTag::T_OpExpr | NodeTag::T_CaseExpr))
 }

@@ -1,0 +1,273 @@
+//! Rewrites UNION, INTERSECT and EXCEPT as aggregations over UNION ALL, which are vectorized, run in parallel and spill.
+//!
+//! `l EXCEPT r` becomes `SELECT x FROM (SELECT x, true a, NULL b FROM l UNION ALL SELECT x, NULL, true FROM r) GROUP BY x HAVING count(b) < 1`.
+//! The ALL forms repeat each group with `generate_series`.
+
+use crate::pg::compat;
+use crate::pg::memory::stack;
+use crate::pg::node::build::{self, Strategy};
+use crate::pg::node::{NodeRef, Ref, bigint, child, items, list_of};
+use crate::pg::pg_sys::SetOperation::{SETOP_EXCEPT, SETOP_UNION};
+use crate::pg::pg_sys::{
+    self, BOOLOID, INT8OID, NodeTag, Oid, Query, RTEKind, RangeTblEntry, RangeTblRef, SetOperationStmt,
+};
+use pgrx::pg_guard;
+use std::ptr::null_mut;
+
+/// Cheaper plans are not worth planning again.
+pub const MIN_COST: f64 = 200.0;
+/// Each operation adds query levels, and planning time grows with the square of their depth.
+const MAX_BRANCHES: usize = 64;
+/// The most grouping keys of VectorAggregate.
+const MAX_COLUMNS: usize = 60;
+
+type Operation = Ref<SetOperationStmt>;
+
+/// Whether a statement has more than one query level. Allocates nothing.
+///
+/// # Safety
+/// `query` must be a well-formed query.
+#[inline]
+pub unsafe fn may_concern(query: *mut Query) -> bool {
+    // SAFETY: the handle does not outlive the call.
+    let query = unsafe { Ref::of(query) };
+    let mut entries = (1..).map_while(|index| query.entry(index));
+    query.hasSubLinks || !query.cteList.is_null() || entries.any(|entry| entry.rtekind == RTEKind::RTE_SUBQUERY)
+}
+
+/// A copy of the query if [`rewrite`] would change it, otherwise null.
+///
+/// # Safety
+/// `query` must be a rewritten query that has not been planned.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
+    // SAFETY: the query lives until planning ends.
+    let query = unsafe { Ref::of(query) };
+    if query.levels().into_iter().any(is_eligible) { query.copy().raw() } else { null_mut() }
+}
+
+/// Rewrites the set operations of all levels in place.
+///
+/// # Safety
+/// `query` must come from [`copy_if_any`].
+#[pg_guard]
+pub unsafe extern "C-unwind" fn rewrite(query: *mut Query) {
+    // SAFETY: the copy lives until planning ends.
+    let levels = unsafe { Ref::of(query) }.levels();
+    for level in levels.into_iter().rev().filter(|level| is_eligible(*level)) {
+        let Some(tree) = child!(level.setOperations) else { continue };
+        let replacement = convert(level, tree, 0);
+        if !level.has_limit() && !accepts_predicates(level, tree) {
+            // OFFSET 0 is an optimization fence that adds no plan node.
+            edit(level, |level| level.limitOffset = bigint(0).raw());
+        }
+        // The target list refers to the leftmost branch. Other entries may carry privilege checks, and keep their numbers.
+        for (position, branch) in parts(tree).into_iter().filter_map(NodeRef::cast::<RangeTblRef>).enumerate() {
+            let Some(entry) = level.entry(branch.rtindex) else { continue };
+            if position == 0 {
+                edit(entry, |entry| entry.subquery = replacement.raw());
+                edit(level, |level| (level.setOperations, level.jointree) = (null_mut(), from([branch.rtindex])));
+            } else {
+                edit(entry, |entry| (entry.rtekind, entry.subquery) = (RTEKind::RTE_RESULT, null_mut()));
+            }
+        }
+    }
+}
+
+/// The operations and branches of a tree, from left to right.
+fn parts(tree: NodeRef) -> Vec<NodeRef> {
+    let mut found = Vec::new();
+    tree.walk(|node| found.push(node));
+    found
+}
+
+fn is_eligible(query: Ref<Query>) -> bool {
+    let Some(tree) = child!(query.setOperations).filter(|_| query.rowMarks.is_null()) else { return false };
+    let operations: Vec<Operation> = parts(tree).into_iter().filter_map(NodeRef::cast).collect();
+    let is_hashable = |operation: &Operation| {
+        items!(operation.groupClauses, SortGroupClause).all(|clause| clause.hashable)
+            && column_types(*operation)
+                .iter()
+                .all(|(r#type, ..)| ![pg_sys::RECORDOID, pg_sys::RECORDARRAYOID].contains(r#type))
+    };
+    let is_recursive = |level: Ref<Query>| items!(level.rtable, RangeTblEntry).any(|entry| entry.self_reference);
+    operations.iter().any(|operation| !operation.groupClauses.is_null())
+        && operations.len() < MAX_BRANCHES
+        && query.outputs().count() <= MAX_COLUMNS
+        && operations.iter().all(is_hashable)
+        && !query.levels().into_iter().any(is_recursive)
+}
+
+/// The type, modifier and collation of each column.
+fn column_types(operation: Operation) -> Vec<(Oid, i32, Oid)> {
+    // SAFETY: the parser fills these lists with OIDs, integers and OIDs, one per column.
+    unsafe {
+        let oid = |list: *mut pg_sys::List, column| (*(*list).elements.add(column)).oid_value;
+        let modifiers = compat::int_list(operation.colTypmods).into_iter().enumerate();
+        modifiers
+            .map(|(column, modifier)| (oid(operation.colTypes, column), modifier, oid(operation.colCollations, column)))
+            .collect()
+    }
+}
+
+/// A query for a part of the tree, which will be `depth` levels further down than the branches were.
+fn convert(owner: Ref<Query>, tree: NodeRef, depth: i32) -> Ref<Query> {
+    stack::check_depth();
+    let Some(operation) = tree.cast::<SetOperationStmt>() else {
+        let entry = tree.cast::<RangeTblRef>().and_then(|branch| owner.entry(branch.rtindex));
+        let branch = entry.and_then(|entry| child!(entry.subquery)?.cast::<Query>());
+        let branch = branch.unwrap_or_else(|| unreachable!("a branch of a set operation is not a subquery"));
+        // SAFETY: the branch belongs to the private copy, and is moved once.
+        unsafe { pg_sys::IncrementVarSublevelsUp(branch.raw().cast(), depth, 1) };
+        return branch;
+    };
+    let (types, is_counted) = (column_types(operation), operation.op != SETOP_UNION);
+    let sides =
+        [child!(operation.larg), child!(operation.rarg)].into_iter().flatten().enumerate().map(|(side, tree)| {
+            // Below the projection, the aggregation, the UNION ALL and this SELECT.
+            let input = convert(owner, tree, depth + 4);
+            let values = columns(input).into_iter().zip(&types).map(|(value, r#type)| coerce(value, *r#type));
+            let markers = [0, 1].map(|marker| build::constant(BOOLOID, (marker == side).then_some(true)));
+            select(input, values.chain(markers.into_iter().filter(|_| is_counted)).collect())
+        });
+    let all = union_all(&sides.collect::<Vec<_>>());
+    let (mut outputs, mut having) = (columns(all), None);
+    if let [left, right] = outputs.split_off(types.len())[..] {
+        let function = if operation.op == SETOP_EXCEPT { pg_sys::F_INT8MI } else { pg_sys::F_INT8SMALLER };
+        let copies = build::call(function.into(), INT8OID, &[count(left), count(right)]);
+        match (operation.all, operation.op) {
+            (true, _) => {
+                outputs.push(build::call(pg_sys::F_GENERATE_SERIES_INT8_INT8.into(), INT8OID, &[bigint(1), copies]))
+            }
+            (false, SETOP_EXCEPT) => having = Some(Strategy::Less.apply(count(right), bigint(1))),
+            (false, _) => having = Some(Strategy::Greater.apply(copies, bigint(0))),
+        }
+    }
+    let grouped = select(all, outputs);
+    for (clause, target) in items!(operation.groupClauses, SortGroupClause).zip(grouped.outputs()) {
+        edit(target, |target| target.ressortgroupref = target.resno as u32);
+        edit(clause, |clause| clause.tleSortGroupRef = target.ressortgroupref);
+    }
+    edit(grouped, |query| {
+        query.groupClause = operation.groupClauses;
+        query.havingQual = having.map_or(null_mut(), NodeRef::raw);
+        (query.hasAggs, query.hasTargetSRFs) = (is_counted, is_counted && operation.all);
+    });
+    select(grouped, columns(grouped)[..types.len()].to_vec())
+}
+
+/// Whether PostgreSQL would push predicates into the branches. Otherwise they could fail on rows that the operations remove.
+fn accepts_predicates(query: Ref<Query>, tree: NodeRef) -> bool {
+    let types = |query: Ref<Query>| query.outputs().map(|output| output.value().result_type());
+    let is_plain = |branch: Ref<Query>| {
+        let has_barrier = branch.has_limit() || branch.hasWindowFuncs || branch.hasDistinctOn || branch.hasTargetSRFs;
+        types(branch).eq(types(query)) && !has_barrier && !branch.node().is_volatile()
+    };
+    parts(tree).into_iter().filter_map(NodeRef::cast::<SetOperationStmt>).all(|operation| operation.op != SETOP_EXCEPT)
+        && items!(query.rtable, RangeTblEntry).filter_map(|entry| child!(entry.subquery)?.cast()).all(is_plain)
+}
+
+/// Changes a node of the private copy, or a new one.
+fn edit<T>(node: Ref<T>, change: impl FnOnce(&mut T)) {
+    // SAFETY: no caller's closure reads the same node through another handle.
+    change(unsafe { &mut *node.raw() });
+}
+
+fn coerce(value: NodeRef, (r#type, modifier, collation): (Oid, i32, Oid)) -> NodeRef {
+    // SAFETY: the parser has checked that the cast exists. The planner applies it by the same two calls.
+    unsafe {
+        let cast = pg_sys::coerce_to_common_type(null_mut(), value.raw(), r#type, c"UNION/INTERSECT/EXCEPT".as_ptr());
+        let form = pg_sys::CoercionForm::COERCE_IMPLICIT_CAST;
+        Ref::of(pg_sys::applyRelabelType(cast, r#type, modifier, collation, form, -1, false)).node()
+    }
+}
+
+/// The outputs of a query, as seen from one that has it as its first entry.
+fn columns(query: Ref<Query>) -> Vec<NodeRef> {
+    query.outputs().map(|output| output.value().as_column(1, output.resno)).collect()
+}
+
+fn reference(rtindex: i32) -> NodeRef {
+    // SAFETY: the node has its tag and no children.
+    unsafe { NodeRef::alloc(RangeTblRef { type_: NodeTag::T_RangeTblRef, rtindex }) }
+}
+
+fn from<const N: usize>(entries: [i32; N]) -> *mut pg_sys::FromExpr {
+    // SAFETY: the list has only range table references.
+    unsafe { pg_sys::makeFromExpr(list_of(entries.map(reference)), null_mut()) }
+}
+
+fn subquery_entry(query: Ref<Query>) -> NodeRef {
+    let names = query.outputs().map(|output| crate::pg::node::plan_tree::string(&format!("column{}", output.resno)));
+    // SAFETY: a subquery entry needs only its query and the names of its columns.
+    unsafe {
+        let eref = pg_sys::makeAlias(c"setop".as_ptr(), compat::list(names));
+        NodeRef::alloc(RangeTblEntry {
+            type_: NodeTag::T_RangeTblEntry,
+            rtekind: RTEKind::RTE_SUBQUERY,
+            subquery: query.raw(),
+            eref,
+            inFromCl: true,
+            ..Default::default()
+        })
+    }
+}
+
+fn select(input: Ref<Query>, outputs: Vec<NodeRef>) -> Ref<Query> {
+    let targets =
+        outputs.into_iter().zip(1..).map(|(value, number)| value.as_target(number, &format!("column{number}")).node());
+    let query = Query {
+        type_: NodeTag::T_Query,
+        commandType: pg_sys::CmdType::CMD_SELECT,
+        canSetTag: true,
+        rtable: list_of([subquery_entry(input)]),
+        jointree: from([1]),
+        targetList: list_of(targets),
+        ..Default::default()
+    };
+    // SAFETY: the node has its tag, and its lists were built from valid nodes.
+    unsafe { Ref::alloc(query) }
+}
+
+/// Of two queries with the same column types.
+fn union_all(sides: &[Ref<Query>]) -> Ref<Query> {
+    let outputs = columns(sides[0]);
+    let oids = |of: fn(NodeRef) -> Oid| {
+        // SAFETY: `list` is null or has only OIDs.
+        outputs.iter().fold(null_mut(), |list, output| unsafe { pg_sys::lappend_oid(list, of(*output)) })
+    };
+    let operation = SetOperationStmt {
+        type_: NodeTag::T_SetOperationStmt,
+        op: SETOP_UNION,
+        all: true,
+        larg: reference(1).raw(),
+        rarg: reference(2).raw(),
+        colTypes: oids(NodeRef::result_type),
+        colTypmods: compat::list_of_ints(outputs.iter().map(|output| output.typmod())),
+        colCollations: oids(NodeRef::collation),
+        groupClauses: null_mut(),
+    };
+    // SAFETY: the node has its tag, and its children were just built.
+    let operation = unsafe { NodeRef::alloc(operation) };
+    let (query, entries) = (select(sides[0], outputs), list_of(sides.iter().copied().map(subquery_entry)));
+    edit(query, |query| (query.setOperations, query.rtable, query.jointree) = (operation.raw(), entries, from([])));
+    query
+}
+
+fn count(marker: NodeRef) -> NodeRef {
+    // SAFETY: these are the fields that the parser sets; the planner assigns the others.
+    unsafe {
+        NodeRef::alloc(pg_sys::Aggref {
+            xpr: pg_sys::Expr { type_: NodeTag::T_Aggref },
+            aggfnoid: pg_sys::F_COUNT_ANY.into(),
+            aggtype: INT8OID,
+            aggargtypes: pg_sys::lappend_oid(null_mut(), BOOLOID),
+            args: list_of([marker.as_target(1, "").node()]),
+            aggkind: b'n' as std::ffi::c_char,
+            aggno: -1,
+            aggtransno: -1,
+            location: -1,
+            ..Default::default()
+        })
+    }
+}
