@@ -103,3 +103,16 @@ def test_runtime_filter_keeps_rollup_totals_whole(session):
     ok(session, "CREATE TABLE wanted AS SELECT k FROM generate_series(1, 9) k; ANALYZE wanted")
     check_same(session, """SELECT sum(ratio) FROM (SELECT k, count(*) / (1 - grouping(k) + sum((k > 9000)::int)) AS ratio FROM $t GROUP BY ROLLUP (k)) s
         JOIN wanted USING (k)""")
+
+
+@pytest.mark.slow
+def test_new_sessions_share_cached_strings(server, session):
+    make_twins(session, "SELECT nullif(md5(g::text), md5('7')) AS t, 'a long common prefix ' || g * g % 211 AS d FROM generate_series(1, 30000) g")
+    counts = []
+    for _ in range(3):
+        other = server.connect(session.info.dbname)
+        plan = json.loads(ok(other, "EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT max(t), max(d) FROM v")[0][0])[0]["Plan"]
+        counts.append(plan["Shared Hit Blocks"] + plan["Shared Read Blocks"])
+        check_same(other, "SELECT d, count(t), sum(hashtext(t)) FROM $t GROUP BY d")
+        other.close()
+    assert counts[2] * 2 < counts[0], counts

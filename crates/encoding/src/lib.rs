@@ -32,6 +32,7 @@ mod footer_codec;
 mod frame;
 mod fsst;
 mod fsst_decode;
+pub mod image;
 mod integers;
 mod meta;
 mod narrow;

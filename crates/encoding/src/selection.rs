@@ -205,6 +205,11 @@ impl Selection {
         match entries.before(MAX_VECTOR_ROWS) {
             None => return Self::none(),
             Some(only) if entries.at_or_after(0) == Some(only) => rows.keep(codes, |code| *code == only as u16),
+            Some(last) if entries.count() == last => {
+                // All entries up to the last but one, as after `<>`.
+                let absent = Self::first(last).and_not(entries).at_or_after(0).unwrap_or(0) as u16;
+                rows.keep(codes, |code| (*code <= last as u16) & (*code != absent));
+            }
             Some(0..64) => {
                 let word = entries.words[0];
                 rows.keep(codes, |code| (*code < 64) & (word >> (code & 63) & 1 == 1));

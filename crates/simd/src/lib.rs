@@ -99,9 +99,24 @@ pub fn prefetch_line(address: *const u8) {
     }
 }
 
-/// The bits of 64 values' conditions, that of the first in the lowest. Compilers make vector instructions of this form.
+/// The bits of 64 values' conditions, that of the first in the lowest.
 #[inline(always)]
 pub fn bits<T>(values: &[T; 64], holds: impl Fn(&T) -> bool) -> u64 {
+    // The portable form is vectorized with 64-bit lanes, whatever the size of the values.
+    #[cfg(target_arch = "x86_64")]
+    if size_of::<T>() < 8 {
+        use std::arch::x86_64::{_mm_loadu_si128, _mm_movemask_epi8};
+        let (mut masks, mut word) = ([0i8; 64], 0);
+        for index in 0..64 {
+            masks[index] = -i8::from(holds(&values[index]));
+        }
+        for part in 0..4 {
+            // SAFETY: SSE2 is part of x86-64, and the 16 bytes are within `masks`.
+            let signs = unsafe { _mm_movemask_epi8(_mm_loadu_si128(masks.as_ptr().add(part * 16).cast())) };
+            word |= u64::from(signs as u16) << (part * 16);
+        }
+        return word;
+    }
     values.iter().enumerate().fold(0, |word, (bit, value)| word | u64::from(holds(value)) << bit)
 }
 
@@ -162,4 +177,18 @@ macro_rules! kernel {
             }
         }
     };
+}
+
+kernel! {
+    /// Copies bytes that are not in the CPU cache. For whole pages `memcpy` uses `rep movsb`, which is slower on AMD processors.
+    pub fn copy_uncached(source: &[u8], target: &mut [u8]) {
+        const LINE: usize = 64;
+        const DISTANCE: usize = 16 * LINE;
+        let ((lines, rest), (targets, target_rest)) = (source.as_chunks::<LINE>(), target.as_chunks_mut::<LINE>());
+        for (line, target) in lines.iter().zip(targets) {
+            prefetch_element(line, DISTANCE);
+            *target = *line;
+        }
+        target_rest.copy_from_slice(rest);
+    }
 }

@@ -11,7 +11,7 @@ use crate::pg::pg_sys;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
-use orochi_simd::kernel;
+use orochi_simd::copy_uncached;
 
 /// Bytes of one piece.
 pub const PIECE: usize = MAX_PAYLOAD;
@@ -222,19 +222,5 @@ impl ByteSource for BlobSource<'_> {
             next += 1;
         }
         if next == last + 1 { Ok(()) } else { Err(ReadError::Missing { piece: next }) }
-    }
-}
-
-kernel! {
-    /// Copies bytes that are not in the CPU cache. For whole pages `memcpy` uses `rep movsb`, which is slower on AMD processors.
-    fn copy_uncached(source: &[u8], target: &mut [u8]) {
-        const LINE: usize = 64;
-        const DISTANCE: usize = 16 * LINE;
-        let ((lines, rest), (targets, target_rest)) = (source.as_chunks::<LINE>(), target.as_chunks_mut::<LINE>());
-        for (line, target) in lines.iter().zip(targets) {
-            orochi_simd::prefetch_element(line, DISTANCE);
-            *target = *line;
-        }
-        target_rest.copy_from_slice(rest);
     }
 }

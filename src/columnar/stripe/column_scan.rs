@@ -2,13 +2,13 @@
 
 use super::cache::{self, Entry, Part};
 use super::window::Window;
-use super::{Keep, OpenStripe};
+use super::{Keep, OpenStripe, shared_cache};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
 use crate::pg::server::process::is_parallel_worker;
-use orochi_encoding::{Encoding, Method, Physical, Vector};
+use orochi_encoding::{Encoding, Method, Physical, Vector, image};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -17,14 +17,18 @@ const PREFETCH_BYTES: usize = 8 << 10;
 thread_local! {
     /// The start time of the latest statement, and the bytes of cached vectors that it has used.
     static USED: Cell<(pg_sys::TimestampTz, usize)> = const { Cell::new((0, 0)) };
+    /// The same for the shared cache.
+    static USED_SHARED: Cell<(pg_sys::TimestampTz, usize)> = const { Cell::new((0, 0)) };
 }
 
 /// Decompressing strings costs more than most operators do, so a session caches the string vectors that it scans repeatedly.
 /// A statement adds no more once it has used three quarters of the cache. A larger scan thus keeps its first vectors instead of cycling through the cache.
+/// Parallel workers and new sessions find the vectors in the shared cache, of which each process of a statement may use a quarter.
 #[derive(Default)]
 pub struct ColumnScan {
     window: Window,
     is_repeated: Option<bool>,
+    is_shared: Option<bool>,
 }
 
 impl ColumnScan {
@@ -37,14 +41,27 @@ impl ColumnScan {
         recycled: Option<Rc<Vector>>,
     ) -> Result<Rc<Vector>, OrochiError> {
         let (file, blob, part) = (stripe.file, stripe.meta.blob.id, Part::Vector(column as u32, vector));
-        let is_cacheable = is_compressed_text(store, stripe, column, vector)?
-            && *self.is_repeated.get_or_insert_with(|| mark_scanned(stripe, column));
+        let is_compressed = is_compressed_text(store, stripe, column, vector)?;
+        let is_cacheable = is_compressed && *self.is_repeated.get_or_insert_with(|| mark_scanned(stripe, column));
         if is_cacheable && let Some(Entry::Vector(found)) = cache::get(file, blob, part) {
             orochi_simd::prefetch(&found.data()[..found.data().len().min(PREFETCH_BYTES)]);
             charge(found.memory());
             return Ok(found);
         }
-        let found = stripe.vector(store, column, vector as usize, Keep::Nowhere, recycled, Some(&mut self.window))?;
+        let is_shared = is_compressed
+            && *self.is_shared.get_or_insert_with(|| shared_cache::mark_scanned(stripe, column, statement_start()));
+        let mut found = recycled.filter(|spare| Rc::strong_count(spare) == 1).unwrap_or_default();
+        let is_hit = is_shared
+            && Rc::get_mut(&mut found)
+                .and_then(|into| shared_cache::get_scanned(stripe, column, vector, into))
+                .is_some();
+        if !is_hit {
+            found =
+                stripe.vector(store, column, vector as usize, Keep::Nowhere, Some(found), Some(&mut self.window))?;
+        }
+        if is_shared && add_usage(&USED_SHARED, image::len(&found)) <= settings::shared_cache_bytes() / 4 && !is_hit {
+            shared_cache::put_scanned(stripe, column, vector, &found);
+        }
         if is_cacheable && charge(found.memory()) {
             cache::put(file, blob, part, Entry::Vector(found.clone()));
         }
@@ -74,10 +91,18 @@ fn mark_scanned(stripe: &OpenStripe, column: usize) -> bool {
 
 /// Counts bytes against the statement's share of the cache, and returns whether they fit.
 fn charge(bytes: usize) -> bool {
-    // SAFETY: only returns a global of this backend.
-    let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
-    let (latest, used) = USED.get();
+    add_usage(&USED, bytes) <= settings::cache_size_bytes() / 4 * 3
+}
+
+/// Returns the statement's new total.
+fn add_usage(usage: &'static std::thread::LocalKey<Cell<(pg_sys::TimestampTz, usize)>>, bytes: usize) -> usize {
+    let (statement, (latest, used)) = (statement_start(), usage.get());
     let used = bytes.saturating_add(if latest == statement { used } else { 0 });
-    USED.set((statement, used));
-    used <= settings::cache_size_bytes() / 4 * 3
+    usage.set((statement, used));
+    used
+}
+
+fn statement_start() -> pg_sys::TimestampTz {
+    // SAFETY: returns a variable of this process, which parallel workers inherit.
+    unsafe { pg_sys::GetCurrentStatementStartTimestamp() }
 }

@@ -1,5 +1,5 @@
 //! Shared-memory cache of decoded vectors for point queries, where decoding 1,024 values per column costs as much as
-//! the rest of the statement.
+//! the rest of the statement, and for repeated scans of compressed strings.
 //!
 //! Entries are never invalidated. A key includes the column directory's checksum, which covers the vector checksums, so
 //! a reused file number cannot return another table's values.
@@ -8,13 +8,18 @@ use super::OpenStripe;
 use super::ring::{self, Key};
 use crate::columnar::settings;
 use crate::pg::server::shared_words::{PARTS, SharedWords};
-use orochi_encoding::{Position, RowBlock, Vector, flat};
+use orochi_encoding::{Position, RowBlock, Vector, flat, image};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);
 
 /// In a key, the column that row numbers stand for.
 const ROW_NUMBERS: u32 = u32::MAX;
+
+/// Added to the vector number in the keys of scans, whose entries have another layout.
+const FOR_SCANS: u32 = 1 << 31;
+/// In a key, the vector number of the time at which a column was first scanned.
+const FIRST_SCAN: u32 = u32::MAX;
 
 /// A key, its part, and its hash there.
 type Place = (Key, usize, usize);
@@ -85,4 +90,27 @@ pub(super) fn put_rows(stripe: &OpenStripe, vector: usize, rows: &RowBlock) {
             *place = ((number - bounds.start()) as u32).to_ne_bytes();
         }
     });
+}
+
+/// Records a statement's scan of a column, and returns whether another statement has scanned it recently.
+pub(super) fn mark_scanned(stripe: &OpenStripe, column: usize, statement: i64) -> bool {
+    let (place, time) = (place_of_values(stripe, column, FIRST_SCAN), statement.to_ne_bytes());
+    let found =
+        place.and_then(|(key, part, hash)| AREA.read(part, |words| Some(ring::get(words, hash, &key)? != time)));
+    if found.is_none() {
+        keep(place, time.len(), |bytes| bytes.copy_from_slice(&time));
+    }
+    found == Some(true)
+}
+
+/// Overwrites `into` with what [`put_scanned`] has cached, if that is still here.
+pub(super) fn get_scanned(stripe: &OpenStripe, column: usize, number: u32, into: &mut Vector) -> Option<()> {
+    let (key, part, hash) = place_of_values(stripe, column, number | FOR_SCANS)?;
+    let physical = stripe.footer().columns().get(column)?.column_type.physical;
+    AREA.read(part, |words| image::read(ring::get(words, hash, &key)?, physical, into))
+}
+
+/// Caches a whole vector of strings, with its dictionary.
+pub(super) fn put_scanned(stripe: &OpenStripe, column: usize, number: u32, vector: &Vector) {
+    keep(place_of_values(stripe, column, number | FOR_SCANS), image::len(vector), |bytes| image::write(vector, bytes));
 }
