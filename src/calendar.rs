@@ -19,3 +19,10 @@ pub fn date(day: i64) -> (i64, i64, i64) {
         day_of_month.into(),
     )
 }
+
+/// The first day of a month, counted from January 1, 2000. Months outside 1 to 12 carry into the year.
+#[inline(always)]
+pub fn first_of_month(year: i64, month: i64) -> i64 {
+    let (year, since_march) = (year - 2000 + (month - 3).div_euclid(12), (month - 3).rem_euclid(12));
+    365 * year + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + (153 * since_march + 2) / 5 + 60
+}

@@ -48,6 +48,12 @@ unsafe extern "C-unwind" {
     pub fn copyObjectImpl(tree: *const std::ffi::c_void) -> *mut std::ffi::c_void;
     /// Copies a value into the current memory context (utils/datum.h).
     pub fn datumCopy(value: pg_sys::Datum, by_value: bool, len: c_int) -> pg_sys::Datum;
+    /// Decompresses or fetches a varlena (fmgr.h).
+    pub fn pg_detoast_datum_packed(value: *mut pg_sys::varlena) -> *mut pg_sys::varlena;
+    /// Handles a pending cancellation or termination (miscadmin.h).
+    pub fn ProcessInterrupts();
+    /// Frees everything in a memory context (utils/memutils.h).
+    pub fn MemoryContextReset(context: pg_sys::MemoryContext);
     /// Allocates memory (utils/palloc.h).
     pub fn palloc(size: usize) -> *mut std::ffi::c_void;
     /// Frees memory (utils/palloc.h).
