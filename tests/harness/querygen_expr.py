@@ -33,6 +33,11 @@ class Expressions(Conditions):
         a, b = self.pair(family, depth)
         if self.maybe(0.15):
             return a.but(sql=f"nullif({a.sql}, {b.sql})", collation=a.collation or b.collation)
+        if self.maybe(0.15):
+            key = self.column()
+            return merged(f"CASE {key.sql} WHEN {self.constant(key)} THEN {a.sql} WHEN {self.constant(key)} THEN {b.sql} END", a, b)
+        if self.maybe(0.05):
+            return merged(f"(ARRAY[{a.sql}, {b.sql}])[{self.random.randrange(4)}]", a, b)
         sql = self.random.choice((f"CASE WHEN {self.condition(depth)} THEN {a.sql} ELSE {b.sql} END", f"coalesce({a.sql}, {b.sql})",
                                   f"greatest({a.sql}, {b.sql})", f"least({a.sql}, {b.sql})", f"CASE WHEN {self.condition(depth)} THEN {a.sql} END"))
         return merged(sql, a, b)
@@ -73,7 +78,7 @@ class Expressions(Conditions):
             return Expr(f"({a.sql} {r.choice('/%')} nullif({b.sql}, 0))", "int", wide, LIMITS[wide] + 1)
         if op == "c":
             to = r.choice([name for name, limit in LIMITS.items() if a.bound <= limit])
-            return Expr(f"{a.sql}::{to}", "int", to, a.bound)
+            return Expr(f"{a.sql}{r.choice(('', '', '::text', '::numeric'))}::{to}", "int", to, a.bound)
         return Expr(f"abs({a.sql})" if op == "a" else f"(- {a.sql})", "int", a.type, a.bound)
 
     def _float(self, depth):
@@ -106,7 +111,7 @@ class Expressions(Conditions):
             return Expr(f"{source.sql}::numeric", "numeric", "numeric", float(source.bound))
         moment = self.column("timestamp", "timestamptz", "date", "interval")
         if self.maybe(0.15) and moment:
-            units = ("year", "month", "day", "epoch") + ("hour", "dow", "week", "second") * (moment.family not in ("date", "interval"))
+            units = ("year", "month", "day", "epoch") + ("hour", "dow", "doy", "week", "isoyear", "second") * (moment.family not in ("date", "interval"))
             return Expr(f"extract({r.choice(units)} FROM {moment.sql})", "numeric", "numeric", 1e13, moment.tame)
         a, b = self.of("numeric", depth), self.of("numeric", depth)
         op, tame = r.choice("+-*/%+-*rtnacdg"), a.tame and b.tame
@@ -125,7 +130,7 @@ class Expressions(Conditions):
             return Expr(f"{a.sql}::numeric(20,{r.choice((0, 1, 4))})", "numeric", "numeric", a.bound + 1)
         if op in "rt":
             return Expr(f"{r.choice(('round', 'trunc'))}({a.sql}, {r.choice((0, 1, 2, -1))})", "numeric", "numeric", a.bound + 10, a.tame)
-        return a.but(sql=f"({r.choice(('abs', '-', 'floor', 'ceil', 'trim_scale'))}({a.sql}))", type="numeric", bound=a.bound + 1, pool=())
+        return a.but(sql=f"({r.choice(('abs', '-', 'floor', 'ceil', 'sign', 'trim_scale'))}({a.sql}))", type="numeric", bound=a.bound + 1, pool=())
 
     def _text(self, depth):
         r = self.random
@@ -134,17 +139,25 @@ class Expressions(Conditions):
             if source.family == "caseless":
                 return Expr(f'({source.sql} COLLATE "C")', "text", "text", collation='"C"')
             return Expr(f"{source.sql}::text", "text", "text", collation=source.collation)
+        if self.maybe(0.08) and (moment := self.column("timestamp", "timestamptz")):
+            return Expr(f"to_char({moment.sql}, '{r.choice(('YYYY-MM', 'Dy HH24', 'YYYY-MM-DD HH24:MI'))}')", "text", "text")
         a, b = self.pair("text", depth)
         n = r.randrange(6)
         sql = r.choice((f"upper({a.sql})", f"lower({a.sql})", f"left({a.sql}, {n})", f"right({a.sql}, {n})", f"substr({a.sql}, {n + 1}, 3)",
                         f"replace({a.sql}, 'a', 'bb')", f"reverse({a.sql})", f"lpad({a.sql}, 8, '*')", f"btrim({a.sql})", f"md5({a.sql})",
-                        f"initcap({a.sql})",
+                        f"initcap({a.sql})", f"right({a.sql}, -{n})", f"rpad({a.sql}, {n})", f"rtrim({a.sql}, '01k')", f"split_part({a.sql}, '0', -2)",
+                        f"(jsonb_build_object('a', ARRAY[{a.sql}]) -> 'a' ->> 0)",
                         f"split_part({a.sql}, ' ', 1)", f"translate({a.sql}, 'aeo', 'x')", f"regexp_replace({a.sql}, '[0-9]+', '#')"))
         if self.maybe(0.3):
-            return merged(r.choice((f"({a.sql} || {b.sql})", f"concat({a.sql}, '-', {b.sql})")), a, b).but(type="text")
+            form = r.choice(("({} || {})", "concat({}, '-', {})", "concat_ws('-', {}, {})", "format('%s: %s', {}, {})"))
+            return merged(form.format(a.sql, b.sql), a, b).but(type="text")
         return Expr(sql, "text", "text", collation=a.collation)
 
     def _bool(self, depth):
+        if self.maybe(0.2):
+            a, b = self.pair("int", depth)
+            form = self.random.choice(("{} = ANY (ARRAY[{}, 1])", "ARRAY[{}::int8, 0] @> ARRAY[{}::int8]", "{} IS DISTINCT FROM {}"))
+            return Expr(f"({form.format(a.sql, b.sql)})", "bool", "bool")
         return Expr(f"({self.condition(depth)})", "bool", "bool")
 
     def _date(self, depth):
@@ -165,10 +178,13 @@ class Expressions(Conditions):
         return self._moved(self.of("timestamp", depth))
 
     def _timestamptz(self, depth):
+        if self.maybe(0.25) and (local := self.column("timestamp")):
+            form = self.random.choice(("({} AT TIME ZONE 'Europe/Berlin')", "to_timestamp(floor(extract(epoch FROM {}) / 300) * 300)"))
+            return Expr(form.format(local.sql), "timestamptz", "timestamptz", tame=local.tame)
         return self._moved(self.of("timestamptz", depth))
 
     def _moved(self, a):
-        unit = self.random.choice(("year", "month", "week", "day", "hour", "minute"))
+        unit = self.random.choice(("year", "quarter", "month", "week", "day", "hour", "minute", "second"))
         step = self.random.choice(("1 day", "-1 mon", "36:00:00", "1 year 3 days"))
         sql = self.random.choice((f"date_trunc('{unit}', {a.sql})", f"({a.sql} + '{step}'::interval)", f"({a.sql} - '{step}'::interval)"))
         return a.but(sql=sql, pool=())
@@ -177,7 +193,7 @@ class Expressions(Conditions):
         r = self.random
         moment = self.column("timestamp", "timestamptz")
         if moment and moment.tame and self.maybe(0.5):
-            return Expr(f"({moment.sql} - '2019-12-31 23:59:59'::{moment.type})", "interval", "interval")
+            return Expr(r.choice(("({} - {})", "age({}, {})")).format(moment.sql, f"'2019-12-31 23:59:59'::{moment.type}"), "interval", "interval")
         a = self.of("interval", depth)
         return a.but(sql=r.choice((f"({a.sql} * {r.choice((2, -1))})", f"({a.sql} + '1 day'::interval)", f"justify_hours({a.sql})")), pool=())
 

@@ -1,16 +1,19 @@
 //! Compiles PostgreSQL expressions into vectorized expression nodes.
 
-use super::call::Call;
+use super::call::Shortcuts;
+use super::function::Function;
+use super::kernels::arrays::{self, Element};
 use super::logic::Connective;
 use super::membership::Membership;
 use super::native::{Native, Way};
 use super::row_by_row::RowByRow;
-use super::{Node, Op, Program, Root, kind_of};
+use super::{Node, Op, Program, Root, kind_of, rewrite};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
-use crate::pg::pg_sys::{self, NodeTag, Oid};
-use orochi_kernels::batch::{Comparison, Kind};
+use crate::pg::node::{NodeRef, Ref, child, children, items};
+use crate::pg::pg_sys::{self, BoolTestType, NodeTag};
+use orochi_kernels::batch::{Comparison, Kind, MAX_ROWS};
 
 /// Adds expressions to a program.
 pub struct Compiler {
@@ -22,9 +25,9 @@ pub struct Compiler {
     parent: *mut pg_sys::PlanState,
     /// The slot whose columns are the inputs.
     slot: *mut pg_sys::TupleTableSlot,
-    program: Program,
+    pub(super) program: Program,
     /// The expression of each node of the program.
-    expressions: Vec<*mut pg_sys::Node>,
+    expressions: Vec<NodeRef>,
 }
 
 /// Whether a condition compares two values without PostgreSQL's help.
@@ -62,211 +65,171 @@ impl Compiler {
     /// Adds an expression.
     ///
     /// # Safety
-    /// `expression` must be one of the parent's plan, in its final form; the current memory context must live as long as the parent. Here and below
-    /// each node has the type that its tag says.
+    /// `expression` must be one of the parent's plan, in its final form; the current memory context must live as long as the parent.
     pub unsafe fn add(&mut self, expression: *mut pg_sys::Node) -> Result<Root, OrochiError> {
         // SAFETY: the caller's promise.
         unsafe {
             // PostgreSQL checks here whether the user may call the functions.
             pg_sys::ExecInitExpr(expression.cast(), self.parent);
-            self.node(expression).map(Root)
+            self.compile(Ref::of(expression).node()).map(Root)
         }
     }
 
-    unsafe fn node(&mut self, expression: *mut pg_sys::Node) -> Result<usize, OrochiError> {
+    pub(super) fn compile(&mut self, expression: NodeRef) -> Result<usize, OrochiError> {
         stack::check_depth();
-        // SAFETY: the caller's promise.
-        unsafe {
-            let known = self.expressions.iter().position(|known| pg_sys::equal(known.cast(), expression.cast()));
-            if let Some(known) = known {
-                return Ok(known);
-            }
-            if (*expression).type_ == NodeTag::T_RelabelType {
-                let argument = (*expression.cast::<pg_sys::RelabelType>()).arg.cast::<pg_sys::Node>();
-                if kind_of(pg_sys::exprType(argument)) == kind_of(pg_sys::exprType(expression)) {
-                    return self.node(argument);
-                }
-            }
-            let type_oid = pg_sys::exprType(expression);
-            let Some(kind) = kind_of(type_oid) else {
-                return Err(OrochiError::Internal(format!("an expression of type {type_oid} cannot be vectorized")));
-            };
-            let op = match self.op(expression, kind)? {
-                Some(op) => op,
-                None => Op::RowByRow(Box::new(self.row_by_row(expression))),
-            };
-            let lasting = matches!(op, Op::Same(_));
-            self.program.nodes.push(Node { op, kind, known: None, lasting });
-            self.expressions.push(expression);
-            Ok(self.program.nodes.len() - 1)
+        if let Some(known) = self.expressions.iter().position(|known| known.equals(expression)) {
+            return Ok(known);
+        }
+        let type_oid = expression.result_type();
+        let Some(kind) = kind_of(type_oid) else {
+            return Err(OrochiError::Internal(format!("an expression of type {type_oid} cannot be vectorized")));
+        };
+        if let Some(argument) = expression.cast::<pg_sys::RelabelType>().and_then(|cast| child!(cast.arg))
+            && kind_of(argument.result_type()) == Some(kind)
+        {
+            return self.compile(argument);
+        }
+        let op = self.op(expression, kind)?.unwrap_or_else(|| {
+            let expression = self.row_by_row(expression);
+            Op::RowByRow(expression.inputs.clone(), Function::Interpreted(expression))
+        });
+        let lasting = matches!(op, Op::Same(_));
+        self.program.nodes.push(Node { op, kind, known: None, lasting, max_rows: MAX_ROWS });
+        self.expressions.push(expression);
+        Ok(self.program.nodes.len() - 1)
+    }
+
+    fn compile_all(&mut self, expressions: Vec<NodeRef>) -> Result<Vec<usize>, OrochiError> {
+        expressions.into_iter().map(|expression| self.compile(expression)).collect()
+    }
+
+    /// `None` if PostgreSQL has to evaluate the whole expression for every row.
+    fn op(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
+        if !expression.has_columns() && !has_subplans(expression) {
+            return Ok(Some(Op::Same(self.row_by_row(expression))));
+        }
+        if let Some(var) = expression.cast::<pg_sys::Var>() {
+            return Ok(self.input(&var).map(Op::Input));
+        }
+        match self.conditional(expression, kind)? {
+            None if !has_subplans(expression) => self.call(expression, kind),
+            op => Ok(op),
         }
     }
 
-    /// `None` for what PostgreSQL has to evaluate.
-    unsafe fn op(&mut self, expression: *mut pg_sys::Node, kind: Kind) -> Result<Option<Op>, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            if !pg_sys::contain_var_clause(expression) && !pg_sys::contain_subplans(expression) {
-                return Ok(Some(Op::Same(self.row_by_row(expression))));
+    /// Expressions that test or choose among their operands.
+    fn conditional(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
+        Ok(Some(if let Some(boolean) = expression.cast::<pg_sys::BoolExpr>() {
+            let arguments = self.compile_all(children!(boolean.args))?;
+            match boolean.boolop {
+                pg_sys::BoolExprType::NOT_EXPR => Op::Not(arguments[0]),
+                pg_sys::BoolExprType::AND_EXPR => Op::Connect(Connective::And, arguments),
+                _ => Op::Connect(Connective::Or, arguments),
             }
-            match (*expression).type_ {
-                NodeTag::T_Var => Ok(self.input(&*expression.cast())),
-                NodeTag::T_OpExpr => {
-                    let call = expression.cast::<pg_sys::OpExpr>();
-                    pg_sys::set_opfuncid(call);
-                    if (*call).opretset {
-                        return Ok(None);
-                    }
-                    let native = self.operator(&*call);
-                    self.call((*call).opfuncid, (*call).inputcollid, (*call).args, expression, kind, native).map(Some)
-                }
-                NodeTag::T_FuncExpr => {
-                    let call = expression.cast::<pg_sys::FuncExpr>();
-                    if (*call).funcretset || (*call).funcvariadic {
-                        return Ok(None);
-                    }
-                    let native = Native::of_function((*call).funcid);
-                    self.call((*call).funcid, (*call).inputcollid, (*call).args, expression, kind, native).map(Some)
-                }
-                NodeTag::T_BoolExpr => self.boolean(&*expression.cast()).map(Some),
-                NodeTag::T_NullTest => {
-                    let test = expression.cast::<pg_sys::NullTest>();
-                    if (*test).argisrow || pg_sys::type_is_rowtype(pg_sys::exprType((*test).arg.cast())) {
-                        return Ok(None);
-                    }
-                    let argument = self.node((*test).arg.cast())?;
-                    Ok(Some(Op::IsNull((*test).nulltesttype == pg_sys::NullTestType::IS_NULL, argument)))
-                }
-                NodeTag::T_CaseExpr => self.case(&*expression.cast()),
-                NodeTag::T_CoalesceExpr => {
-                    let choices = pointers((*expression.cast::<pg_sys::CoalesceExpr>()).args);
-                    Ok(Some(Op::Coalesce(self.nodes(&choices)?)))
-                }
-                NodeTag::T_ScalarArrayOpExpr => self.among(&*expression.cast()),
-                _ => Ok(None),
-            }
-        }
+        } else if let Some(test) = expression.cast::<pg_sys::NullTest>()
+            && let Some(argument) = child!(test.arg).filter(|argument| !test.argisrow && is_scalar(*argument))
+        {
+            Op::Is(None, test.nulltesttype == pg_sys::NullTestType::IS_NULL, self.compile(argument)?)
+        } else if let Some(test) = expression.cast::<pg_sys::BooleanTest>()
+            && let Some(argument) = child!(test.arg)
+        {
+            let (value, wanted) = match test.booltesttype {
+                BoolTestType::IS_TRUE => (Some(true), true),
+                BoolTestType::IS_NOT_TRUE => (Some(true), false),
+                BoolTestType::IS_FALSE => (Some(false), true),
+                BoolTestType::IS_NOT_FALSE => (Some(false), false),
+                other => (None, other == BoolTestType::IS_UNKNOWN),
+            };
+            Op::Is(value, wanted, self.compile(argument)?)
+        } else if let Some(coalesce) = expression.cast::<pg_sys::CoalesceExpr>() {
+            Op::Coalesce(self.compile_all(children!(coalesce.args))?)
+        } else if let Some(call) = expression.cast::<pg_sys::OpExpr>().filter(|_| expression.tag() != NodeTag::T_OpExpr)
+            && let [left, right] = children!(call.args)[..]
+            && is_scalar(left)
+            && is_scalar(right)
+            && !has_subplans(expression)
+        {
+            let equality = rewrite::operation(call.opno, call.inputcollid, [left, right]);
+            let nodes = [self.compile(left)?, self.compile(right)?, self.compile(equality)?];
+            if expression.tag() == NodeTag::T_NullIfExpr { Op::NullIf(nodes) } else { Op::IsDistinct(nodes) }
+        } else if let Some(case) = expression.cast() {
+            return self.case(case);
+        } else if let Some(test) = expression.cast() {
+            return self.array_test(test, kind);
+        } else {
+            return Ok(None);
+        }))
     }
 
-    unsafe fn nodes(&mut self, expressions: &[*mut pg_sys::Node]) -> Result<Vec<usize>, OrochiError> {
-        // SAFETY: the caller's promise.
-        expressions.iter().map(|expression| unsafe { self.node(*expression) }).collect()
-    }
-
-    fn input(&self, var: &pg_sys::Var) -> Option<Op> {
+    pub(super) fn input(&self, var: &pg_sys::Var) -> Option<usize> {
         let number = usize::try_from(var.varattno).ok()?.checked_sub(1)?;
-        (var.varno == self.relation && var.varlevelsup == 0 && self.inputs.get(number)?.is_some())
-            .then_some(Op::Input(number))
+        (var.varno == self.relation && var.varlevelsup == 0 && self.inputs.get(number)?.is_some()).then_some(number)
     }
 
-    unsafe fn operator(&self, call: &pg_sys::OpExpr) -> Option<Native> {
-        // SAFETY: the caller's promise; catalog look-ups.
-        unsafe {
-            Native::of_function(call.opfuncid).or_else(|| {
-                let &[left, right] = pointers::<pg_sys::Node>(call.args).as_slice() else { return None };
-                Native::of_comparison(call.opno, pg_sys::exprType(left), pg_sys::exprType(right), call.inputcollid)
-            })
+    fn case(&mut self, case: Ref<pg_sys::CaseExpr>) -> Result<Option<Op>, OrochiError> {
+        let mut branches = Vec::new();
+        for branch in items!(case.args, CaseWhen) {
+            let condition = child!(branch.expr).and_then(|condition| match child!(case.arg) {
+                Some(argument) if has_subplans(argument) => None,
+                Some(argument) => rewrite::case_condition(condition, argument),
+                None => Some(condition),
+            });
+            let Some((condition, result)) = condition.zip(child!(branch.result)) else { return Ok(None) };
+            branches.push((self.compile(condition)?, self.compile(result)?));
+        }
+        Ok(Some(Op::Case(branches, child!(case.defresult).map(|result| self.compile(result)).transpose()?)))
+    }
+
+    /// IN, ANY and ALL.
+    fn array_test(&mut self, test: Ref<pg_sys::ScalarArrayOpExpr>, kind: Kind) -> Result<Option<Op>, OrochiError> {
+        let [value, array] = children!(test.args)[..] else { return Ok(None) };
+        // SAFETY: catalog lookups, inside the query's transaction.
+        let (element, comparison) = unsafe {
+            let element = pg_sys::get_base_element_type(array.result_type());
+            (element, Native::of_comparison(test.opno, value.result_type(), element, test.inputcollid))
+        };
+        let membership = if test.useOr { Comparison::Equal } else { Comparison::NotEqual };
+        let way = match comparison {
+            Some(Native::Compare(op, way @ (Way::Words | Way::Content | Way::Padded))) if op == membership => Some(way),
+            _ => None,
+        };
+        match way {
+            Some(way) if !array.has_columns() && !has_subplans(array) => {
+                let membership = Membership::new(self.row_by_row(array), element, way, !test.useOr);
+                Ok(Some(Op::Among(Box::new(membership), self.compile(value)?)))
+            }
+            _ if has_subplans(test.node()) => Ok(None),
+            Some(_) => {
+                let element = Element::of_array(array.result_type(), test.inputcollid);
+                let kernel = element.and_then(|element| arrays::membership(element, !test.useOr));
+                self.interpreted(test.node(), &[value, array], kind, Shortcuts { kernel, ..Shortcuts::default() })
+            }
+            None => rewrite::expand_array(test).map_or(Ok(None), |expanded| self.conditional(expanded, kind)),
         }
     }
 
-    unsafe fn call(
-        &mut self,
-        function: Oid,
-        collation: Oid,
-        arguments: *mut pg_sys::List,
-        expression: *mut pg_sys::Node,
-        kind: Kind,
-        native: Option<Native>,
-    ) -> Result<Op, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let arguments = pointers::<pg_sys::Node>(arguments);
-            // What has no column, such as a C string, is PostgreSQL's business, and so are functions that look at how they are called.
-            let plain = arguments.iter().all(|argument| kind_of(pg_sys::exprType(*argument)).is_some());
-            if !plain || arguments.is_empty() || pg_sys::contain_subplans(expression) {
-                return Ok(Op::RowByRow(Box::new(self.row_by_row(expression))));
-            }
-            let native = native.or_else(|| Native::of_like(function, collation));
-            let numbers = self.nodes(&arguments)?;
-            let memory = (*(*self.parent).ps_ExprContext).ecxt_per_tuple_memory;
-            let call = Call::new(function, collation, expression, arguments.len(), kind, native, memory);
-            Ok(Op::Call(Box::new(call), numbers))
-        }
+    pub(super) fn context(&self) -> *mut pg_sys::ExprContext {
+        // SAFETY: `add` requires a parent that has been initialized.
+        unsafe { (*self.parent).ps_ExprContext }
     }
 
-    unsafe fn boolean(&mut self, expression: &pg_sys::BoolExpr) -> Result<Op, OrochiError> {
-        // SAFETY: the caller's promise.
-        let arguments = unsafe { self.nodes(&pointers(expression.args))? };
-        Ok(match (expression.boolop, arguments.as_slice()) {
-            (pg_sys::BoolExprType::NOT_EXPR, [argument]) => Op::Not(*argument),
-            (pg_sys::BoolExprType::AND_EXPR, _) => Op::Connect(Connective::And, arguments),
-            _ => Op::Connect(Connective::Or, arguments),
-        })
+    fn row_by_row(&self, expression: NodeRef) -> RowByRow {
+        let mut inputs = Vec::new();
+        expression.walk(|node| inputs.extend(node.cast::<pg_sys::Var>().and_then(|var| self.input(&var))));
+        inputs.sort_unstable();
+        inputs.dedup();
+        // SAFETY: the expression is part of the parent's plan, or built from such parts.
+        let state = unsafe { pg_sys::ExecInitExpr(expression.raw(), self.parent) };
+        RowByRow { state, context: self.context(), slot: self.slot, inputs }
     }
+}
 
-    /// Of a CASE with an argument the conditions refer to it by a node of their own, which PostgreSQL has to resolve.
-    unsafe fn case(&mut self, case: &pg_sys::CaseExpr) -> Result<Option<Op>, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            if !case.arg.is_null() {
-                return Ok(None);
-            }
-            let mut branches = Vec::new();
-            for branch in pointers::<pg_sys::CaseWhen>(case.args) {
-                branches.push((self.node((*branch).expr.cast())?, self.node((*branch).result.cast())?));
-            }
-            let otherwise = match case.defresult.is_null() {
-                true => None,
-                false => Some(self.node(case.defresult.cast())?),
-            };
-            Ok(Some(Op::Case(branches, otherwise)))
-        }
-    }
+fn has_subplans(expression: NodeRef) -> bool {
+    // SAFETY: only walks the tree.
+    unsafe { pg_sys::contain_subplans(expression.raw()) }
+}
 
-    unsafe fn among(&mut self, expression: &pg_sys::ScalarArrayOpExpr) -> Result<Option<Op>, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let &[value, array] = pointers::<pg_sys::Node>(expression.args).as_slice() else { return Ok(None) };
-            if pg_sys::contain_var_clause(array) || pg_sys::contain_subplans(array) {
-                return Ok(None);
-            }
-            let element = pg_sys::get_element_type(pg_sys::exprType(array));
-            let left = pg_sys::exprType(value);
-            let compared = Native::of_comparison(expression.opno, left, element, expression.inputcollid);
-            let (way, negated) = match (compared, expression.useOr) {
-                (Some(Native::Compare(Comparison::Equal, way)), true) => (way, false),
-                (Some(Native::Compare(Comparison::NotEqual, way)), false) => (way, true),
-                _ => return Ok(None),
-            };
-            if !matches!(way, Way::Words | Way::Content | Way::Padded) {
-                return Ok(None);
-            }
-            let value = self.node(value)?;
-            let array = self.row_by_row(array);
-            Ok(Some(Op::Among(Box::new(Membership::new(array, element, way, negated)), value)))
-        }
-    }
-
-    unsafe fn row_by_row(&self, expression: *mut pg_sys::Node) -> RowByRow {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let mut inputs = Vec::new();
-            let flags = (pg_sys::PVC_RECURSE_AGGREGATES
-                | pg_sys::PVC_RECURSE_PLACEHOLDERS
-                | pg_sys::PVC_RECURSE_WINDOWFUNCS) as i32;
-            for var in pointers::<pg_sys::Var>(pg_sys::pull_var_clause(expression, flags)) {
-                if let Some(Op::Input(number)) = self.input(&*var)
-                    && !inputs.contains(&number)
-                {
-                    inputs.push(number);
-                }
-            }
-            RowByRow {
-                state: pg_sys::ExecInitExpr(expression.cast(), self.parent),
-                context: (*self.parent).ps_ExprContext,
-                slot: self.slot,
-                inputs,
-            }
-        }
-    }
+fn is_scalar(expression: NodeRef) -> bool {
+    // SAFETY: a catalog lookup, inside the query's transaction.
+    kind_of(expression.result_type()).is_some() && !unsafe { pg_sys::type_is_rowtype(expression.result_type()) }
 }

@@ -9,12 +9,21 @@ use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use std::rc::Rc;
 
+/// The layout of `text`, `numeric` and `jsonb`.
+pub const VARLENA: Physical = Physical::Varlena { align: 4 };
+
+/// The type itself, unless it is a domain.
+pub fn base_type(type_oid: Oid) -> Oid {
+    // SAFETY: a catalog lookup, inside a transaction.
+    if type_oid.to_u32() < pg_sys::FirstGenbkiObjectId { type_oid } else { unsafe { pg_sys::getBaseType(type_oid) } }
+}
+
 /// How values of a type are held in columns. `None` for pseudo-types and C strings, which no column of a table has.
 pub fn kind_of(type_oid: Oid) -> Option<Kind> {
     let (mut len, mut by_value, mut align) = (0, false, 0);
     // SAFETY: a catalog look-up, inside a transaction.
     unsafe { pg_sys::get_typlenbyvalalign(type_oid, &mut len, &mut by_value, &mut align) };
-    Some(match (type_oid, len, by_value) {
+    Some(match (base_type(type_oid), len, by_value) {
         (pg_sys::BOOLOID, ..) => Kind::Truth,
         (pg_sys::FLOAT4OID, ..) => Kind::Float4,
         (pg_sys::FLOAT8OID, ..) => Kind::Float8,
@@ -49,15 +58,14 @@ impl Datums {
             let value = |row| Datum::from(usize::from(truth.contains(row)));
             return Self { values: (0..len).map(value).collect(), same: false, _numerics: numerics };
         }
-        let (mut values, wanted) = (vec![zero; len], rows.and_not(&column.null_rows()));
-        if let Some(words) = column.words() {
-            for row in wanted.iter() {
-                if let Some(value) = values.get_mut(row) {
-                    *value = Datum::from(words.get(row));
-                }
-            }
-            return Self { values, same: false, _numerics: numerics };
+        if let Values::Words(words) = &column.values {
+            return Self {
+                values: words.iter().map(|word| Datum::from(*word)).collect(),
+                same: false,
+                _numerics: numerics,
+            };
         }
+        let (mut values, wanted) = (vec![zero; len], rows.and_not(&column.null_rows()));
         if matches!(column.values, Values::Decimals(_)) {
             // Values point into the list, which must not move any more.
             numerics.reserve_exact(rows.count());
@@ -162,10 +170,21 @@ impl Gatherer {
     /// Adds the text of the next row, which has no header yet.
     pub fn push_text(&mut self, text: &[u8]) -> Result<(), OrochiError> {
         let long = u32::try_from(text.len() + 4).ok().filter(|len| *len < 1 << 30).ok_or_else(too_large)?;
-        self.rows += 1;
         match u8::try_from(text.len() + 1).ok().filter(|short| *short < 1 << 7) {
-            Some(short) => self.append_parts(&[short << 1 | 1], text),
-            None => self.append_parts(&(long << 2).to_le_bytes(), text),
+            Some(short) => self.push_image(&[short << 1 | 1])?,
+            None => self.push_image(&(long << 2).to_le_bytes())?,
+        }
+        self.bytes.try_reserve(text.len()).map_err(|_| too_large())?;
+        self.bytes.extend_from_slice(text);
+        Ok(())
+    }
+
+    /// Adds NULLs until there are this many rows.
+    #[inline]
+    pub fn pad(&mut self, rows: usize) {
+        while self.rows < rows {
+            // SAFETY: NULL is a value of every type. Adding it cannot fail.
+            let _ = unsafe { self.push(None) };
         }
     }
 
@@ -179,7 +198,7 @@ impl Gatherer {
             }
             // Compressed values and those stored elsewhere are fetched.
             let stored = value.cast_mut_ptr::<pg_sys::varlena>();
-            let plain = pg_sys::pg_detoast_datum_packed(stored);
+            let plain = if needs_detoasting(value) { pg_sys::pg_detoast_datum_packed(stored) } else { stored };
             let appended = self.append(values::pointed_bytes(Datum::from(plain), -1));
             if plain != stored {
                 pg_sys::pfree(plain.cast());
@@ -245,16 +264,7 @@ impl Gatherer {
             }
             self.hold_numerics()?;
         }
-        self.append_parts(value, &[])
-    }
-
-    fn append_parts(&mut self, first: &[u8], rest: &[u8]) -> Result<(), OrochiError> {
-        self.bytes.resize(self.bytes.len().next_multiple_of(8), 0);
-        let start = u32::try_from(self.bytes.len()).map_err(|_| too_large())?;
-        self.bytes.try_reserve(first.len() + rest.len() + 8).map_err(|_| too_large())?;
-        self.bytes.extend_from_slice(first);
-        self.bytes.extend_from_slice(rest);
-        self.starts.push(start);
+        self.starts.push(append_aligned(&mut self.bytes, value).ok_or_else(too_large)?);
         Ok(())
     }
 
@@ -300,11 +310,7 @@ impl Gatherer {
     }
 
     fn held(&self, physical: Physical) -> Result<Bytes, OrochiError> {
-        let mut buffer = AlignedBuf::new();
-        let place = buffer.prepare(self.bytes.len()).map_err(|_: EncodingError| too_large())?;
-        place.copy_from_slice(&self.bytes);
-        let memory = Rc::new(Memory::Own(buffer));
-        Ok(Bytes { memory, physical, starts: self.starts.as_slice().into(), codes: None })
+        owned_bytes(&self.bytes, &self.starts, physical)
     }
 }
 
@@ -325,4 +331,62 @@ pub fn align_scales(found: &[Option<Decimal>], scale: u8) -> Option<Decimals> {
 
 pub fn too_large() -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the values of a batch.".into() }
+}
+
+/// Whether a varlena is compressed or stored elsewhere.
+///
+/// # Safety
+/// `value` must point to a varlena.
+#[inline]
+pub unsafe fn needs_detoasting(value: Datum) -> bool {
+    // SAFETY: every varlena has at least one header byte.
+    let header = unsafe { *value.cast_mut_ptr::<u8>() };
+    header == 1 || header & 3 == 2
+}
+
+/// Appends a value at an offset that suits any type, and returns the offset. `None` if memory is short.
+#[inline]
+pub fn append_aligned(data: &mut Vec<u8>, value: &[u8]) -> Option<u32> {
+    let start = data.len().next_multiple_of(8);
+    data.try_reserve(value.len() + 8).ok()?;
+    data.extend_from_slice(&[0; 8]);
+    data.truncate(start);
+    data.extend_from_slice(value);
+    u32::try_from(start).ok()
+}
+
+/// Copies values into aligned memory.
+pub fn owned_bytes(data: &[u8], starts: &[u32], physical: Physical) -> Result<Bytes, OrochiError> {
+    let mut buffer = AlignedBuf::new();
+    buffer.prepare(data.len()).map_err(|_: EncodingError| too_large())?.copy_from_slice(data);
+    Ok(Bytes { memory: Rc::new(Memory::Own(buffer)), physical, starts: starts.into(), codes: None })
+}
+
+/// Converts the datums of a type that is passed by value.
+pub fn by_value(kind: Kind, datums: Vec<i64>) -> Values {
+    let unused_bits = match kind {
+        Kind::Truth => {
+            let mut truth = Selection::first(datums.len());
+            truth.keep(&datums, |datum| *datum as u8 != 0);
+            return Values::Truth(truth);
+        }
+        Kind::Word(bytes @ ..8) => 64 - 8 * bytes,
+        Kind::Float4 => 32,
+        _ => return Values::Words(datums.into()),
+    };
+    Values::Words(orochi_kernels::batch::each(&datums, |datum| datum << unused_bits >> unused_bits).into())
+}
+
+/// Passes on a row's value in PostgreSQL's format, for a type that is passed by reference.
+#[inline]
+pub fn with_image<T>(column: &Column, row: usize, receive: impl FnOnce(&[u8]) -> T) -> T {
+    let (place, mut image) = (column.place(row), [0; Decimal::MAX_LEN]);
+    receive(match &column.values {
+        Values::Bytes(bytes) => bytes.value(bytes.entry(place)),
+        Values::Decimals(decimals) => {
+            let len = decimals.decimal(place).render(&mut image);
+            &image[..len]
+        }
+        Values::Words(_) | Values::Truth(_) => &[],
+    })
 }

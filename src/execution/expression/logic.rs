@@ -1,10 +1,12 @@
-//! AND, OR, CASE and COALESCE, with short-circuit evaluation through row selections.
+//! AND, OR and conditional expressions, with short-circuit evaluation through row selections.
 
-use super::{Input, Program};
-use crate::pg::error::OrochiError;
-use orochi_encoding::{AlignedBuf, Selection};
-use orochi_kernels::aggregate::wide_numeric;
-use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Operand, Values};
+use super::blend::blend;
+use super::kernels::{Kernel, kernel};
+use super::native::Way;
+use super::{Input, Program, Stop, kind_of};
+use crate::pg::pg_sys;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Comparison, Kind};
 use std::rc::Rc;
 
 /// How conditions are connected.
@@ -22,7 +24,7 @@ impl Program {
         conditions: &[usize],
         rows: &Selection,
         input: &mut dyn Input,
-    ) -> Result<Rc<Column>, OrochiError> {
+    ) -> Result<Rc<Column>, Stop> {
         let mut open = *rows;
         let mut nulls = Selection::none();
         let mut decided = Selection::none();
@@ -57,7 +59,7 @@ impl Program {
         kind: Kind,
         rows: &Selection,
         input: &mut dyn Input,
-    ) -> Result<Rc<Column>, OrochiError> {
+    ) -> Result<Rc<Column>, Stop> {
         let mut open = *rows;
         let mut parts = Vec::with_capacity(branches.len() + 1);
         for (condition, result) in branches {
@@ -76,6 +78,41 @@ impl Program {
         blend(kind, &parts, input.len())
     }
 
+    /// Evaluates two operands, and their equality for the rows where neither is NULL.
+    fn equality(
+        &mut self,
+        [left, right, equality]: [usize; 3],
+        rows: &Selection,
+        input: &mut dyn Input,
+    ) -> Result<[Rc<Column>; 3], Stop> {
+        let (left, right) = (self.value(left, rows, input)?, self.value(right, rows, input)?);
+        let both = rows.and_not(&left.null_rows()).and_not(&right.null_rows());
+        let equal = self.value(equality, &both, input)?;
+        Ok([left, right, Rc::new(Column::truth(both.and(&equal.true_rows()), both.and(&equal.null_rows())))])
+    }
+
+    pub(super) fn null_if(
+        &mut self,
+        nodes: [usize; 3],
+        kind: Kind,
+        rows: &Selection,
+        input: &mut dyn Input,
+    ) -> Result<Rc<Column>, Stop> {
+        let [left, _, equal] = self.equality(nodes, rows, input)?;
+        blend(kind, &[(rows.and_not(&equal.true_rows()), left)], input.len())
+    }
+
+    pub(super) fn is_distinct(
+        &mut self,
+        nodes: [usize; 3],
+        rows: &Selection,
+        input: &mut dyn Input,
+    ) -> Result<Rc<Column>, Stop> {
+        let [left, right, equal] = self.equality(nodes, rows, input)?;
+        let alike = left.null_rows().and(&right.null_rows()).or(&equal.true_rows());
+        Ok(Rc::new(Column::truth(rows.and_not(&alike).and_not(&equal.nulls), equal.nulls)))
+    }
+
     /// The first value that is not NULL.
     pub(super) fn coalesce(
         &mut self,
@@ -83,7 +120,7 @@ impl Program {
         kind: Kind,
         rows: &Selection,
         input: &mut dyn Input,
-    ) -> Result<Rc<Column>, OrochiError> {
+    ) -> Result<Rc<Column>, Stop> {
         let mut open = *rows;
         let mut parts = Vec::with_capacity(choices.len());
         for choice in choices {
@@ -99,97 +136,23 @@ impl Program {
     }
 }
 
-/// One column that has the values of each of the columns in its rows, which do not overlap, and is NULL elsewhere.
-fn blend(kind: Kind, parts: &[(Selection, Rc<Column>)], len: usize) -> Result<Rc<Column>, OrochiError> {
-    if let [(_, column)] = parts
-        && column.same
-        && column.is_null(0)
-    {
-        return Ok(column.clone());
-    }
-    let mut present = Selection::none();
-    for (rows, column) in parts {
-        present = present.or(&rows.and_not(&column.null_rows()));
-    }
-    let values = match kind {
-        Kind::Truth => {
-            let truth = parts.iter().map(|(rows, column)| rows.and(&column.true_rows()));
-            Values::Truth(truth.fold(Selection::none(), |all, some| all.or(&some)))
+/// GREATEST and LEAST, which ignore NULLs and return the first of equal values.
+pub fn extreme(expression: &pg_sys::MinMaxExpr) -> Option<Kernel> {
+    let (r#type, kind) = (expression.minmaxtype, kind_of(expression.minmaxtype)?);
+    let comparison =
+        if expression.op == pg_sys::MinMaxOp::IS_GREATEST { Comparison::Greater } else { Comparison::Less };
+    // SAFETY: expressions are compiled inside a transaction.
+    let way = unsafe { Way::of(comparison, r#type, r#type, expression.inputcollid)? };
+    kernel(move |arguments| {
+        let (rows, len) = (arguments.rows, arguments.len);
+        let mut best = arguments.columns.first().filter(|_| arguments.columns.len() > 1)?.clone();
+        for other in &arguments.columns[1..] {
+            let present = rows.and_not(&other.null_rows());
+            let better = way.compare(comparison, other, &best, &present.and_not(&best.null_rows()), len)?;
+            let taken = better.or(&best.null_rows()).and(&present);
+            best = blend(kind, &[(rows.and_not(&taken), best), (taken, other.clone())], len).ok()?;
         }
-        Kind::Word(_) | Kind::Float4 | Kind::Float8 => {
-            let mut words = vec![0; len];
-            for (rows, column) in parts {
-                let Some(values) = column.words() else { continue };
-                if !matches!(values, Operand::Same(0)) {
-                    rows.iter().for_each(|row| words[row] = values.get(row));
-                }
-            }
-            Values::Words(words.into())
-        }
-        Kind::Numeric => match blend_decimals(parts, len) {
-            Some(values) => values,
-            None => blend_bytes(parts, len, orochi_encoding::Physical::Varlena { align: 4 })?,
-        },
-        Kind::Bytes(physical) => blend_bytes(parts, len, physical)?,
-    };
-    Ok(Rc::new(Column { values, nulls: Selection::first(len).and_not(&present), same: false }))
-}
-
-/// `None` if a part is not decimal, or overflows at the common scale.
-fn blend_decimals(parts: &[(Selection, Rc<Column>)], len: usize) -> Option<Values> {
-    let present = parts
-        .iter()
-        .map(|(rows, column)| (rows.and_not(&column.null_rows()), column))
-        .filter(|(rows, _)| !rows.is_empty());
-    let parts: Vec<_> =
-        present.map(|(rows, column)| Some((rows, column, column.decimals()?))).collect::<Option<_>>()?;
-    let scale = parts.iter().map(|(.., (decimals, _))| decimals.scale).max().unwrap_or(0);
-    let (mut integers, mut shown) = (vec![0; len], None);
-    for (rows, column, (decimals, values)) in parts {
-        let factor = 10i64.checked_pow((scale - decimals.scale).into())?;
-        for row in rows.iter() {
-            integers[row] = values.get(row).checked_mul(factor)?;
-        }
-        if decimals.scale != scale || decimals.shown.is_some() {
-            let shown = shown.get_or_insert_with(|| vec![scale; len]);
-            rows.iter().for_each(|row| {
-                shown[row] = decimals.shown.as_ref().map_or(decimals.scale, |own| own[column.place(row)])
-            });
-        }
-    }
-    let mut decimals = Decimals::new(integers, scale);
-    decimals.shown = shown;
-    Some(Values::Decimals(decimals))
-}
-
-fn blend_bytes(
-    parts: &[(Selection, Rc<Column>)],
-    len: usize,
-    physical: orochi_encoding::Physical,
-) -> Result<Values, OrochiError> {
-    let (mut bytes, mut starts) = (Vec::new(), vec![0u32; len]);
-    for (rows, column) in parts {
-        for row in rows.and_not(&column.null_rows()).iter() {
-            starts[row] = bytes.len() as u32;
-            let place = column.place(row);
-            match &column.values {
-                Values::Bytes(values) => bytes.extend_from_slice(values.value(values.entry(place))),
-                Values::Decimals(decimals) => {
-                    let decimal = decimals.decimal(place);
-                    bytes.extend_from_slice(&wide_numeric(decimal.value.into(), decimal.scale));
-                }
-                _ => {}
-            }
-            bytes.resize(bytes.len().next_multiple_of(8), 0);
-        }
-    }
-    let mut buffer = AlignedBuf::new();
-    let detail =
-        || OrochiError::OutOfMemory { detail: format!("Failed to allocate {} bytes for a batch.", bytes.len()) };
-    if u32::try_from(bytes.len()).is_err() {
-        return Err(detail());
-    }
-    buffer.prepare(bytes.len()).map_err(|_| detail())?.copy_from_slice(&bytes);
-    let memory = Rc::new(Memory::Own(buffer));
-    Ok(Values::Bytes(Bytes { memory, physical, starts: starts.into(), codes: None }))
+        rows.and(&best.nulls).iter().try_for_each(|row| arguments.null::<()>(row))?;
+        Some(Rc::unwrap_or_clone(best).values)
+    })
 }

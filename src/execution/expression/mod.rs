@@ -1,27 +1,29 @@
 //! Vectorized expression evaluation.
 //!
 //! An expression is compiled into nodes that process one batch at a time. A node uses a native kernel if the operation
-//! and values allow it. Otherwise it calls PostgreSQL's function per row or per dictionary entry, or falls back to
+//! and values allow it. Otherwise it calls PostgreSQL's function once per distinct argument, or falls back to
 //! PostgreSQL's expression evaluator.
 //!
 //! A node that can raise an error is evaluated only for the rows that reach it: the second operand of AND for rows that
 //! pass the first, and a CASE branch for rows that take it.
 
 mod bins;
+mod blend;
 mod call;
 mod compile;
+mod compile_calls;
 mod datums;
 mod decimal_list;
-mod extract;
-mod like;
+mod dictionary;
+mod function;
+mod kernels;
 mod logic;
 mod membership;
 mod native;
 mod plain;
-mod regex;
+mod result_cache;
+mod rewrite;
 mod row_by_row;
-mod steps;
-mod substring;
 
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
@@ -29,13 +31,40 @@ pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};
 pub use datums::{Datums, Gatherer, kind_of, too_large};
+use function::Function;
+use kernels::numerics::unpacked;
 use logic::Connective;
 use membership::Membership;
 use orochi_encoding::Selection;
-use orochi_kernels::batch::{Column, Kind};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 pub use plain::plain;
 use row_by_row::RowByRow;
 use std::rc::Rc;
+
+/// A node stops adding values to its result beyond this size, and is evaluated for fewer rows at a time.
+const MAX_RESULT_BYTES: usize = 4 << 20;
+
+/// Why an evaluation ended without a result.
+enum Stop {
+    /// The values of several rows exceed [`MAX_RESULT_BYTES`].
+    TooLarge,
+    Failed(OrochiError),
+}
+
+impl From<OrochiError> for Stop {
+    fn from(error: OrochiError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Stop {
+    fn into_error(self) -> OrochiError {
+        match self {
+            Self::TooLarge => too_large(),
+            Self::Failed(error) => error,
+        }
+    }
+}
 
 /// What a program's input columns come from.
 pub trait Input {
@@ -53,15 +82,18 @@ enum Op {
     Call(Box<Call>, Vec<usize>),
     Connect(Connective, Vec<usize>),
     Not(usize),
-    /// IS NULL, or IS NOT NULL if false.
-    IsNull(bool, usize),
+    /// IS TRUE, IS FALSE or, without a value, IS NULL; IS NOT if the flag is false.
+    Is(Option<bool>, bool, usize),
+    /// Two operands and their equality.
+    IsDistinct([usize; 3]),
+    NullIf([usize; 3]),
     /// Conditions with their results, and what else.
     Case(Vec<(usize, usize)>, Option<usize>),
     /// The first that is not NULL.
     Coalesce(Vec<usize>),
     Among(Box<Membership>, usize),
     /// By PostgreSQL, from the values of these inputs.
-    RowByRow(Box<RowByRow>),
+    RowByRow(Vec<usize>, Function),
 }
 
 struct Node {
@@ -71,6 +103,8 @@ struct Node {
     known: Option<(Selection, Rc<Column>)>,
     /// The values are the same in all batches of a scan.
     lasting: bool,
+    /// How many rows it is evaluated for at once, as a root.
+    max_rows: usize,
 }
 
 /// Expressions that share what they have in common.
@@ -87,6 +121,7 @@ impl Program {
     /// Forgets the values of a batch. Best before the next one is read, which then gets the memory.
     pub fn forget_batch(&mut self) {
         for node in &mut self.nodes {
+            node.max_rows = (node.max_rows + node.max_rows / 8 + 1).min(MAX_ROWS);
             if !node.lasting {
                 node.known = None;
             }
@@ -97,26 +132,68 @@ impl Program {
     pub fn restart(&mut self) {
         for node in &mut self.nodes {
             node.known = None;
-            if let Op::Among(membership, _) = &mut node.op {
-                membership.restart();
+            match &mut node.op {
+                Op::Among(membership, _) => membership.restart(),
+                Op::Call(call, _) => call.cache.clear(),
+                _ => {}
             }
         }
     }
 
     /// Values of an expression for rows of the batch.
     pub fn evaluate(&mut self, root: Root, rows: &Selection, input: &mut dyn Input) -> Result<Rc<Column>, OrochiError> {
-        self.value(root.0, rows, input)
+        let (mut remaining, mut parts) = (*rows, Vec::new());
+        while parts.is_empty() || !remaining.is_empty() {
+            let mut slice = remaining;
+            let column = self.evaluate_prefix(root, &mut slice, input)?;
+            if slice == *rows {
+                return Ok(column);
+            }
+            remaining = remaining.and_not(&slice);
+            parts.push((slice, column));
+        }
+        blend::blend_within(self.nodes[root.0].kind, &parts, input.len(), usize::MAX).map_err(Stop::into_error)
+    }
+
+    /// Like [`Self::evaluate`], which bounds only intermediate values, but also bounds the result: `rows` shrinks to the first rows that fit, at least one.
+    pub fn evaluate_prefix(
+        &mut self,
+        root: Root,
+        rows: &mut Selection,
+        input: &mut dyn Input,
+    ) -> Result<Rc<Column>, OrochiError> {
+        loop {
+            let max_rows = self.nodes[root.0].max_rows;
+            if max_rows < MAX_ROWS {
+                crate::pg::check_for_interrupts();
+                let end = rows.iter().nth(max_rows).unwrap_or(MAX_ROWS);
+                *rows = rows.and(&Selection::first(end));
+            }
+            match self.value(root.0, rows, input) {
+                Err(Stop::TooLarge) if rows.count() > 1 => self.nodes[root.0].max_rows = rows.count().div_ceil(4),
+                result => return result.map_err(Stop::into_error),
+            }
+        }
     }
 
     /// Takes out of `rows` those for which a condition is not true.
     pub fn filter(&mut self, root: Root, rows: &mut Selection, input: &mut dyn Input) -> Result<(), OrochiError> {
         if !rows.is_empty() {
-            *rows = rows.and(&self.value(root.0, rows, input)?.true_rows());
+            *rows = rows.and(&self.evaluate(root, rows, input)?.true_rows());
         }
         Ok(())
     }
 
-    fn value(&mut self, index: usize, rows: &Selection, input: &mut dyn Input) -> Result<Rc<Column>, OrochiError> {
+    fn value(&mut self, index: usize, rows: &Selection, input: &mut dyn Input) -> Result<Rc<Column>, Stop> {
+        let column = unpacked(self.packed_value(index, rows, input)?, self.nodes[index].kind)?;
+        if let Some((_, known)) = &mut self.nodes[index].known {
+            known.clone_from(&column);
+        }
+        Ok(column)
+    }
+
+    /// Numerics may be in the packed form that only [`kernels::numerics`] reads.
+    fn packed_value(&mut self, index: usize, rows: &Selection, input: &mut dyn Input) -> Result<Rc<Column>, Stop> {
         if let Some((known_rows, column)) = &self.nodes[index].known
             && rows.and_not(known_rows).is_empty()
         {
@@ -128,7 +205,7 @@ impl Program {
         let result = self.compute(&mut op, index, rows, input);
         self.nodes[index].op = op;
         let column = result?;
-        let known_rows = if column.same { Selection::first(orochi_kernels::batch::MAX_ROWS) } else { *rows };
+        let known_rows = if column.same { Selection::first(MAX_ROWS) } else { *rows };
         self.nodes[index].known = Some((known_rows, column.clone()));
         Ok(column)
     }
@@ -139,15 +216,19 @@ impl Program {
         index: usize,
         rows: &Selection,
         input: &mut dyn Input,
-    ) -> Result<Rc<Column>, OrochiError> {
+    ) -> Result<Rc<Column>, Stop> {
         stack::check_depth();
         let kind = self.nodes[index].kind;
         Ok(match op {
             Op::Input(number) => input.column(*number)?,
             Op::Same(expression) => Rc::new(expression.same(kind)?),
             Op::Call(call, arguments) => {
-                let values = self.values(arguments, rows, input)?;
-                Rc::new(call.evaluate(&values, rows, input.len())?)
+                let value = if call.shortcuts.accepts_packed { Self::packed_value } else { Self::value };
+                let columns = arguments
+                    .iter()
+                    .map(|argument| value(self, *argument, rows, input))
+                    .collect::<Result<Vec<_>, _>>()?;
+                call.evaluate(&columns, rows, input.len())?
             }
             Op::Connect(connective, conditions) => self.connect(*connective, conditions, rows, input)?,
             Op::Not(condition) => {
@@ -155,9 +236,16 @@ impl Program {
                 let (yes, nulls) = (value.true_rows(), value.null_rows());
                 Rc::new(Column::truth(rows.and_not(&yes).and_not(&nulls), nulls))
             }
-            Op::IsNull(wanted, argument) => {
-                let nulls = self.value(*argument, rows, input)?.null_rows();
-                let found = if *wanted { rows.and(&nulls) } else { rows.and_not(&nulls) };
+            Op::IsDistinct(nodes) => self.is_distinct(*nodes, rows, input)?,
+            Op::NullIf(nodes) => self.null_if(*nodes, kind, rows, input)?,
+            Op::Is(value, wanted, argument) => {
+                let column = self.value(*argument, rows, input)?;
+                let matching = match value {
+                    None => column.null_rows(),
+                    Some(true) => column.true_rows(),
+                    Some(false) => rows.and_not(&column.true_rows()).and_not(&column.null_rows()),
+                };
+                let found = if *wanted { rows.and(&matching) } else { rows.and_not(&matching) };
                 Rc::new(Column::truth(found, Selection::none()))
             }
             Op::Case(branches, otherwise) => self.case(branches, *otherwise, kind, rows, input)?,
@@ -166,16 +254,10 @@ impl Program {
                 let value = self.value(*argument, rows, input)?;
                 Rc::new(membership.evaluate(&value, rows)?)
             }
-            Op::RowByRow(expression) => Rc::new(expression.evaluate(kind, rows, input)?),
+            Op::RowByRow(inputs, function) => {
+                let columns = inputs.iter().map(|number| input.column(*number)).collect::<Result<Vec<_>, _>>()?;
+                Rc::new(function.call(&columns, kind, rows, input.len())?)
+            }
         })
-    }
-
-    fn values(
-        &mut self,
-        arguments: &[usize],
-        rows: &Selection,
-        input: &mut dyn Input,
-    ) -> Result<Vec<Rc<Column>>, OrochiError> {
-        arguments.iter().map(|argument| self.value(*argument, rows, input)).collect()
     }
 }

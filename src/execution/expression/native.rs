@@ -1,7 +1,6 @@
 //! Native kernels that replace PostgreSQL functions with identical results.
 
-use super::like::Pattern;
-use super::substring::{substrings, unfilled};
+use super::datums::base_type;
 use crate::columnar::stripe::columns;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::pg_sys::{self, Oid};
@@ -27,14 +26,6 @@ pub enum Native {
     IntegerToFloat8,
     Float4ToFloat8,
     IntegerToNumeric,
-    /// LIKE, or NOT LIKE if false, of texts that are compared by their bytes.
-    Like(bool),
-    /// How many characters a text has, or how many bytes if false.
-    Length(bool),
-    /// Some characters of a text, or some bytes if false.
-    Substring(bool),
-    /// A `char(n)` as a text.
-    Unfilled,
 }
 
 /// What comparisons look at.
@@ -80,9 +71,9 @@ impl Native {
             pg_sys::F_INT8DIV | pg_sys::F_INT84DIV | pg_sys::F_INT48DIV | pg_sys::F_INT82DIV | pg_sys::F_INT28DIV => {
                 integer(Divide, 8)
             }
-            pg_sys::F_INT2MOD => integer(Modulo, 2),
-            pg_sys::F_INT4MOD => integer(Modulo, 4),
-            pg_sys::F_INT8MOD => integer(Modulo, 8),
+            pg_sys::F_INT2MOD | pg_sys::F_MOD_INT2_INT2 => integer(Modulo, 2),
+            pg_sys::F_INT4MOD | pg_sys::F_MOD_INT4_INT4 => integer(Modulo, 4),
+            pg_sys::F_INT8MOD | pg_sys::F_MOD_INT8_INT8 => integer(Modulo, 8),
             pg_sys::F_FLOAT8PL => Some(Native::Float(FloatOp::Add, false)),
             pg_sys::F_FLOAT8MI => Some(Native::Float(FloatOp::Subtract, false)),
             pg_sys::F_FLOAT8MUL => Some(Native::Float(FloatOp::Multiply, false)),
@@ -97,16 +88,6 @@ impl Native {
             pg_sys::F_INT4_INT2 | pg_sys::F_INT8_INT4 | pg_sys::F_INT8_INT2 => Some(Native::Keep),
             pg_sys::F_FLOAT8_INT2 | pg_sys::F_FLOAT8_INT4 | pg_sys::F_FLOAT8_INT8 => Some(Native::IntegerToFloat8),
             pg_sys::F_FLOAT8_FLOAT4 => Some(Native::Float4ToFloat8),
-            pg_sys::F_TEXTLEN
-            | pg_sys::F_LENGTH_TEXT
-            | pg_sys::F_CHAR_LENGTH_TEXT
-            | pg_sys::F_CHARACTER_LENGTH_TEXT => characters_are_known().map(Native::Length),
-            pg_sys::F_SUBSTRING_TEXT_INT4
-            | pg_sys::F_SUBSTRING_TEXT_INT4_INT4
-            | pg_sys::F_SUBSTR_TEXT_INT4
-            | pg_sys::F_SUBSTR_TEXT_INT4_INT4 => characters_are_known().map(Native::Substring),
-            pg_sys::F_TEXT_BPCHAR => Some(Native::Unfilled),
-            pg_sys::F_OCTET_LENGTH_TEXT => Some(Native::Length(false)),
             pg_sys::F_NUMERIC_INT2 | pg_sys::F_NUMERIC_INT4 | pg_sys::F_NUMERIC_INT8 => Some(Native::IntegerToNumeric),
             _ => None,
         }
@@ -118,7 +99,62 @@ impl Native {
     /// Must be called inside a transaction.
     pub unsafe fn of_comparison(operator: Oid, left: Oid, right: Oid, collation: Oid) -> Option<Native> {
         // SAFETY: the caller's promise.
-        let comparison = unsafe { comparison_of(operator, left)? };
+        unsafe {
+            let comparison = comparison_of(operator, left)?;
+            Some(Native::Compare(comparison, Way::of(comparison, left, right, collation)?))
+        }
+    }
+
+    /// The results; rows that are not among `rows`, which are those without a NULL, do not count. `None` if PostgreSQL has to do it, or has an error
+    /// to raise.
+    pub fn evaluate(&self, values: &[Rc<Column>], rows: &Selection, nulls: Selection, len: usize) -> Option<Column> {
+        let (a, b) = (values.first()?, values.get(1));
+        let same = values.iter().all(|column| column.same);
+        let words = |words: Vec<i64>| Some(Column { values: Values::Words(words.into()), nulls, same });
+        match self {
+            Native::Compare(comparison, way) => {
+                let truth = way.compare(*comparison, a, b?, rows, len)?;
+                Some(Column { values: Values::Truth(truth.and(rows)), nulls, same })
+            }
+            Native::Integer(op, bytes) => words(integer_arithmetic(*op, *bytes, a.words()?, b?.words()?, rows).ok()?),
+            Native::Float(op, single) => words(float_arithmetic(*op, *single, a.words()?, b?.words()?, rows).ok()?),
+            Native::Exact(op) => combine_decimals(*op, a, b?, nulls),
+            Native::Keep => Some((**a).clone()),
+            Native::IntegerToFloat8 => words(each(a.words()?, |word| double_word(word as f64))),
+            Native::Float4ToFloat8 => words(each(a.words()?, |word| double_word(float4(word).into()))),
+            Native::IntegerToNumeric => {
+                let decimals = orochi_kernels::batch::Decimals::new(each(a.words()?, |word| word), 0);
+                // Not all integers can be made into numerics as decimals are.
+                let fits = decimals.bounds().0 > i64::MIN;
+                fits.then_some(Column { values: Values::Decimals(decimals), nulls, same })
+            }
+        }
+    }
+}
+
+/// Whether a character is what does not continue another one, as in UTF-8, or a byte; `None` in other encodings.
+pub fn characters_are_known() -> Option<bool> {
+    // SAFETY: reads what the database is like.
+    let (encoding, most) = unsafe { (pg_sys::GetDatabaseEncoding(), pg_sys::pg_database_encoding_max_length()) };
+    match (encoding == pg_sys::pg_enc::PG_UTF8 as i32, most) {
+        (true, _) => Some(true),
+        (false, 1) => Some(false),
+        _ => None,
+    }
+}
+
+fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
+    match values {
+        Operand::Each(values) => orochi_kernels::batch::each(values, f),
+        Operand::Same(value) => vec![f(value)],
+    }
+}
+
+impl Way {
+    /// # Safety
+    /// Must be called inside a transaction.
+    pub unsafe fn of(comparison: Comparison, left: Oid, right: Oid, collation: Oid) -> Option<Self> {
+        let (left, right) = (base_type(left), base_type(right));
         let equality = matches!(comparison, Comparison::Equal | Comparison::NotEqual);
         let integer = |t| matches!(t, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID);
         let float = |t| matches!(t, pg_sys::FLOAT4OID | pg_sys::FLOAT8OID);
@@ -141,119 +177,20 @@ impl Native {
                 }
                 if order == Order::Bytes { Way::Content } else { Way::Padded }
             }
+            // SAFETY: a catalog lookup, inside a transaction.
+            _ if equality && left == right && unsafe { pg_sys::type_is_enum(left) } => Way::Words,
             _ => return None,
         };
-        Some(Native::Compare(comparison, way))
+        Some(way)
     }
 
-    /// LIKE, where it is about bytes: under deterministic collations, in encodings whose characters do not begin within others.
-    ///
-    /// # Safety
-    /// Must be called inside a transaction.
-    pub unsafe fn of_like(function: Oid, collation: Oid) -> Option<Native> {
-        let wanted = match function.to_u32() {
-            pg_sys::F_TEXTLIKE | pg_sys::F_LIKE_TEXT_TEXT | pg_sys::F_BPCHARLIKE => true,
-            pg_sys::F_TEXTNLIKE | pg_sys::F_NOTLIKE_TEXT_TEXT | pg_sys::F_BPCHARNLIKE => false,
-            _ => return None,
-        };
-        // SAFETY: the caller's promise; catalog look-ups.
-        let by_bytes = unsafe {
-            characters_are_known().is_some()
-                && collation != pg_sys::InvalidOid
-                && pg_sys::get_collation_isdeterministic(collation)
-        };
-        by_bytes.then_some(Native::Like(wanted))
-    }
-
-    /// The results; rows that are not among `rows`, which are those without a NULL, do not count. `None` if PostgreSQL has to do it, or has an error
-    /// to raise.
-    pub fn evaluate(&self, values: &[Rc<Column>], rows: &Selection, nulls: Selection, len: usize) -> Option<Column> {
-        let (a, b) = (values.first()?, values.get(1));
-        let same = values.iter().all(|column| column.same);
-        let words = |words: Vec<i64>| Some(Column { values: Values::Words(words.into()), nulls, same });
-        match self {
-            Native::Compare(comparison, way) => {
-                let truth = way.compare(*comparison, a, b?, rows, len)?;
-                Some(Column { values: Values::Truth(truth.and(rows)), nulls, same })
-            }
-            Native::Like(wanted) => like(*wanted, a, b?, rows, nulls),
-            Native::Length(characters) => words(lengths(*characters, a, rows, len)?),
-            Native::Substring(characters) => {
-                let count = values.get(2).map(|count| &**count);
-                substrings(*characters, a, b?, count, rows, len).map(|found| Column { same, ..found })
-            }
-            Native::Unfilled => unfilled(a, rows, len).map(|found| Column { same, ..found }),
-            Native::Integer(op, bytes) => words(integer_arithmetic(*op, *bytes, a.words()?, b?.words()?, rows).ok()?),
-            Native::Float(op, single) => words(float_arithmetic(*op, *single, a.words()?, b?.words()?, rows).ok()?),
-            Native::Exact(op) => combine_decimals(*op, a, b?, nulls),
-            Native::Keep => Some((**a).clone()),
-            Native::IntegerToFloat8 => words(each(a.words()?, |word| double_word(word as f64))),
-            Native::Float4ToFloat8 => words(each(a.words()?, |word| double_word(float4(word).into()))),
-            Native::IntegerToNumeric => {
-                let decimals = orochi_kernels::batch::Decimals::new(each(a.words()?, |word| word), 0);
-                // Not all integers can be made into numerics as decimals are.
-                let fits = decimals.bounds().0 > i64::MIN;
-                fits.then_some(Column { values: Values::Decimals(decimals), nulls, same })
-            }
-        }
-    }
-}
-
-/// The rows whose texts are like the pattern, which has to be the same for all, or are not.
-fn like(wanted: bool, texts: &Column, pattern: &Column, rows: &Selection, nulls: Selection) -> Option<Column> {
-    let (bytes, patterns) = (texts.bytes()?, pattern.bytes().filter(|_| pattern.same)?);
-    let parsed = Pattern::parse(patterns.content(patterns.entry(0)))?;
-    let contents = bytes.contents();
-    let literal = parsed.longest_inner_literal().filter(|_| bytes.codes.is_none() && !texts.same);
-    let candidates = literal.map_or(*rows, |literal| contents.may_contain(rows, literal));
-    let matching = candidates.filter(|row| parsed.matches(contents.get(bytes.entry(texts.place(row)))));
-    let found = if wanted { matching } else { rows.and_not(&matching) };
-    Some(Column { values: Values::Truth(found), nulls, same: texts.same })
-}
-
-/// Whether a character is what does not continue another one, as in UTF-8, or a byte; `None` in other encodings.
-pub fn characters_are_known() -> Option<bool> {
-    // SAFETY: reads what the database is like.
-    let (encoding, most) = unsafe { (pg_sys::GetDatabaseEncoding(), pg_sys::pg_database_encoding_max_length()) };
-    match (encoding == pg_sys::pg_enc::PG_UTF8 as i32, most) {
-        (true, _) => Some(true),
-        (false, 1) => Some(false),
-        _ => None,
-    }
-}
-
-/// How long texts are, in characters of UTF-8 or in bytes.
-fn lengths(characters: bool, texts: &Column, rows: &Selection, len: usize) -> Option<Vec<i64>> {
-    let bytes = texts.bytes()?;
-    let contents = bytes.contents();
-    let mut lengths = vec![0; if texts.same { 1 } else { len }];
-    for row in rows.iter() {
-        let text = contents.get(bytes.entry(texts.place(row)));
-        let count = if characters && !text.is_ascii() {
-            text.iter().filter(|byte| **byte & 0xc0 != 0x80).count()
-        } else {
-            text.len()
-        };
-        *lengths.get_mut(texts.place(row))? = count as i64;
-    }
-    Some(lengths)
-}
-
-fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
-    match values {
-        Operand::Each(values) => values.iter().map(|value| f(*value)).collect(),
-        Operand::Same(value) => vec![f(value)],
-    }
-}
-
-impl Way {
     /// The part of a text without header that counts.
     #[inline(always)]
     pub fn bare(self, content: &[u8]) -> &[u8] {
         if self == Way::Padded { unpadded(content) } else { content }
     }
 
-    fn compare(self, op: Comparison, a: &Column, b: &Column, rows: &Selection, len: usize) -> Option<Selection> {
+    pub fn compare(self, op: Comparison, a: &Column, b: &Column, rows: &Selection, len: usize) -> Option<Selection> {
         Some(match self {
             Way::Words => compare_words(op, a.words()?, b.words()?, len),
             Way::Days { date_first } => {
@@ -304,7 +241,10 @@ impl Way {
                     (Comparison::Equal | Comparison::NotEqual, false, true) => {
                         equal_bytes(op == Comparison::Equal, rows, left, right(0))
                     }
-                    _ => compare_bytes(op, rows, left, right),
+                    _ => compare_bytes(op, rows, left, |row| {
+                        crate::pg::check_for_interrupts();
+                        right(row)
+                    }),
                 }
             }
         })

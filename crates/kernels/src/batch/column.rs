@@ -169,7 +169,8 @@ impl Decimals {
         match self.shown.as_ref().and_then(|shown| shown.get(place).copied()) {
             None => Decimal { value, scale: self.scale },
             Some(scale) => {
-                let hidden = 10i64.checked_pow(u32::from(self.scale.saturating_sub(scale))).unwrap_or(1);
+                let hidden =
+                    super::mixed_scales::POWERS.get(usize::from(self.scale.saturating_sub(scale))).unwrap_or(&1);
                 Decimal { value: value / hidden, scale }
             }
         }

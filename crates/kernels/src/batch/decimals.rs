@@ -46,13 +46,11 @@ pub fn rescaled<'a>(decimals: &Decimals, values: Operand<'a>, scale: u8) -> Opti
 }
 
 /// The sum, difference or product of two columns as PostgreSQL's numerics have it: a sum has the larger scale, a product both together.
-/// `None` if a column has no decimals, values are shown with different scales, or the bounds do not rule out that a result is more than a decimal
+/// `None` if a column has no decimals, or the bounds do not rule out that a result is more than a decimal
 /// can be.
 pub fn combine_decimals(op: Exact, a: &Column, b: &Column, nulls: Selection) -> Option<Column> {
     let ((left, left_values), (right, right_values)) = (a.decimals()?, b.decimals()?);
-    if left.shown.is_some() || right.shown.is_some() {
-        return None;
-    }
+
     let same = a.same && b.same;
     let ((left_low, left_high), (right_low, right_high)) = (left.bounds(), right.bounds());
     let (integers, scale, low, high) = match op {
@@ -86,7 +84,18 @@ pub fn combine_decimals(op: Exact, a: &Column, b: &Column, nulls: Selection) -> 
     };
     // What cannot be written as a decimal is PostgreSQL's business, for it may go to a function, or be a key.
     let written = [low, high].iter().all(|value| Decimal { value: *value, scale }.is_small());
-    written.then_some(Column { values: Values::Decimals(Decimals::within(integers, scale, (low, high))), nulls, same })
+    let mut decimals = written.then(|| Decimals::within(integers, scale, (low, high)))?;
+    if left.shown.is_some() || right.shown.is_some() {
+        let len = decimals.integers.len();
+        let scales = |column: &Column, own: &Decimals| match &own.shown {
+            Some(shown) if !column.same => shown.clone(),
+            _ => vec![own.decimal(0).scale; len],
+        };
+        let pairs = scales(a, left).into_iter().zip(scales(b, right));
+        decimals.shown =
+            Some(pairs.map(|(x, y)| if op == Exact::Multiply { x.wrapping_add(y) } else { x.max(y) }).collect());
+    }
+    Some(Column { values: Values::Decimals(decimals), nulls, same })
 }
 
 #[cfg(test)]

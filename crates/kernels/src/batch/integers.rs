@@ -40,7 +40,7 @@ kernel! {
 
 kernel! {
     /// Applies a function to values.
-    pub(super) fn each<F: Fn(i64) -> i64>(values: &[i64], f: F) -> Vec<i64> {
+    pub fn each<F: Fn(i64) -> i64>(values: &[i64], f: F) -> Vec<i64> {
         collect(values.iter().map(|value| f(*value)))
     }
 }
@@ -109,6 +109,11 @@ pub fn integer_arithmetic(
     b: Operand<'_>,
     rows: &Selection,
 ) -> Result<Vec<i64>, IntegerFault> {
+    if let (IntegerOp::Divide | IntegerOp::Modulo, Operand::Each(values), Operand::Same(divisor @ 1..)) = (op, a, b)
+        && !any_of_each(values, |value| value >> 51 != 0)
+    {
+        return Ok(divide_small(values, divisor, op == IntegerOp::Modulo));
+    }
     let out = match op {
         IntegerOp::Add => zip(a, b, i64::wrapping_add),
         IntegerOp::Subtract => zip(a, b, i64::wrapping_sub),
@@ -117,7 +122,7 @@ pub fn integer_arithmetic(
         IntegerOp::Modulo => zip(a, b, |a, b| if b == 0 { 0 } else { a.wrapping_rem(b) }),
     };
     let suspect = match op {
-        IntegerOp::Divide | IntegerOp::Modulo => true,
+        IntegerOp::Divide | IntegerOp::Modulo => any(a, b, |_, b| (b == 0) | (b == -1)),
         // Operands of the narrower widths do not overflow 64 bits, so that the result says it all.
         _ if bytes < 8 => {
             let (low, high) = bounds(&out);
@@ -142,6 +147,34 @@ fn any(a: Operand<'_>, b: Operand<'_>, f: impl Fn(i64, i64) -> bool) -> bool {
         (Operand::Each(a), Operand::Same(b)) => any_of_each(a, |a| f(a, b)),
         (Operand::Same(a), Operand::Each(b)) => any_of_each(b, |b| f(a, b)),
         (Operand::Same(a), Operand::Same(b)) => f(a, b),
+    }
+}
+
+kernel! {
+    /// Quotients or remainders of values from 0 to 2^51 by a positive divisor, computed like [`multiples_below`].
+    fn divide_small(values: &[i64], divisor: i64, wants_remainder: bool) -> Vec<i64> {
+        const FRONT: u64 = 0x4330 << 48;
+        let front = f64::from_bits(FRONT);
+        collect(values.iter().map(|value| {
+            let float = f64::from_bits(*value as u64 | FRONT) - front;
+            let nearest = ((float / divisor as f64 + front).to_bits() ^ FRONT) as i64;
+            let rest = value.wrapping_sub(nearest.wrapping_mul(divisor));
+            if wants_remainder { rest.wrapping_add(divisor & (rest >> 63)) } else { nearest.wrapping_add(rest >> 63) }
+        }))
+    }
+}
+
+kernel! {
+    /// Copies the values of the selected rows.
+    pub fn overwrite(target: &mut [i64], rows: &Selection, values: Operand<'_>) {
+        for (block, (target, bits)) in target.chunks_mut(64).zip(rows.words()).enumerate().filter(|(_, (_, bits))| **bits != 0) {
+            let set = |(bit, word): (usize, &mut i64), value: i64| *word ^= (*word ^ value) & -((bits >> (bit % 64) & 1) as i64);
+            let words = target.iter_mut().enumerate();
+            match values {
+                Operand::Each(values) => words.zip(&values[block * 64..]).for_each(|(word, value)| set(word, *value)),
+                Operand::Same(value) => words.for_each(|word| set(word, value)),
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod contents;
 mod decimals;
 mod floats;
 mod integers;
+mod mixed_scales;
 mod take;
 mod vector;
 mod words;
@@ -16,9 +17,9 @@ pub use compare::{
     double_order, equal_bytes, same_bytes,
 };
 pub use contents::Contents;
-pub use decimals::{Exact, combine_decimals};
+pub use decimals::{Exact, combine_decimals, rescaled};
 pub use floats::{FloatOp, double, double_word, float_arithmetic, float4, float4_word};
-pub use integers::{IntegerOp, integer_arithmetic, multiples_below};
+pub use integers::{IntegerOp, each, integer_arithmetic, multiples_below, overwrite};
 pub use take::{append_selected, taken};
 pub use vector::column_of;
 

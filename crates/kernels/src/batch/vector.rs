@@ -25,7 +25,11 @@ pub fn column_of(vector: Rc<Vector>, kind: Kind) -> Option<Column> {
             Some((integers, scale, unit)) => {
                 Values::Decimals(Decimals::new(each(integers, |integer| integer.wrapping_mul(unit)), scale))
             }
-            None => Values::Bytes(bytes(vector, Physical::Varlena { align: 4 })?),
+            None => {
+                let bytes = bytes(vector, Physical::Varlena { align: 4 })?;
+                Decimals::parse(&bytes, &Selection::first(rows).and_not(&nulls))
+                    .map_or(Values::Bytes(bytes), Values::Decimals)
+            }
         },
         Kind::Bytes(physical) => Values::Bytes(bytes(vector, physical)?),
     };

@@ -17,9 +17,10 @@ pub struct Pattern {
     pub has_same_positions: bool,
 }
 
-pub fn parse(source: &[u8]) -> Option<Pattern> {
-    let rest = str::from_utf8(source).ok().filter(|source| source.len() <= MAX_LEN)?;
-    let mut parser = Parser { rest, groups: 0, requires_ascii: false };
+pub fn parse(source: &[u8], ignores_case: bool) -> Option<Pattern> {
+    let rest =
+        str::from_utf8(source).ok().filter(|source| source.len() <= MAX_LEN && (!ignores_case || source.is_ascii()))?;
+    let mut parser = Parser { rest, groups: 0, requires_ascii: ignores_case, ignores_case };
     let hir = parser.alternation(0).filter(|_| parser.rest.is_empty())?;
     let has_same_positions = Prefix::Fixed.then(&hir).is_some();
     Some(Pattern { hir, requires_ascii: parser.requires_ascii, has_same_positions })
@@ -32,6 +33,7 @@ fn class(ranges: &[(char, char)]) -> ClassUnicode {
 struct Parser<'a> {
     rest: &'a str,
     groups: u32,
+    ignores_case: bool,
     requires_ascii: bool,
 }
 
@@ -40,6 +42,16 @@ impl Parser<'_> {
         let character = self.rest.chars().next()?;
         self.rest = &self.rest[character.len_utf8()..];
         Some(character)
+    }
+
+    fn with_other_case(&self, mut members: ClassUnicode) -> ClassUnicode {
+        if self.ignores_case
+            && let Some(mut bytes) = members.to_byte_class()
+        {
+            bytes.case_fold_simple();
+            members = bytes.to_unicode_class().unwrap_or(members);
+        }
+        members
     }
 
     fn accept(&mut self, token: &str) -> bool {
@@ -68,7 +80,7 @@ impl Parser<'_> {
             '.' => characters(class(&[('\0', char::MAX)])),
             '[' => characters(self.bracket()?),
             '\\' => characters(self.escape()?),
-            literal => characters(class(&[(literal, literal)])),
+            literal => characters(self.with_other_case(class(&[(literal, literal)]))),
         };
         let (min, max) = match () {
             () if self.accept("*") => (0, None),
@@ -119,7 +131,7 @@ impl Parser<'_> {
                 }
                 single => class(&[(single, single)]),
             };
-            members.union(&more);
+            members.union(&self.with_other_case(more));
         }
         if is_negated {
             members.negate();

@@ -1,7 +1,90 @@
-//! LIKE as a substring search for the literals between `%` wildcards.
+//! LIKE and ILIKE as a substring search for the literals between `%` wildcards.
 
+use super::case_folding::{fold, folds_like_ascii};
+use super::strings::bytewise_search;
+use super::{Arguments, Kernel, kernel};
+use crate::pg::check_for_interrupts;
+use crate::pg::pg_sys::{self, Oid};
 use memchr::memmem::Finder;
-use orochi_kernels::batch::same_bytes;
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Bytes, Values, same_bytes};
+
+pub fn of_function(function: u32, collation: Oid) -> Option<Kernel> {
+    let (wanted, ignores_case) = match function {
+        pg_sys::F_TEXTLIKE | pg_sys::F_LIKE_TEXT_TEXT | pg_sys::F_BPCHARLIKE => (true, false),
+        pg_sys::F_TEXTNLIKE | pg_sys::F_NOTLIKE_TEXT_TEXT | pg_sys::F_BPCHARNLIKE => (false, false),
+        pg_sys::F_TEXTICLIKE | pg_sys::F_BPCHARICLIKE => (true, true),
+        pg_sys::F_TEXTICNLIKE | pg_sys::F_BPCHARICNLIKE => (false, true),
+        _ => return None,
+    };
+    let is_utf8 = bytewise_search(collation).filter(|_| !ignores_case || folds_like_ascii(collation))?;
+    kernel(move |arguments| {
+        let pattern = arguments.constant(1).filter(|pattern| !ignores_case || pattern.is_ascii())?;
+        let matching = if ignores_case {
+            let Values::Bytes(texts) = fold(arguments, <[u8]>::make_ascii_lowercase)? else { return None };
+            matching_rows(arguments, &texts, &pattern.to_ascii_lowercase(), false)?
+        } else {
+            // A constant string with a constant pattern is evaluated as row 0.
+            matching_rows(arguments, arguments.columns[0].bytes()?, pattern, is_utf8)?
+        };
+        Some(Values::Truth(if wanted { matching } else { arguments.rows.and_not(&matching) }))
+    })
+}
+
+fn matching_rows(arguments: &Arguments<'_>, texts: &Bytes, source: &[u8], is_utf8: bool) -> Option<Selection> {
+    // With `%` for each `_`, the pattern matches a superset.
+    let (mut tokens, mut relaxed, mut bytes) = (Vec::new(), Vec::new(), source.iter());
+    while let Some(byte) = bytes.next() {
+        let token = match byte {
+            b'%' => Token::AnyString,
+            b'_' => Token::AnyCharacter,
+            b'\\' => Token::Byte(*bytes.next()?),
+            _ => Token::Byte(*byte),
+        };
+        relaxed.extend(if let Token::Byte(byte) = token { [b'\\', byte] } else { *b"%%" });
+        tokens.push(token);
+    }
+    let (pattern, contents) = (Pattern::parse(&relaxed)?, texts.contents());
+    let literal = pattern.longest_inner_literal().filter(|_| texts.codes.is_none());
+    let candidates = literal.map_or(*arguments.rows, |literal| contents.may_contain(arguments.rows, literal));
+    let matching = candidates.filter(|row| {
+        check_for_interrupts();
+        pattern.matches(contents.get(texts.entry(row)))
+    });
+    if !tokens.contains(&Token::AnyCharacter) {
+        return Some(matching);
+    }
+    Some(matching.filter(|row| matches_tokens(&tokens, contents.get(texts.entry(row)), is_utf8)))
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Token {
+    Byte(u8),
+    AnyCharacter,
+    AnyString,
+}
+
+/// After a mismatch, only the latest `%` needs to take another character.
+fn matches_tokens(tokens: &[Token], text: &[u8], is_utf8: bool) -> bool {
+    let width = |byte: u8| if is_utf8 { byte.leading_ones().max(1) as usize } else { 1 };
+    let (mut token, mut offset, mut retry) = (0, 0, None);
+    loop {
+        match (tokens.get(token), text.get(offset)) {
+            (Some(Token::AnyString), _) if token + 1 == tokens.len() => return true,
+            (Some(Token::AnyString), _) => retry = Some((token, offset)),
+            (next, None) => return next.is_none(),
+            (Some(Token::AnyCharacter), Some(byte)) => offset += width(*byte),
+            (Some(Token::Byte(wanted)), Some(byte)) if wanted == byte => offset += 1,
+            _ => {
+                let Some((wildcard, start)) = retry else { return false };
+                check_for_interrupts();
+                (token, offset) = (wildcard, start + width(text[start]));
+                retry = Some((token, offset));
+            }
+        }
+        token += 1;
+    }
+}
 
 /// A pattern without underscores.
 #[derive(Debug)]
@@ -13,7 +96,7 @@ pub enum Pattern {
 }
 
 impl Pattern {
-    /// Reads a pattern; `None` if it has what is left to PostgreSQL: an underscore, or a backslash at the end. The characters of texts and
+    /// Reads a pattern; `None` if it has an underscore, or a backslash at the end. The characters of texts and
     /// patterns must be such that none begins within another, as in UTF-8.
     pub fn parse(pattern: &[u8]) -> Option<Self> {
         let mut parts = vec![Vec::new()];

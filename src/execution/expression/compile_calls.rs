@@ -1,0 +1,181 @@
+//! Compiles function calls, and other expressions that evaluate all of their operands, into [`Call`] nodes.
+
+use super::call::{Call, Shortcuts};
+use super::compile::Compiler;
+use super::function::Function;
+use super::kernels::arrays::{self, Element};
+use super::kernels::jsonb::{self, Outcome};
+use super::kernels::{self, Kernel, casts, intervals, numerics, regex, strings, timestamps};
+use super::native::{Native, comparison_of};
+use super::result_cache::ResultCache;
+use super::row_by_row::RowByRow;
+use super::{Op, kind_of, logic, rewrite};
+use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, child, children};
+use crate::pg::pg_sys::{self, NodeTag, Oid};
+use orochi_kernels::batch::Kind;
+
+type Compiled = Result<Option<Op>, OrochiError>;
+
+/// The function and arguments of a function call or an operator.
+pub fn as_call(expression: NodeRef) -> Option<(Oid, Vec<NodeRef>)> {
+    if let Some(call) = expression.cast::<pg_sys::FuncExpr>() {
+        return (!call.funcretset).then(|| (call.funcid, children!(call.args)));
+    }
+    let call =
+        expression.cast::<pg_sys::OpExpr>().filter(|call| expression.tag() == NodeTag::T_OpExpr && !call.opretset)?;
+    Some((*expression.functions().first()?, children!(call.args)))
+}
+
+fn strict(kernel: Option<Kernel>) -> Shortcuts {
+    Shortcuts { is_strict: kernel.is_some(), kernel, ..Shortcuts::default() }
+}
+
+/// The leaves and the kernel of nested calls that run as one.
+fn fused(function: Oid, arguments: &[NodeRef]) -> Option<(Vec<NodeRef>, Shortcuts)> {
+    let mut leaves = arguments.to_vec();
+    if let Some((last, outcome)) = jsonb::classify(function.to_u32()) {
+        let mut accessors = Vec::from_iter(last);
+        while let Some((inner, operands)) = as_call(leaves[0])
+            && let Some((Some(accessor), Outcome::Jsonb)) = jsonb::classify(inner.to_u32())
+        {
+            accessors.insert(0, accessor);
+            leaves.splice(..1, operands);
+        }
+        return Some((leaves, strict(jsonb::chain(accessors, outcome))));
+    }
+    let kernel = numerics::rounding(function.to_u32(), true)?;
+    let (_, operands) = as_call(leaves[0]).filter(|(inner, _)| inner.to_u32() == pg_sys::F_NUMERIC_DIV)?;
+    // A null scale would hide a division by zero.
+    let has_scale = leaves[1..].iter().all(|scale| scale.constant_value::<i32>().is_some());
+    leaves.splice(..1, operands);
+    has_scale.then(|| (leaves, Shortcuts { accepts_packed: true, ..strict(Some(kernel)) }))
+}
+
+fn shortcuts(expression: NodeRef, function: Oid, arguments: &[NodeRef]) -> Shortcuts {
+    let (collation, number) = (expression.input_collation(), function.to_u32());
+    let types: Vec<Oid> = arguments.iter().map(|argument| argument.result_type()).collect();
+    let (mut native, mut kernel) = (Native::of_function(function), numerics::of_function(number));
+    let accepts_packed = kernel.is_some();
+    if let (Some(operator), &[left, right], None) = (expression.cast::<pg_sys::OpExpr>(), &types[..], native) {
+        // SAFETY: expressions are compiled inside a transaction.
+        let comparison = unsafe {
+            native = Native::of_comparison(operator.opno, left, right, collation);
+            comparison_of(operator.opno, left)
+        };
+        kernel = kernel.or_else(|| match (left, right) {
+            (pg_sys::INTERVALOID, pg_sys::INTERVALOID) => intervals::compare(comparison?),
+            _ => timestamps::compare(comparison?, left, right),
+        });
+    }
+    // SAFETY: catalog lookups of a function in the plan.
+    let (is_strict, volatility) = unsafe { (pg_sys::func_strict(function), pg_sys::func_volatile(function)) };
+    let is_by_value = |r#type| kind_of(r#type).is_some_and(|kind| kind.pointed_len().is_none());
+    Shortcuts {
+        is_strict,
+        native: native.filter(|_| is_strict),
+        kernel: kernel
+            .or_else(|| kernels::of_function(function, collation))
+            .or_else(|| arrays::of_function(number, *types.first()?, collation)),
+        accepts_packed,
+        coarsening: kernels::coarsening::of_function(function, arguments.len()),
+        is_cheap: number < pg_sys::FirstGenbkiObjectId
+            && volatility as u8 == pg_sys::PROVOLATILE_IMMUTABLE
+            && types.into_iter().chain([expression.result_type()]).all(is_by_value),
+        costly_kernel: regex::of_function(number, collation),
+    }
+}
+
+/// The direct operands that depend on the row.
+fn varying_operands(expression: NodeRef) -> Vec<NodeRef> {
+    let mut operands = Vec::new();
+    expression.for_each_child(|child| {
+        operands.extend(if child.tag() == NodeTag::T_List { child.list_members() } else { vec![child] })
+    });
+    operands.retain(|operand| operand.has_columns());
+    operands
+}
+
+/// The operands of an expression other than a call, if PostgreSQL evaluates all of them for every row.
+fn eager_operands(expression: NodeRef) -> Option<(Vec<NodeRef>, Shortcuts)> {
+    if let Some(cast) = expression.cast::<pg_sys::CoerceViaIO>() {
+        let source = child!(cast.arg)?;
+        return Some((
+            vec![source],
+            strict(casts::between(super::datums::base_type(source.result_type()), cast.resulttype)),
+        ));
+    }
+    if let Some(extreme) = expression.cast::<pg_sys::MinMaxExpr>() {
+        return Some((children!(extreme.args), Shortcuts { kernel: logic::extreme(&extreme), ..Shortcuts::default() }));
+    }
+    if let Some(reference) = expression.cast::<pg_sys::SubscriptingRef>() {
+        let is_fetch = reference.reflowerindexpr.is_null() && reference.refassgnexpr.is_null();
+        let container = child!(reference.refexpr).filter(|_| is_fetch)?;
+        // The subscript of a null container is not evaluated, so it must not be able to fail.
+        let [subscript] = children!(reference.refupperindexpr)[..] else { return None };
+        let kernel = Element::of_array(container.result_type(), pg_sys::C_COLLATION_OID).and_then(arrays::subscript);
+        return matches!(subscript.tag(), NodeTag::T_Const | NodeTag::T_Var)
+            .then(|| (vec![container, subscript], strict(kernel)));
+    }
+    use NodeTag::{
+        T_ArrayCoerceExpr, T_ArrayExpr, T_CoerceToDomain, T_FieldSelect, T_FuncExpr, T_RowExpr, T_ScalarArrayOpExpr,
+    };
+    [T_ArrayCoerceExpr, T_ArrayExpr, T_CoerceToDomain, T_FieldSelect, T_FuncExpr, T_RowExpr, T_ScalarArrayOpExpr]
+        .contains(&expression.tag())
+        .then(|| (varying_operands(expression), Shortcuts::default()))
+}
+
+impl Compiler {
+    /// For any expression without subqueries. `None` if it refers to columns that are not inputs.
+    pub(super) fn call(&mut self, expression: NodeRef, kind: Kind) -> Compiled {
+        let has_kind = |argument: &NodeRef| kind_of(argument.result_type()).is_some();
+        if let Some((concat, texts, has_separator)) = rewrite::concat_of_texts(expression) {
+            let shortcuts = Shortcuts { kernel: strings::concat(has_separator), ..Shortcuts::default() };
+            return self.interpreted(concat, &texts, kind, shortcuts);
+        }
+        if let Some((function, arguments)) = as_call(expression).filter(|(_, arguments)| arguments.iter().all(has_kind))
+        {
+            if let Some((leaves, shortcuts)) = fused(function, &arguments) {
+                return self.interpreted(expression, &leaves, kind, shortcuts);
+            }
+            let shortcuts = shortcuts(expression, function, &arguments);
+            return self.call_node(Function::new(function, expression, arguments.len()), &arguments, kind, shortcuts);
+        }
+        if let Some((operands, shortcuts)) = eager_operands(expression)
+            && operands.iter().all(|operand| has_kind(operand) && operand.result_type() != pg_sys::RECORDOID)
+        {
+            return self.interpreted(expression, &operands, kind, shortcuts);
+        }
+        let (mut columns, mut are_inputs) = (Vec::new(), true);
+        expression.walk(|node| {
+            if let Some(var) = node.cast::<pg_sys::Var>() {
+                are_inputs &= self.input(&var).is_some();
+                node.intern(&mut columns);
+            }
+        });
+        if are_inputs { self.interpreted(expression, &columns, kind, Shortcuts::default()) } else { Ok(None) }
+    }
+
+    /// Treats an expression as a function of some subexpressions, which must cover all of its columns.
+    pub(super) fn interpreted(
+        &mut self,
+        expression: NodeRef,
+        arguments: &[NodeRef],
+        kind: Kind,
+        shortcuts: Shortcuts,
+    ) -> Compiled {
+        if arguments.len() > pg_sys::MaxTupleAttributeNumber as usize {
+            return Ok(None);
+        }
+        let function = Function::Interpreted(RowByRow::of_arguments(expression, arguments, self.context()));
+        self.call_node(function, arguments, kind, shortcuts)
+    }
+
+    fn call_node(&mut self, function: Function, arguments: &[NodeRef], kind: Kind, shortcuts: Shortcuts) -> Compiled {
+        let numbers = arguments.iter().map(|argument| self.compile(*argument)).collect::<Result<Vec<_>, _>>()?;
+        let nodes = &self.program.nodes;
+        let cache = ResultCache::new((0..numbers.len()).filter(|index| !nodes[numbers[*index]].lasting).collect());
+        let argument_kinds = numbers.iter().map(|number| nodes[*number].kind).collect();
+        Ok(Some(Op::Call(Box::new(Call { function, shortcuts, cache, argument_kinds, kind }), numbers)))
+    }
+}

@@ -1,0 +1,155 @@
+//! Conversion between UTC and local time, with a cache of the zone's transitions. Times are microseconds since 2000.
+
+use super::{Arguments, Kernel, kernel};
+use crate::pg::pg_sys::{self, pg_tz};
+use crate::pg::types::POSTGRES_EPOCH_SECONDS;
+use crate::pg::types::time_zone::Zone;
+use orochi_kernels::batch::Values;
+use std::ffi::CString;
+use std::ops::Range;
+
+pub const SECOND: i64 = 1_000_000;
+pub const MINUTE: i64 = 60 * SECOND;
+pub const HOUR: i64 = 60 * MINUTE;
+pub const DAY: i64 = 24 * HOUR;
+/// The years 2 to 9999. PostgreSQL handles the others, and infinity.
+const DAYS: Range<i64> = -729_754..2_921_940;
+/// The cache has a slot for each period of 2^43 microseconds, or 102 days.
+const PERIOD_BITS: u32 = 43;
+const SLOTS: usize = 256;
+
+/// The time, if it is in the range that kernels handle.
+#[inline(always)]
+pub fn ordinary(time: i64) -> Option<i64> {
+    (DAYS.start * DAY..DAYS.end * DAY).contains(&time).then_some(time)
+}
+
+#[inline(always)]
+pub fn midnight(date: i64) -> Option<i64> {
+    DAYS.contains(&date).then(|| date * DAY)
+}
+
+/// Where a function gets its time zone.
+#[derive(Clone, Copy)]
+pub enum ZoneSource {
+    /// Its timestamps have none.
+    None,
+    Session,
+    Argument(usize),
+}
+
+/// A change of the UTC offset.
+#[derive(Clone, Copy, Default)]
+pub struct Transition {
+    pub at: i64,
+    pub before: i64,
+    pub after: i64,
+}
+
+pub struct Clock {
+    /// Valid unless `fixed` is set. PostgreSQL never frees a zone.
+    zone: *mut pg_tz,
+    fixed: Option<i64>,
+    /// A period, and the first two transitions after its start.
+    slots: Vec<(i64, [Transition; 2])>,
+}
+
+/// A kernel that needs a clock. It declines batches whose zone varies or is an abbreviation.
+pub fn with_clock(
+    source: ZoneSource,
+    compute: impl Fn(&Arguments<'_>, &mut Clock) -> Option<Values> + 'static,
+) -> Option<Kernel> {
+    let mut latest = LatestClock(None);
+    kernel(move |arguments| compute(arguments, latest.get(source, arguments)?))
+}
+
+/// A clock with the session's zone and the name that it was resolved for.
+struct LatestClock(Option<(*mut pg_tz, Vec<u8>, Option<Clock>)>);
+
+impl LatestClock {
+    fn get(&mut self, source: ZoneSource, arguments: &Arguments<'_>) -> Option<&mut Clock> {
+        // SAFETY: only this thread changes the setting.
+        let session = unsafe { pg_sys::session_timezone };
+        let name = if let ZoneSource::Argument(index) = source { arguments.constant(index)? } else { b"-" };
+        self.0.take_if(|latest| latest.0 != session || latest.1 != name);
+        let resolve = || match source {
+            ZoneSource::None => Some(Clock::UTC),
+            ZoneSource::Session => Clock::new(session),
+            ZoneSource::Argument(_) => Clock::named(name),
+        };
+        self.0.get_or_insert_with(|| (session, name.to_vec(), resolve())).2.as_mut()
+    }
+}
+
+impl Clock {
+    const UTC: Self = Self { zone: std::ptr::null_mut(), fixed: Some(0), slots: Vec::new() };
+
+    fn new(zone: *mut pg_tz) -> Option<Self> {
+        let mut offset = 0;
+        // SAFETY: the zone is null or comes from PostgreSQL's zone cache. Zones with leap seconds are not acceptable.
+        let is_fixed = unsafe {
+            (!zone.is_null() && pg_sys::pg_tz_acceptable(zone))
+                .then(|| pg_sys::pg_get_timezone_offset(zone, &mut offset))?
+        };
+        let slots = vec![(i64::MIN, Default::default()); if is_fixed { 0 } else { SLOTS }];
+        Some(Self { zone, fixed: is_fixed.then_some(offset * SECOND), slots })
+    }
+
+    fn named(name: &[u8]) -> Option<Self> {
+        // Abbreviations take precedence over zone names, and settings can redefine them.
+        if name.eq_ignore_ascii_case(b"utc") {
+            return (Zone::new("UTC").offset(0) == 0).then_some(Self::UTC);
+        }
+        let name = CString::new(name).ok().filter(|_| name.contains(&b'/'))?;
+        // SAFETY: the name is a C string. An unknown one yields null.
+        Self::new(unsafe { pg_sys::pg_tzset(name.as_ptr()) })
+    }
+
+    /// The first transition after a moment.
+    #[inline(always)]
+    pub fn next_transition(&mut self, moment: i64) -> Option<Transition> {
+        let period = ordinary(moment)? >> PERIOD_BITS;
+        if let Some(offset) = self.fixed {
+            return Some(Transition { at: i64::MAX, before: offset, after: offset });
+        }
+        let (cached, transitions) = &self.slots[period as usize % SLOTS];
+        let next = transitions[usize::from(moment >= transitions[0].at)];
+        if *cached == period && moment < next.at { Some(next) } else { self.load(period, moment) }
+    }
+
+    #[cold]
+    fn load(&mut self, period: i64, moment: i64) -> Option<Transition> {
+        let first = self.look_up(period << PERIOD_BITS)?;
+        let second = if first.at >> PERIOD_BITS == period { self.look_up(first.at)? } else { first };
+        self.slots[period as usize % SLOTS] = (period, [first, second]);
+        if moment < first.at { Some(first) } else { self.look_up(moment) }
+    }
+
+    fn look_up(&self, moment: i64) -> Option<Transition> {
+        let seconds = moment.div_euclid(SECOND) + POSTGRES_EPOCH_SECONDS;
+        let (mut before, mut at, mut after) = (0, 0, 0);
+        // SAFETY: only clocks without a fixed offset get here, and their zone is valid.
+        let found = unsafe {
+            pg_sys::pg_next_dst_boundary(&seconds, &mut before, &mut 0, &mut at, &mut after, &mut 0, self.zone)
+        };
+        let (before, after) = (before * SECOND, after * SECOND);
+        match found {
+            // Valid only for this period: at the last entry of its table, PostgreSQL reports no transition even if the rules repeat.
+            0 => Some(Transition { at: ((moment >> PERIOD_BITS) + 1) << PERIOD_BITS, before, after: before }),
+            1 => Some(Transition { at: (at - POSTGRES_EPOCH_SECONDS).saturating_mul(SECOND), before, after }),
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    pub fn local(&mut self, moment: i64) -> Option<i64> {
+        Some(moment + self.next_transition(moment)?.before)
+    }
+
+    /// A skipped or repeated local time resolves to the later moment, as in `DetermineTimeZoneOffset`.
+    #[inline(always)]
+    pub fn utc(&mut self, local: i64) -> Option<i64> {
+        let Transition { at, before, after } = self.next_transition(ordinary(local)? - DAY)?;
+        Some(local - if local - after < at { before } else { after })
+    }
+}

@@ -1,0 +1,233 @@
+//! Numeric division, rounding and casts, and arithmetic that exceeds 64 bits.
+//!
+//! Results that do not fit `Decimals` pass between these kernels *packed*, as two words per row. Other consumers get them [`unpacked`].
+
+use super::wide::{Rounding, Wide, power};
+use super::{Arguments, Kernel, kernel};
+use crate::execution::expression::datums::{VARLENA, owned_bytes};
+use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
+use orochi_encoding::Decimal;
+use orochi_kernels::batch::{Bytes, Column, Comparison, Decimals, Kind, Operand, Values, double, double_word, float4};
+use std::rc::Rc;
+
+/// PostgreSQL rounds a quotient to at least 16 digits. For a smaller dividend, that cannot move it onto or across a half or a whole number.
+const MAX_EXACT_DIVIDEND: u64 = 10u64.pow(16);
+
+/// A numeric argument in any representation.
+#[derive(Clone, Copy)]
+pub enum Numerics<'a> {
+    Uniform(Operand<'a>, i32),
+    Mixed(&'a Decimals),
+    Packed(&'a [[i64; 2]]),
+    Stored(&'a Bytes),
+    Constant(Wide),
+}
+
+impl<'a> Numerics<'a> {
+    pub fn of(arguments: &Arguments<'a>, index: usize) -> Option<Self> {
+        let column = arguments.columns.get(index)?;
+        let numerics = match &column.values {
+            Values::Decimals(decimals) if decimals.shown.is_some() => Self::Mixed(decimals),
+            Values::Decimals(decimals) => Self::Uniform(column.decimals()?.1, decimals.scale.into()),
+            Values::Words(words) => Self::Packed(words.as_chunks().0),
+            Values::Bytes(bytes) => Self::Stored(bytes),
+            Values::Truth(_) => return None,
+        };
+        Some(if column.same { Self::Constant(numerics.get(0)?) } else { numerics })
+    }
+
+    #[inline(always)]
+    pub fn get(&self, row: usize) -> Option<Wide> {
+        Some(match self {
+            Self::Uniform(integers, scale) => Wide { value: integers.get(row).into(), scale: *scale },
+            Self::Mixed(decimals) => {
+                let Decimal { value, scale } = decimals.decimal(row);
+                Wide { value: value.into(), scale: scale.into() }
+            }
+            Self::Packed(words) => Wide::unpack(words[row]),
+            Self::Stored(bytes) => Wide::parse(bytes.value(bytes.entry(row)))?,
+            Self::Constant(value) => *value,
+        })
+    }
+}
+
+impl Arguments<'_> {
+    #[inline]
+    pub fn map_numerics(&self, mut compute: impl FnMut(usize) -> Option<Wide>) -> Option<Values> {
+        let packed = self.map(|row| compute(row)?.pack());
+        Some(self.narrowed(&packed).map_or_else(|| Values::Words(packed.into_flattened().into()), Values::Decimals))
+    }
+
+    fn narrowed(&self, packed: &[[i64; 2]]) -> Option<Decimals> {
+        let (mut integers, mut scales) = (vec![0; self.len], vec![0; self.len]);
+        for row in self.rows.iter() {
+            let Wide { value, scale } = Wide::unpack(packed[row]);
+            (integers[row], scales[row]) = (i64::try_from(value).ok()?, scale as u8);
+        }
+        Decimals::from_scales(integers, scales, self.rows)
+    }
+}
+
+/// Converts packed numerics to PostgreSQL's format. Other columns are returned as they are.
+pub fn unpacked(column: Rc<Column>, kind: Kind) -> Result<Rc<Column>, OrochiError> {
+    let (Kind::Numeric, Values::Words(words)) = (kind, &column.values) else { return Ok(column) };
+    let mut images = vec![[0u16; 16]; words.len() / 2];
+    images.iter_mut().zip(words.as_chunks().0).for_each(|(image, packed)| Wide::unpack(*packed).render(image));
+    let starts: Vec<u32> = (0..images.len() as u32).map(|row| row * 32).collect();
+    let values = Values::Bytes(owned_bytes(bytemuck::cast_slice(&images), &starts, VARLENA)?);
+    Ok(Rc::new(Column { values, nulls: column.nulls, same: column.same }))
+}
+
+/// All of these accept packed arguments.
+pub fn of_function(function: u32) -> Option<Kernel> {
+    match function {
+        pg_sys::F_NUMERIC_ADD => binary(|a, b| a.aligned(b, i128::checked_add)),
+        pg_sys::F_NUMERIC_SUB => binary(|a, b| a.aligned(b, i128::checked_sub)),
+        pg_sys::F_NUMERIC_MUL => {
+            binary(|a, b| Some(Wide { value: a.value.checked_mul(b.value)?, scale: a.scale + b.scale }))
+        }
+        pg_sys::F_NUMERIC_DIV => binary(Wide::divide),
+        pg_sys::F_NUMERIC_MOD | pg_sys::F_MOD_NUMERIC_NUMERIC => binary(|a, b| a.aligned(b, i128::checked_rem)),
+        pg_sys::F_NUMERIC_ABS | pg_sys::F_ABS_NUMERIC => unary(|a| Wide { value: a.value.abs(), ..a }),
+        pg_sys::F_NUMERIC_UMINUS => unary(|a| Wide { value: -a.value, ..a }),
+        pg_sys::F_SIGN_NUMERIC => unary(|a| Wide { value: a.value.signum(), scale: 0 }),
+        pg_sys::F_NUMERIC_LT => compare(Comparison::Less),
+        pg_sys::F_NUMERIC_LE => compare(Comparison::LessOrEqual),
+        pg_sys::F_NUMERIC_EQ => compare(Comparison::Equal),
+        pg_sys::F_NUMERIC_NE => compare(Comparison::NotEqual),
+        pg_sys::F_NUMERIC_GE => compare(Comparison::GreaterOrEqual),
+        pg_sys::F_NUMERIC_GT => compare(Comparison::Greater),
+        pg_sys::F_FLOAT8_NUMERIC => kernel(|arguments| {
+            let values = ignoring_display_scale(arguments, 0)?;
+            arguments.map_words(|row| values.get(row)?.to_float().map(double_word))
+        }),
+        pg_sys::F_NUMERIC_FLOAT8 | pg_sys::F_NUMERIC_FLOAT4 => kernel(move |arguments| {
+            let floats = arguments.words(0)?;
+            arguments.map_numerics(|row| match function {
+                pg_sys::F_NUMERIC_FLOAT8 => Wide::from_float(double(floats.get(row)), f64::DIGITS as i32),
+                _ => Wide::from_float(float4(floats.get(row)).into(), f32::DIGITS as i32),
+            })
+        }),
+        pg_sys::F_WIDTH_BUCKET_NUMERIC_NUMERIC_NUMERIC_INT4 => kernel(width_bucket),
+        _ => rounding(function, false),
+    }
+}
+
+/// Saves a division per row where only the values matter.
+fn ignoring_display_scale<'a>(arguments: &Arguments<'a>, index: usize) -> Option<Numerics<'a>> {
+    match arguments.columns.get(index)?.decimals() {
+        Some((decimals, integers)) => Some(Numerics::Uniform(integers, decimals.scale.into())),
+        None => Numerics::of(arguments, index),
+    }
+}
+
+fn unary(apply: impl Fn(Wide) -> Wide + 'static) -> Option<Kernel> {
+    kernel(move |arguments| {
+        let values = Numerics::of(arguments, 0)?;
+        arguments.map_numerics(|row| values.get(row).map(&apply))
+    })
+}
+
+fn binary(apply: impl Fn(Wide, Wide) -> Option<Wide> + 'static) -> Option<Kernel> {
+    kernel(move |arguments| {
+        let (left, right) = (Numerics::of(arguments, 0)?, Numerics::of(arguments, 1)?);
+        arguments.map_numerics(|row| apply(left.get(row)?, right.get(row)?))
+    })
+}
+
+fn compare(comparison: Comparison) -> Option<Kernel> {
+    kernel(move |arguments| {
+        let (left, right) = (ignoring_display_scale(arguments, 0)?, ignoring_display_scale(arguments, 1)?);
+        let difference = |row| left.get(row)?.aligned(right.get(row)?, i128::checked_sub);
+        arguments.map_truth(|row| Some(comparison.holds(difference(row)?.value.cmp(&0))))
+    })
+}
+
+fn width_bucket(arguments: &Arguments<'_>) -> Option<Values> {
+    let bound = |index| Numerics::of(arguments, index).filter(|_| arguments.columns[index].same)?.get(0);
+    let (values, low, high) = (ignoring_display_scale(arguments, 0)?, bound(1)?, bound(2)?);
+    let count = arguments.constant_word(3).filter(|count| (1..i32::MAX.into()).contains(count))?;
+    let range = high.aligned(low, i128::checked_sub).filter(|range| range.value > 0)?;
+    let bucket = |offset: i128, range: i128| {
+        let bucket = match (i64::try_from(offset).ok()?, i64::try_from(range).ok()?) {
+            (..0, _) => 0,
+            (offset, range) if offset >= range => count + 1,
+            (offset, range) => {
+                offset.checked_mul(count).filter(|product| *product < MAX_EXACT_DIVIDEND as i64)? / range + 1
+            }
+        };
+        Some(bucket.into())
+    };
+    arguments
+        .map_words(|row| Some(values.get(row)?.aligned(low, i128::checked_sub)?.aligned(range, bucket)?.value as i64))
+}
+
+/// Functions that round to a fixed scale. If `is_quotient`, a dividend and a divisor replace the first argument.
+pub fn rounding(function: u32, is_quotient: bool) -> Option<Kernel> {
+    let (rounding, max_integer) = match function {
+        pg_sys::F_ROUND_NUMERIC_INT4 | pg_sys::F_ROUND_NUMERIC | pg_sys::F_NUMERIC_NUMERIC_INT4 => {
+            (Rounding::Nearest, None)
+        }
+        pg_sys::F_TRUNC_NUMERIC_INT4 | pg_sys::F_TRUNC_NUMERIC => (Rounding::TowardZero, None),
+        pg_sys::F_FLOOR_NUMERIC => (Rounding::Floor, None),
+        pg_sys::F_CEIL_NUMERIC | pg_sys::F_CEILING_NUMERIC => (Rounding::Ceiling, None),
+        pg_sys::F_INT2_NUMERIC => (Rounding::Nearest, Some(i16::MAX as u64)),
+        pg_sys::F_INT4_NUMERIC => (Rounding::Nearest, Some(i32::MAX as u64)),
+        pg_sys::F_INT8_NUMERIC => (Rounding::Nearest, Some(i64::MAX as u64)),
+        _ => return None,
+    };
+    kernel(move |arguments| {
+        if let Some(max) = max_integer {
+            return Some(Values::Words(round(arguments, is_quotient, rounding, 0, max)?.into()));
+        }
+        let last = 1 + usize::from(is_quotient);
+        let (precision, scale) = match if last < arguments.columns.len() { arguments.constant_word(last)? } else { 0 } {
+            typmod if function == pg_sys::F_NUMERIC_NUMERIC_INT4 => ((typmod - 4) >> 16, (typmod - 4) & 0xffff),
+            scale => (18, scale),
+        };
+        let scale = Some(scale as i32).filter(|scale| (-9..=18).contains(scale))?;
+        // A decimal must still fit when it is padded to a multiple of four places.
+        let padding = if scale < 0 { -scale } else { -scale & 3 };
+        let max = power((precision as i32).min(18 - padding))? as u64 - 1;
+        let mut integers = round(arguments, is_quotient, rounding, scale, max)?;
+        if let Some(unit @ 10..) = power(-scale) {
+            integers.iter_mut().for_each(|integer| *integer *= unit as i64);
+        }
+        Some(Values::Decimals(Decimals::new(integers, scale.max(0) as u8)))
+    })
+}
+
+/// The integers at `scale`. Declines those whose magnitude exceeds `max`.
+fn round(arguments: &Arguments<'_>, is_quotient: bool, rounding: Rounding, scale: i32, max: u64) -> Option<Vec<i64>> {
+    let values = Numerics::of(arguments, 0)?;
+    let divisors = if is_quotient { Some(Numerics::of(arguments, 1)?) } else { None };
+    let wide = |row| {
+        let value = match &divisors {
+            Some(divisors) => values.get(row)?.divide(divisors.get(row)?)?,
+            None => values.get(row)?,
+        };
+        i64::try_from(value.rounded(scale, rounding)?).ok().filter(|integer| integer.unsigned_abs() <= max)
+    };
+    let narrow = || {
+        let operand =
+            |index: usize| arguments.columns[index].decimals().map(|(all, integers)| (integers, i32::from(all.scale)));
+        let ((left, left_scale), (right, right_scale)) =
+            (operand(0)?, if is_quotient { operand(1)? } else { (Operand::Same(1), 0) });
+        let factor = |exponent: i32| u64::try_from(power(exponent.max(0))?).ok();
+        let exponent = scale - left_scale + right_scale;
+        let (left_factor, right_factor) = (factor(exponent)?, factor(-exponent)?);
+        let (max_left, max_right) = (MAX_EXACT_DIVIDEND / left_factor, i64::MAX as u64 / right_factor);
+        Some(arguments.map(|row| {
+            let (left, right) = (left.get(row), right.get(row));
+            if left.unsigned_abs() >= max_left || !(1..max_right).contains(&right.unsigned_abs()) {
+                return wide(row);
+            }
+            let (divisor, is_negative) = (right.unsigned_abs() * right_factor, left ^ right < 0);
+            let magnitude =
+                (left.unsigned_abs() * left_factor + rounding.bias(is_negative, divisor.into()) as u64) / divisor;
+            (magnitude <= max).then_some(if is_negative { -(magnitude as i64) } else { magnitude as i64 })
+        }))
+    };
+    Some(narrow().unwrap_or_else(|| arguments.map(wide)))
+}
