@@ -1,5 +1,6 @@
 //! Merges sparse batches. After a selective filter, the fixed cost per batch of each later operator exceeds its cost for the rows.
 
+use super::batch_bytes::{prefix, wide_columns};
 use super::batch_node::Batch;
 use super::expression::too_large;
 use crate::pg::error::OrochiError;
@@ -28,7 +29,10 @@ impl Coalescer {
         kinds: &[Option<Kind>],
         mut read: impl FnMut() -> Result<Option<Batch>, OrochiError>,
     ) -> Result<Option<Batch>, OrochiError> {
-        let is_sparse = |batch: &Batch| batch.rows.count() <= SPARSE_ROWS;
+        let is_sparse = |batch: &Batch| {
+            batch.rows.count() <= SPARSE_ROWS
+                && prefix(&wide_columns(&batch.columns), &batch.rows, MAX_BYTES) == batch.rows
+        };
         let mut remaining = self.lookahead;
         self.lookahead = (remaining + 1).min(MAX_INPUTS);
         let mut batch = match self.pending.take().map_or_else(&mut read, Ok)? {

@@ -2,77 +2,102 @@
 //!
 //! PostgreSQL materializes them as rows, which rules out batches, predicate pushdown, runtime filters and parallel scans.
 //! Evaluating one per reference is equivalent if it is deterministic, and if no expression that can fail moves ahead of its filters.
+//! Where one might, `OFFSET 0` fences the inlined subquery: it still passes on batches and runs in parallel.
 
-use super::joined_subqueries::compares;
-use crate::columnar::am;
-use crate::pg::access::relation::OpenRel;
-use crate::pg::compat;
+use super::column_pruning;
+use super::infallible::{can_fail, is_infallible};
+use super::nesting::{Cte, Nesting, body, has_joins};
+use crate::pg::catalog::{label, unsharded};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, child, items};
-use crate::pg::pg_sys::{
-    self, CTEMaterialize, CmdType, CommonTableExpr, NodeTag, PlannedStmt, Query, RTEKind, RangeTblEntry, Var,
-};
-use pgrx::pg_guard;
+use crate::pg::node::{NodeRef, Ref, bigint, child, field, items};
+use crate::pg::pg_sys::{self, CTEMaterialize, CmdType, NodeTag, Query, RTEKind, RangeTblEntry, Var};
 use std::ffi::CStr;
 
-/// Planning again takes about this many cost units per range table entry, times a safety factor.
-const MIN_COST_PER_ENTRY: f64 = 400.0;
 const MAX_REFERENCES: i32 = 16;
+/// The range table entries of all copies of a CTE. Chains would otherwise grow exponentially.
+const MAX_ENTRIES: usize = 256;
 /// Bounds the analysis, which follows each column to its source.
 const MAX_STEPS: usize = 50_000;
 
-type Cte = Ref<CommonTableExpr>;
+fn ctes(statement: Ref<Query>) -> Vec<Cte> {
+    statement.levels().into_iter().flat_map(|level| items!(level.cteList, CommonTableExpr)).collect()
+}
 
-/// Whether the top level of a SELECT has a CTE with several references.
-///
-/// # Safety
-/// `query` must be a well-formed query.
-#[inline]
-pub unsafe fn may_concern(query: *mut Query) -> bool {
-    // SAFETY: `cteList` holds only CommonTableExpr nodes.
-    unsafe {
-        let is_shared = |cte: &*mut CommonTableExpr| (**cte).cterefcount > 1;
-        !(*query).cteList.is_null()
-            && (*query).commandType == CmdType::CMD_SELECT
-            && super::settings::enable_cte_inlining()
-            && compat::pointers((*query).cteList).iter().any(is_shared)
+/// Whether PostgreSQL computes a CTE once for all its references.
+pub fn is_materialized(cte: Cte) -> bool {
+    match cte.ctematerialized {
+        CTEMaterialize::CTEMaterializeDefault => cte.cterefcount > 1,
+        choice => choice == CTEMaterialize::CTEMaterializeAlways,
     }
 }
 
-/// Whether a plan is expensive enough to justify planning an alternative.
-pub fn is_worthwhile(plan: Ref<PlannedStmt>) -> bool {
-    // SAFETY: a planned SELECT has a plan tree, and its range table is null or a list.
-    unsafe {
-        (*plan.planTree).total_cost > MIN_COST_PER_ENTRY * plan.rtable.as_ref().map_or(0.0, |list| list.length.into())
+/// Copies of a statement without unused CTE columns, and with none, the plain scans, or all of the eligible CTEs inlined.
+pub fn alternatives(statement: Ref<Query>) -> Vec<Ref<Query>> {
+    if !ctes(statement).into_iter().any(is_materialized) {
+        return Vec::new();
     }
+    let pruned = statement.copy();
+    let nesting = Nesting::of(pruned);
+    // SAFETY: nothing else has the copy.
+    let mut found = Vec::from_iter(unsafe { column_pruning::prune(pruned, &nesting) }.then_some(pruned));
+    let all: Vec<_> = ctes(pruned).into_iter().filter(|cte| is_candidate(*cte, &nesting)).collect();
+    let select = |test: fn(Ref<Query>) -> bool| -> Vec<Cte> {
+        all.iter().copied().filter(|cte| !levels_of(*cte, &nesting).into_iter().any(test)).collect()
+    };
+    // A predicate that is pushed into grouping sets can be mistaken for one of their keys.
+    let mut analysis = Analysis {
+        candidates: select(|level| !level.groupingSets.is_null()),
+        unfiltered: select(removes_rows),
+        nesting: &nesting,
+        steps: 0,
+    };
+    analysis.check_outputs(pruned);
+    analysis.check_level(&[pruned], false);
+    let mut choices =
+        vec![select(|level| level.is_grouped() || !level.distinctClause.is_null() || has_joins(level)), all];
+    choices.dedup();
+    for inlined in choices.iter().filter(|inlined| !inlined.is_empty()) {
+        let copy = pruned.copy();
+        for (original, cte) in
+            ctes(pruned).into_iter().zip(ctes(copy)).filter(|(original, _)| inlined.contains(original))
+        {
+            // SAFETY: nothing else has the copy. A candidate has no LIMIT or OFFSET of its own.
+            unsafe {
+                (*cte.raw()).ctematerialized = CTEMaterialize::CTEMaterializeNever;
+                if let Some(body) = body(cte).filter(|_| !analysis.candidates.contains(&original)) {
+                    (*body.raw()).limitOffset = bigint(0).raw();
+                }
+            }
+        }
+        found.push(copy);
+    }
+    found
 }
 
-/// A copy of the query in which the eligible CTEs are NOT MATERIALIZED; null if there are none.
-///
-/// # Safety
-/// `query` must be a rewritten query that has not been planned.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn alternative(query: *mut Query) -> *mut Query {
-    // SAFETY: the planner hook receives a well-formed query.
-    let query = unsafe { Ref::of(query) };
-    let candidates = items!(query.cteList, CommonTableExpr).filter(|cte| is_candidate(*cte)).collect();
-    let mut analysis = Analysis { candidates, steps: 0 };
-    analysis.check_level(&[query], false);
-    if analysis.candidates.is_empty() {
-        return std::ptr::null_mut();
-    }
-    let copy = query.copy();
-    for (original, cte) in items!(query.cteList, CommonTableExpr).zip(items!(copy.cteList, CommonTableExpr)) {
-        if analysis.candidates.contains(&original) {
-            // SAFETY: the node belongs to the new copy, and no reference to it is live.
-            unsafe { (*cte.raw()).ctematerialized = CTEMaterialize::CTEMaterializeNever };
+fn levels_of(cte: Cte, nesting: &Nesting) -> Vec<Ref<Query>> {
+    body(cte).map_or_else(Vec::new, |body| nesting.closure(body, |_| true))
+}
+
+fn removes_rows(query: Ref<Query>) -> bool {
+    has_joins(query)
+        || query.hasTargetSRFs
+        || !query.havingQual.is_null()
+        || !query.setOperations.is_null()
+        || field!(query.jointree).is_some_and(|tree| !tree.quals.is_null())
+        || items!(query.rtable, RangeTblEntry).any(|entry| !entry.securityQuals.is_null())
+}
+
+/// What remains of a budget of range table entries after inlining all CTEs into a query.
+fn entries_left(query: Ref<Query>, nesting: &Nesting, mut budget: usize) -> Option<usize> {
+    for level in query.levels() {
+        for entry in items!(level.rtable, RangeTblEntry) {
+            budget = budget.checked_sub(1)?;
+            if let Some(source) = nesting.cte(level, entry).and_then(body) {
+                budget = entries_left(source, nesting, budget)?;
+            }
         }
     }
-    copy.raw()
-}
-
-fn body(cte: Cte) -> Option<Ref<Query>> {
-    child!(cte.ctequery)?.cast()
+    Some(budget)
 }
 
 fn subquery(entry: Ref<RangeTblEntry>) -> Option<Ref<Query>> {
@@ -90,31 +115,29 @@ fn referenced_cte(entry: Ref<RangeTblEntry>, levels: &[Ref<Query>]) -> (Option<C
     (levels.last().and_then(|&owner| items!(owner.cteList, CommonTableExpr).find(is_named)), levels)
 }
 
-fn is_candidate(cte: Cte) -> bool {
+fn is_candidate(cte: Cte, nesting: &Nesting) -> bool {
     let is_default = cte.ctematerialized == CTEMaterialize::CTEMaterializeDefault;
     let Some(body) = body(cte).filter(|_| is_default && (2..=MAX_REFERENCES).contains(&cte.cterefcount)) else {
         return false;
     };
-    let is_columnar = |entry: Ref<RangeTblEntry>| {
-        entry.rtekind == RTEKind::RTE_RELATION
-            && OpenRel::locked(entry.relid).is_some_and(|open| am::is_columnar(open.rel().raw()))
-    };
-    body.levels().into_iter().any(|level| items!(level.rtable, RangeTblEntry).any(is_columnar))
-        && !body.node().is_volatile()
-        && !body.node().contains(&mut |node| !is_deterministic(node))
+    entries_left(body, nesting, MAX_ENTRIES / cte.cterefcount as usize).is_some()
+        && levels_of(cte, nesting)
+            .iter()
+            .all(|level| !level.node().is_volatile() && !level.node().contains(&mut |node| !is_deterministic(node)))
 }
 
-/// Whether a node's result is independent of row order. References to other CTEs are refused too: chains would grow exponentially.
+/// Whether a node's result is independent of row order, and comes from this server's snapshot.
 fn is_deterministic(node: NodeRef) -> bool {
     if let Some(query) = node.cast::<Query>() {
         let is_stable = |entry: Ref<RangeTblEntry>| {
-            entry.rtekind != RTEKind::RTE_CTE
+            let is_remote =
+                || label::get(entry.relid, 0, label::DISTRIBUTED).is_some() || unsharded::is_remote(entry.relid);
+            !(entry.rtekind == RTEKind::RTE_RELATION && is_remote())
                 && entry.tablesample.is_null()
                 && entry.relkind as u8 != pg_sys::RELKIND_FOREIGN_TABLE
         };
-        // A predicate that is pushed into grouping sets can be mistaken for one of their keys.
         return !(query.has_limit() || query.hasDistinctOn || query.hasWindowFuncs)
-            && query.groupingSets.is_null()
+            && query.commandType == CmdType::CMD_SELECT
             && items!(query.rtable, RangeTblEntry).all(is_stable);
     }
     if let Some(call) = node.cast::<pg_sys::Aggref>() {
@@ -122,7 +145,13 @@ fn is_deterministic(node: NodeRef) -> bool {
     }
     let collects_rows =
         node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK);
-    !collects_rows && node.functions().iter().all(|function| function.to_u32() < pg_sys::FirstNormalObjectId)
+    // SAFETY: the function exists, since an expression calls it.
+    let is_immutable = |function| unsafe { pg_sys::func_volatile(function) } as u8 == pg_sys::PROVOLATILE_IMMUTABLE;
+    !collects_rows
+        && node
+            .functions()
+            .into_iter()
+            .all(|function| function.to_u32() < pg_sys::FirstNormalObjectId || is_immutable(function))
 }
 
 /// Whether a query is planned separately, so that only single-relation predicates are pushed into it.
@@ -132,11 +161,10 @@ fn stays_separate(query: Ref<Query>) -> bool {
 }
 
 /// Whether inlining merges joins of this query into the outer query's.
-fn exposes_joins(query: Ref<Query>) -> bool {
+fn exposes_joins(query: Ref<Query>, nesting: &Nesting) -> bool {
     stack::check_depth();
-    let has_joins =
-        query.hasSubLinks || (query.setOperations.is_null() && items!(query.rtable, RangeTblEntry).count() > 1);
-    !query.is_grouped() && (has_joins || items!(query.rtable, RangeTblEntry).filter_map(subquery).any(exposes_joins))
+    let mut sources = items!(query.rtable, RangeTblEntry).filter_map(|entry| nesting.source(query, entry));
+    !query.is_grouped() && (has_joins(query) || sources.any(|source| exposes_joins(source, nesting)))
 }
 
 /// The planner can evaluate sort keys, grouping keys and the nullable outputs of outer joins below other joins.
@@ -159,25 +187,49 @@ enum Risk {
 }
 
 /// Removes the candidates whose materialization may protect a predicate from an error. `levels` are nested queries, outermost first.
-struct Analysis {
+struct Analysis<'a> {
+    /// The CTEs that need no fence.
     candidates: Vec<Cte>,
+    /// The CTEs that remove no rows, and so protect nothing.
+    unfiltered: Vec<Cte>,
+    nesting: &'a Nesting,
     steps: usize,
 }
 
-impl Analysis {
+impl Analysis<'_> {
+    fn check_outputs(&mut self, statement: Ref<Query>) {
+        let levels = statement.levels();
+        let mut outputs = levels.iter().flat_map(|&level| {
+            let keys =
+                items!(level.rtable, RangeTblEntry).filter_map(crate::pg::compat::group_expressions).map(Ref::node);
+            items!(level.targetList, TargetEntry).map(Ref::value).chain(keys)
+        });
+        let is_late = |output: NodeRef| {
+            output.contains(&mut |node| node.tag() == NodeTag::T_Aggref)
+                && !output.contains(&mut |node| node.tag() == NodeTag::T_SubLink)
+        };
+        if levels.iter().copied().any(evaluates_outputs_early)
+            && outputs.any(|output| !is_late(output) && !is_infallible(output))
+        {
+            self.candidates.retain(|cte| !body(*cte).is_some_and(|body| exposes_joins(body, self.nesting)));
+        }
+    }
+
+    fn reject_filtered(&mut self) {
+        self.candidates.retain(|cte| self.unfiltered.contains(cte));
+    }
+
     /// The outputs of a sublink can become join clauses.
     fn check_level(&mut self, levels: &[Ref<Query>], is_sublink: bool) {
         let Some(&query) = levels.last().filter(|_| !self.candidates.is_empty()) else { return };
         let is_lateral = items!(query.rtable, RangeTblEntry).any(|entry| entry.lateral);
-        if is_lateral || query.hasRecursive || query.hasModifyingCTE || !query.rowMarks.is_null() {
-            return self.candidates.clear();
+        if is_lateral || query.hasRecursive {
+            self.reject_filtered();
         }
         if !query.groupingSets.is_null() {
             self.reject_pulled_up(levels);
         }
-        if evaluates_outputs_early(query) {
-            self.candidates.retain(|cte| !body(*cte).is_some_and(exposes_joins));
-        }
+
         for predicates in
             [child!(query.jointree), child!(query.havingQual), child!(query.targetList).filter(|_| is_sublink)]
                 .into_iter()
@@ -196,7 +248,7 @@ impl Analysis {
         for entry in items!(query.rtable, RangeTblEntry).filter(|entry| !entry.self_reference) {
             let (cte, outer) = referenced_cte(entry, levels);
             if let Some(source) = cte.map_or_else(|| subquery(entry), body).filter(|source| !stays_separate(*source)) {
-                self.reject_if(true, cte);
+                self.candidates.retain(|candidate| Some(*candidate) != cte);
                 self.reject_pulled_up(&[outer, &[source]].concat());
             }
         }
@@ -223,7 +275,7 @@ impl Analysis {
             // A correlated subquery can fail for the rows that the CTE would have removed.
             return node.walk(|inner| {
                 if inner.cast::<Var>().is_some_and(|var| var.varlevelsup > 0) && query.is_correlated() {
-                    self.candidates.clear();
+                    self.reject_filtered();
                 }
             });
         }
@@ -240,7 +292,7 @@ impl Analysis {
         self.reject_if(risk != Risk::None, within);
         let mut levels = &levels[..levels.len().saturating_sub(var.varlevelsup as usize)];
         let Some(entry) = levels.last().and_then(|query| query.entry(var.varno)).filter(|_| var.varattno != 0) else {
-            return self.candidates.clear();
+            return self.reject_filtered();
         };
         if let Some(expression) = entry.aliased_expression(var.varattno) {
             return self.trace(expression, levels, risk, within);
@@ -250,7 +302,10 @@ impl Analysis {
             let cte;
             (cte, levels) = referenced_cte(entry, levels);
             source = cte.and_then(body);
-            within = cte.filter(|cte| self.candidates.contains(cte));
+            if entry.self_reference {
+                return;
+            }
+            within = cte.filter(|cte| self.candidates.contains(cte)).or(within);
         }
         let Some(source) = source else { return };
         if risk == Risk::InJoin && stays_separate(source) {
@@ -273,28 +328,8 @@ impl Analysis {
     }
 
     fn reject_if(&mut self, is_unsafe: bool, cte: Option<Cte>) {
-        self.candidates.retain(|candidate| !is_unsafe || Some(*candidate) != cte);
-    }
-}
-
-/// Of the node itself, without its arguments.
-fn can_fail(node: NodeRef) -> bool {
-    use NodeTag::*;
-    let operator = node.cast::<pg_sys::OpExpr>().map(|call| call.opno);
-    match operator.or_else(|| node.cast::<pg_sys::ScalarArrayOpExpr>().map(|call| call.opno)) {
-        Some(operator) => !compares(operator),
-        None => !matches!(
-            node.tag(),
-            T_List
-                | T_FromExpr
-                | T_JoinExpr
-                | T_TargetEntry
-                | T_BoolExpr
-                | T_NullTest
-                | T_RelabelType
-                | T_CoalesceExpr
-                | T_SubLink
-        ),
+        self.candidates
+            .retain(|candidate| !is_unsafe || Some(*candidate) != cte || self.unfiltered.contains(candidate));
     }
 }
 

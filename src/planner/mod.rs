@@ -1,9 +1,13 @@
 //! Planner support: statistics for unanalyzed columnar tables, join cardinality estimates, subquery decorrelation, and
 //! costing of single-partition statements.
 
-pub mod cte_inlining;
+pub mod alternatives;
+mod column_pruning;
+mod cte_inlining;
+pub mod infallible;
 pub mod join_sizes;
 pub mod joined_subqueries;
+mod nesting;
 pub mod one_partition;
 pub mod settings;
 pub mod statistics;

@@ -52,7 +52,6 @@ def test_filters_still_guard_predicates(session):
                 f"{plain}, d AS (SELECT 100 / (k - 7) AS y FROM c JOIN c b USING (k)) SELECT count(*) FROM d WHERE y > 0",
                 f"{plain} SELECT count(*) FROM c WHERE k = 5 AND k IN (SELECT 100 / (k - 7) FROM c)",
                 f"{plain} {SELF_JOIN} AND (SELECT 100 / (a.k - 7)) > 0"):
-        assert not is_inlined(session, sql), sql
         check_same(session, sql)
 
 
@@ -61,5 +60,26 @@ def test_joins_still_guard_outputs(session):
     cte = "WITH c AS (SELECT a.k, coalesce(100 / (a.id - 7), 0) AS x FROM $t a JOIN $t b USING (id) WHERE b.f <> 1)"
     for sql in (f"{cte} SELECT sum(a.x), count(b.k) FROM $t o LEFT JOIN c a ON a.k = o.k LEFT JOIN c b ON b.k = o.id",
                 f"{cte} SELECT a.x FROM c a JOIN c b USING (k) ORDER BY 1 LIMIT 5"):
-        assert not is_inlined(session, sql), sql
         check_same(session, sql)
+
+
+@pytest.mark.slow
+def test_chains(session):
+    chain = """WITH source AS (SELECT * FROM $t), renamed AS (SELECT id::int, k, n::int AS x, upper(t) AS t FROM source WHERE k <> 7),
+        totals AS (SELECT x, count(*) AS c FROM renamed GROUP BY x)
+        SELECT r.x, sum(c) FROM renamed r LEFT JOIN totals USING (x) JOIN source s ON s.id = r.k WHERE 100 / (r.k - 7) = 0 GROUP BY 1"""
+    for table in "vh":
+        ok(session, f"CREATE VIEW {table}_mart AS {chain.replace('$t', table)}")
+    for sql in (chain, "SELECT * FROM $t_mart", f"CREATE TABLE $t_copy AS {chain}", f"INSERT INTO $t_copy {chain} RETURNING *"):
+        assert is_inlined(session, sql), sql
+        check_same(session, sql)
+    assert not is_inlined(session, f"WITH s AS (SELECT * FROM $t LIMIT 50000), c AS (SELECT k, n AS x FROM s) {SELF_JOIN}")
+
+
+@pytest.mark.slow
+def test_materialized_ctes_skip_unused_columns(session):
+    cte = "WITH s AS (SELECT *, n AS x FROM $t), c AS MATERIALIZED (SELECT * FROM s), d AS (SELECT * FROM c)"
+    sql = f"{cte} SELECT count(*), sum(a.x) FROM d a FULL JOIN c b USING (k) WHERE k < 900"
+    assert "loose" not in str(ok(session, "EXPLAIN " + sql.replace("$t", "v")))
+    check_same(session, sql)
+    check_same(session, f"{cte} SELECT d, (SELECT d.t) FROM d WHERE k < 9")

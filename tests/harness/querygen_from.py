@@ -38,6 +38,10 @@ class Sources:
         elif dice < 0.1:
             limit = f"LIMIT {self.random.choice((10, 500, 2000))} OFFSET {self.random.choice((0, 3, 1100))}"
             source = f"(SELECT * FROM {table.name} ORDER BY id {limit}) {alias}"
+        elif dice < 0.14:
+            inner = Expressions(self.random, columns)
+            source = (f"(WITH source AS (SELECT * FROM {table.name}), staged AS (SELECT * FROM source {alias} WHERE {inner.condition(1)}) "
+                      f"SELECT * FROM staged WHERE id % 2 = 0 UNION ALL SELECT * FROM staged WHERE id % 2 <> 0) {alias}")
         return Scope(self.random, source, columns, table.rows, [f"{alias}.id"])
 
     def _joined(self, most):
@@ -46,7 +50,25 @@ class Sources:
         scope = self._single()
         for alias in "bcd"[:r.choice((1, 1, 1, 2, 2, 3))]:
             self._join(scope, alias, most)
+        if r.random() < 0.1:
+            self._unnest(scope)
         return scope
+
+    def _unnest(self, scope):
+        """Repeats rows for the results of a set-returning function."""
+        r = self.random
+        value, key = (scope.column("int", "numeric", "text", "date", "timestamp") or scope.columns[0]).sql, self._key(scope).sql
+        call = r.choice((f"unnest(ARRAY[{value}, NULL])", f"generate_series(1, {key}::bigint % 3)", f"string_to_table({key}::text, '1')",
+                         f"jsonb_array_elements(jsonb_build_array({value}, {key}))"))
+        condition = r.choice(("true", "u.element IS NOT NULL", f"u.ordinal > {key} % 3"))
+        scope.source += f" {r.choice(('JOIN', 'LEFT JOIN'))} LATERAL {call} WITH ORDINALITY u (element, ordinal) ON {condition}"
+        scope.rows *= 2
+        scope.identity.append("u.ordinal")
+
+    def _without_equijoin(self, a, b, left_id, right_id):
+        """A join condition that PostgreSQL tests for all pairs."""
+        return self.random.choice((f"{a} IS NOT DISTINCT FROM {b}", f"({a} = {b} OR ({b} IS NULL AND {a} IS NULL))", f"({a} = {b} OR {left_id} = {right_id})",
+                                   f"{left_id} BETWEEN {right_id} - 1 AND {right_id}", f"{a} >= {b} AND {a} <= {b}", f"{a} = {b} AND {left_id} < {right_id}"))
 
     def _join(self, scope, alias, most):
         r = self.random
@@ -60,6 +82,7 @@ class Sources:
         kind = r.choice(("JOIN", "JOIN", "JOIN", "LEFT JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"))
         clash = a.collation != b.collation
         condition = f"{a.sql} = {b.sql}" + (' COLLATE "C"' if clash else "")
+        source, can_loop = table.name, scope.rows * table.rows < 600_000 and not clash and kind != "FULL JOIN"
         dice = r.random()
         if dice < 0.15 and len(scope.identity) == 1 and not clash:
             condition = None
@@ -68,10 +91,16 @@ class Sources:
                                   f"{a.sql}::text = {b.sql}::text"))
         elif dice < 0.4 and name != "kf":
             condition += f" AND {left['kf'].sql} = {right['kf'].sql}"
+        elif dice > 0.7 and can_loop:
+            condition = self._without_equijoin(a.sql, b.sql, left["id"].sql, right["id"].sql)
+        elif dice > 0.55 and can_loop and kind != "RIGHT JOIN":
+            earlier = r.choice(("", f" AND {alias}.id < {left['id'].sql}"))
+            source = f"LATERAL (SELECT * FROM {table.name} {alias} WHERE {condition}{earlier} ORDER BY id DESC LIMIT {r.choice((1, 1, 3))})"
+            condition = "true"
         scope.columns += right.values()
         if condition and kind != "FULL JOIN" and r.random() < 0.25:
             condition += f" AND {scope.condition(1)}"
-        scope.source += f" {kind} {table.name} {alias} " + (f"ON {condition}" if condition else f"USING ({name})")
+        scope.source += f" {kind} {source} {alias} " + (f"ON {condition}" if condition else f"USING ({name})")
         scope.rows = int(max(scope.rows * table.rows / max(1, a.distinct, b.distinct), scope.rows, table.rows))
         scope.identity.append(f"{alias}.id")
 
@@ -81,7 +110,8 @@ class Sources:
         r = self.random
         conditions = [scope.condition() for _ in range(r.choice((0, 1, 1, 1, 2, 2, most)))]
         if r.random() < 0.15:
-            conditions.append(self._semi(scope))
+            semi = self._semi(scope)
+            conditions.append(f"({semi} OR {scope.condition(1)})" if scope.rows < 2000 and r.random() < 0.4 else semi)
         if r.random() < 0.05:
             conditions.append(self._scalar(scope))
         if r.random() < 0.08 and (grouped := self._grouped(scope)):
@@ -105,7 +135,7 @@ class Sources:
         if dice < 0.8:
             return f"{key.sql} IN (SELECT x.{name} FROM {table.name} x WHERE true{condition})"
         small = self._table(60)
-        return f"{key.sql} NOT IN (SELECT x.{name} FROM {small.name} x WHERE x.{name} IS NOT NULL AND x.id % 3 = 0)"
+        return f"{key.sql} NOT IN (SELECT x.{name} FROM {small.name} x WHERE x.{r.choice((name, 'id'))} IS NOT NULL AND x.id % 3 = 0)"
 
     def _scalar(self, scope):
         """A condition with a scalar subquery."""

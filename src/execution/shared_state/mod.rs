@@ -43,8 +43,8 @@ pub struct Common {
     pub noticed: AtomicBool,
     files: SharedFileSet,
     segment: dsm_handle,
-    /// Parts of the work that somebody has begun: of two kinds.
-    parts: [AtomicU32; 2],
+    /// Parts of the work that somebody has begun: of three kinds.
+    parts: [AtomicU32; 3],
     /// For EXPLAIN.
     pub rows: AtomicU64,
     pub bytes: AtomicU64,
@@ -189,7 +189,7 @@ impl SharedState {
         self.common().room.locate(area)?.map(|(block, _)| block).ok_or_else(missing)
     }
 
-    /// The next part of the work that nobody has begun, of one of two kinds.
+    /// The next part of the work that nobody has begun, of one of three kinds.
     pub fn next_part(self, kind: usize) -> usize {
         self.common().parts.get(kind).map_or(usize::MAX, |part| part.fetch_add(1, Ordering::Relaxed) as usize)
     }
@@ -203,6 +203,12 @@ impl SharedState {
             common.spilled.store(true, Ordering::Relaxed);
         }
         self.is_spilled()
+    }
+
+    /// Records a change of this process's bytes. Returns whether the total is within what `work_mem` grants all processes together.
+    pub fn fits_work_mem(self, before: usize, now: usize) -> bool {
+        let change = (now as u64).wrapping_sub(before as u64);
+        self.common().used.fetch_add(change, Ordering::Relaxed).wrapping_add(change) <= self.common().limit
     }
 
     /// Says that files are used.

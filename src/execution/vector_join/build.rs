@@ -7,7 +7,7 @@ use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, MemoryContext};
 use orochi_kernels::batch::Column;
-use orochi_kernels::join::{Marks, Stored};
+use orochi_kernels::join::{Marks, RangeIndex, Stored};
 use std::rc::Rc;
 
 /// Contexts that a node works in.
@@ -74,8 +74,7 @@ impl State {
         unsafe {
             let keys = contexts.in_batch(|| self.build.keys(batch))?;
             if self.spill.is_open() {
-                self.write_build(batch, &keys, contexts);
-                return Ok(());
+                return self.write_build(batch, &keys, contexts);
             }
             self.add_build(batch, &keys)?;
             self.spill_build_if_large(contexts)
@@ -83,14 +82,15 @@ impl State {
     }
 
     fn add_build(&mut self, batch: &Batch, keys: &[Rc<Column>]) -> Result<(), OrochiError> {
+        let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
         let mut rows = batch.rows;
         if !self.shape.way.gives_lone_build() {
-            rows = keys.iter().fold(rows, |rows, key| rows.and_not(&key.null_rows()));
+            rows = rows.and_not(&self.table.unmatchable(&keys));
         }
         if rows.is_empty() {
             return Ok(());
         }
-        let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
+
         self.table.add(&keys, &rows).map_err(short)?;
         for (stored, column) in self.columns_mut()?.iter_mut().zip(&batch.columns) {
             stored.add(column, &rows).map_err(short)?;
@@ -115,6 +115,7 @@ impl State {
     /// Bytes that the build side takes.
     pub fn build_memory(&self) -> usize {
         let columns: usize = self.columns.iter().map(Stored::memory).sum();
-        columns + self.table.memory() + self.marks.memory() + self.key_filters.memory()
+        let ranges = if self.ranges.is_empty() { 0 } else { self.table.len() * RangeIndex::ROW_BYTES };
+        ranges + columns + self.table.memory() + self.marks.memory() + self.key_filters.memory()
     }
 }

@@ -1,7 +1,9 @@
 //! Builds the executor state from the plan.
 
 use super::key_filters::KeyFilters;
+use super::ordinals::Conversion;
 use super::plan;
+use super::ranges::Range;
 use super::state::{Phase, Side, State};
 use crate::execution::batch_node::batch_giver;
 use crate::execution::batch_path::can_project;
@@ -12,7 +14,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::pg_sys::{self, *};
-use orochi_kernels::aggregate::Equality;
+use orochi_kernels::aggregate::{Equality, Key};
 use orochi_kernels::batch::Kind;
 use orochi_kernels::join::{Marks, Table};
 use std::rc::Rc;
@@ -35,6 +37,8 @@ pub unsafe fn compile(
         let expressions = pointers::<pg_sys::Node>((*scan).custom_exprs);
         let (probe_keys, rest) = expressions.split_at_checked(shape.keys).unwrap_or_default();
         let (build_keys, residual) = rest.split_at_checked(shape.keys).unwrap_or_default();
+        let (range_clauses, residual) = shape.split_ranges(residual);
+        let unhashed = shape.keys - shape.hashed;
         let compiler = || Compiler::new(INDEX_VAR, kinds.clone(), &raw mut (*node).ss.ps, (*node).ss.ss_ScanTupleSlot);
         let side = |keys: &[*mut pg_sys::Node], first: usize, columns: usize, child: *mut PlanState, batches: bool| {
             let mut compiler = compiler();
@@ -43,22 +47,44 @@ pub unsafe fn compile(
             Ok::<Side, OrochiError>(Side {
                 program: compiler.finish(),
                 keys,
+                null_safe: shape.null_safe,
+                hashers: build_keys[unhashed..]
+                    .iter()
+                    .filter_map(|key| key_type(*key))
+                    .map(|(kind, equality)| Key::new(kind, equality))
+                    .collect(),
                 first,
                 source: Source::new(child, kinds, batches),
             })
         };
-        let key_types: Vec<(Kind, Equality)> = build_keys.iter().filter_map(|key| key_type(*key)).collect();
+        let mut key_types: Vec<(Kind, Equality)> = build_keys.iter().filter_map(|key| key_type(*key)).collect();
         if key_types.len() != shape.keys {
             return Err(OrochiError::Internal("unsupported join key in VectorJoin plan".into()));
         }
+        key_types[unhashed..].fill((Kind::Word(8), Equality::Whole));
         let key_params = build_keys
             .iter()
+            .chain(range_clauses.iter().map(|range| &range.build))
             .fold(std::ptr::null_mut(), |params, key| bms_add_members(params, pull_paramids(key.cast())));
         let plan = (*node).ss.ps.plan;
         let mut compiler_of_pairs = compiler();
         let targets: Vec<*mut pg_sys::Node> =
             pointers::<TargetEntry>((*plan).targetlist).iter().map(|entry| (**entry).expr.cast()).collect();
         let residual = add(&mut compiler_of_pairs, residual)?;
+        let mut ranges = Vec::new();
+        for range in range_clauses {
+            let mut operand = |own: *mut Node, other: *mut Node| {
+                let conversion = Conversion::of(exprType(own), exprType(other))
+                    .ok_or_else(|| OrochiError::Internal("unsupported range bound in VectorJoin plan".into()))?;
+                Ok::<_, OrochiError>((compiler_of_pairs.add(own)?, conversion))
+            };
+            ranges.push(Range {
+                limit: range.limit,
+                bound: range.bound,
+                probe: operand(range.probe, range.build)?,
+                build: operand(range.build, range.probe)?,
+            });
+        }
         // What cannot be given in batches is not asked for in batches.
         let batches = can_project((*plan).qual) && targets.iter().all(|target| kind_of(exprType(*target)).is_some());
         let (others, output) = match batches {
@@ -79,7 +105,11 @@ pub unsafe fn compile(
             table: Table::new(&key_types),
             key_types,
             key_params,
-            key_filters: KeyFilters::new(probe_keys),
+            key_filters: KeyFilters::new(probe_keys, shape.null_safe..unhashed),
+            ranges,
+            range_index: None,
+            reservation: Default::default(),
+            overflow: None,
             key_columns: super::semi_keys::key_columns(probe_keys, build_keys),
             kinds: kinds.into(),
             shape,

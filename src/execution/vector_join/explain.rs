@@ -1,9 +1,11 @@
 //! EXPLAIN output of VectorJoin.
 
 use super::node;
+use super::plan::Bound;
 use crate::execution::explain_fallback;
 use crate::pg::compat::{explains_tables, pointers};
 use crate::pg::pg_sys::*;
+use orochi_kernels::join::Limit;
 use pgrx::pg_guard;
 use std::ffi::CStr;
 
@@ -26,11 +28,27 @@ pub unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, ancestors: *
         let (keys, residual) = expressions.split_at_checked(2 * state.shape.keys).unwrap_or_default();
         let (probe, build) = keys.split_at_checked(state.shape.keys).unwrap_or_default();
         let mut conditions = std::ptr::null_mut();
-        for (left, right) in probe.iter().zip(build) {
-            conditions = lappend(conditions, psprintf(c"%s = %s".as_ptr(), text(*left), text(*right)).cast());
+        for (number, (left, right)) in probe.iter().zip(build).enumerate() {
+            let format = if number < state.shape.null_safe { c"%s IS NOT DISTINCT FROM %s" } else { c"%s = %s" };
+            conditions = lappend(conditions, psprintf(format.as_ptr(), text(*left), text(*right)).cast());
         }
         show(c"Hash Cond", conditions);
-        let filters = residual.iter().fold(std::ptr::null_mut(), |list, filter| lappend(list, text(*filter).cast()));
+        let (ranges, residual) = state.shape.split_ranges(residual);
+        let mut conditions = std::ptr::null_mut();
+        for range in ranges {
+            let format = match (range.limit, range.bound) {
+                (Limit::MaxStart, Bound::Exclusive) => c"%s > %s",
+                (Limit::MaxStart, _) => c"%s >= %s",
+                (_, Bound::Exclusive) => c"%s < %s",
+                _ => c"%s <= %s",
+            };
+            conditions = lappend(conditions, psprintf(format.as_ptr(), text(range.probe), text(range.build)).cast());
+        }
+        show(c"Range Cond", conditions);
+        let filters = residual
+            .iter()
+            .skip(state.shape.hashed)
+            .fold(std::ptr::null_mut(), |list, filter| lappend(list, text(*filter).cast()));
         show(c"Join Filter", filters);
         explain_fallback::explain(node, ancestors, out, false);
         if (*out).analyze && state.peak > 0 {

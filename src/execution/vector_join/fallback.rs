@@ -27,7 +27,9 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         if !enable_hashjoin {
             return "enable_hashjoin is off";
         }
-        if (*statement).commandType != CmdType::CMD_SELECT || !(*statement).rowMarks.is_null() {
+        if !matches!((*statement).commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT)
+            || !(*statement).rowMarks.is_null()
+        {
             return "the statement locks or modifies rows";
         }
         let mut conditions = pointers::<Node>((*above).joinqual);
@@ -43,7 +45,7 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         if conditions.iter().any(unknown) {
             return "a volatile function or a subquery in a join condition";
         }
-        if !conditions.iter().any(|clause| is_key(*clause)) {
+        if (*above).plan.type_ != NodeTag::T_NestLoop && !conditions.iter().any(|clause| is_key(*clause)) {
             return "a join without a vectorizable equality condition";
         }
         DEARER

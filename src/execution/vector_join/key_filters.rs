@@ -18,13 +18,15 @@ pub struct KeyFilters {
 }
 
 impl KeyFilters {
-    /// Of a join with these keys of the probe side.
+    /// Of a join with these keys of the probe side, of which only the `plain` ones get filters.
     ///
     /// # Safety
     /// They must be expressions of the plan.
-    pub unsafe fn new(probe_keys: &[*mut Node]) -> Self {
+    pub unsafe fn new(probe_keys: &[*mut Node], plain: std::ops::Range<usize>) -> Self {
         // SAFETY: the caller's promise. The probe side's columns come first.
-        let keys = probe_keys.iter().map(|key| (unsafe { column_of(*key) }, SharedKeys::default()));
+        let keys = probe_keys.iter().enumerate().map(|(number, key)| {
+            (unsafe { column_of(*key) }.filter(|_| plain.contains(&number)), SharedKeys::default())
+        });
         Self { keys: keys.collect(), handed_down: false }
     }
 
@@ -51,8 +53,7 @@ impl State {
             return Ok(());
         }
         let known = !spill.is_open();
-        // SAFETY: only reads two settings.
-        let memory_limit = unsafe { pgrx::pg_sys::get_hash_memory_limit() };
+        let memory_limit = crate::execution::memory::expected_limit();
         for (number, (column, keys)) in key_filters.keys.iter().enumerate() {
             if column.is_some() {
                 *keys.borrow_mut() = if known { table.key_filter(number, memory_limit).map_err(short)? } else { None };

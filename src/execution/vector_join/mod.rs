@@ -7,19 +7,25 @@
 //! L. D. Shapiro: Join Processing in Database Systems with Large Main Memories. TODS 11 (3), 1986 (the hybrid and Grace hash joins).
 
 mod build;
+mod clauses;
 mod compile;
 mod explain;
 mod fallback;
 mod key_filters;
 mod node;
+mod ordinals;
 mod output;
 mod pairs;
+mod partition_file;
 mod plan;
 pub mod planning;
 mod probe;
+mod ranges;
 mod semi_keys;
 mod spill;
 mod state;
 mod together;
 
+pub(super) use build::Contexts;
 pub use node::register;
+pub(super) use plan::Columns;

@@ -24,10 +24,18 @@ impl State {
     /// The node must be running, in these contexts.
     pub unsafe fn next_output(&mut self, contexts: Contexts) -> Result<Option<Batch>, OrochiError> {
         loop {
-            // SAFETY: the caller's promise.
-            let Some(Joined { mut pairs, mut rows }) = (unsafe { self.next_joined(contexts)? }) else {
-                return Ok(None);
+            let joined = match self.overflow.take() {
+                Some(rest) => {
+                    crate::pg::check_for_interrupts();
+                    self.program.forget_batch();
+                    Some(rest)
+                }
+                // SAFETY: the node is running in these contexts.
+                None => unsafe { self.next_joined(contexts)? },
             };
+            let Some(Joined { mut pairs, rows: all }) = joined else { return Ok(None) };
+            let mut rows = pairs.fitting(&self.wanted, &all)?;
+            let (len, rest) = (pairs.len(), all.and_not(&rows));
             // SAFETY: as above.
             let columns = unsafe {
                 contexts.in_batch(|| {
@@ -43,8 +51,9 @@ impl State {
                     output.map(|root| self.program.evaluate(*root, &rows, &mut pairs)).collect::<Result<Vec<_>, _>>()
                 })?
             };
+            self.overflow = (!rest.is_empty()).then_some(Joined { pairs, rows: rest });
             if !rows.is_empty() {
-                return Ok(Some(Batch { rows, len: pairs.len(), columns }));
+                return Ok(Some(Batch { rows, len, columns }));
             }
         }
     }

@@ -2,9 +2,11 @@
 
 use super::plan::Shape;
 use super::semi_keys::KeyColumns;
+use crate::execution::batch_bytes::{self, MAX_BYTES};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::Input;
 use crate::pg::error::OrochiError;
+use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
 use orochi_kernels::join::Stored;
 use std::rc::Rc;
@@ -23,6 +25,8 @@ pub enum Lefts {
 
 /// The build side's rows of pairs.
 pub enum Rights {
+    /// The same row in all pairs.
+    One(u32),
     Some(Vec<u32>),
     /// Only NULLs.
     None,
@@ -47,6 +51,22 @@ impl Pairs {
         Self { len, lefts, rights, columns: vec![None; kinds.len()], shape, kinds, stored }
     }
 
+    /// The leading rows whose values in some columns fit into a batch.
+    pub fn fitting(&mut self, columns: &[usize], rows: &Selection) -> Result<Selection, OrochiError> {
+        let mut wide = Vec::new();
+        for number in columns {
+            let may_be_wide = match (number.checked_sub(self.shape.probe), &self.lefts) {
+                (Some(build), _) => self.stored[build].widest() * self.len > MAX_BYTES,
+                (None, Lefts::Some(batch, _)) => batch_bytes::may_be_wide(&batch.columns[*number]),
+                _ => false,
+            };
+            if may_be_wide {
+                wide.push(self.column(*number)?);
+            }
+        }
+        Ok(batch_bytes::prefix(&wide, rows, MAX_BYTES))
+    }
+
     fn make(&self, number: usize) -> Result<Rc<Column>, OrochiError> {
         let missing = || OrochiError::Internal(format!("VectorJoin output has no column {number}"));
         let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
@@ -66,6 +86,7 @@ impl Pairs {
         let stored = self.stored.get(number - self.shape.probe).ok_or_else(missing)?;
         Ok(match &self.rights {
             Rights::Some(rows) => Rc::new(stored.take(rows)),
+            Rights::One(row) => Rc::new(stored.broadcast(*row)),
             Rights::None => null(),
         })
     }

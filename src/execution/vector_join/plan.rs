@@ -1,10 +1,12 @@
 //! The plan representation of VectorJoin: join type, keys and join quals.
 //!
 //! `custom_scan_tlist` is the probe side's output followed by the build side's. `custom_exprs` holds the probe keys,
-//! the build keys and the remaining join quals. `custom_private` holds integers.
+//! the build keys, the probe and build operand of each range bound, and the remaining join quals.
+//! `custom_private` holds integers.
 
 use crate::pg::compat::{self, int_list};
 use crate::pg::pg_sys::{self, List, Node, NodeTag, PlaceHolderVar, Var};
+use orochi_kernels::join::Limit;
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
@@ -89,13 +91,59 @@ pub struct Shape {
     /// Whether the probe side gives batches, and whether the build side does.
     pub probe_batches: bool,
     pub build_batches: bool,
+    /// In so many leading keys NULL matches NULL.
+    pub null_safe: usize,
+    /// So many trailing keys are replaced by their hashes. The join quals recheck them.
+    pub hashed: usize,
+    /// The build side of a shared table is not a partial plan, so only one process reads it.
+    pub single_reader: bool,
+    /// The range bound for each of [`LIMITS`].
+    pub bounds: [Option<Bound>; 3],
+}
+
+/// The order in which range bounds are stored and applied.
+pub const LIMITS: [Limit; 3] = [Limit::MinStart, Limit::MaxStart, Limit::MinEnd];
+
+/// How a range clause compares its operands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bound {
+    Inclusive,
+    Exclusive,
+    /// `probe < build OR build IS NULL`, or the same with `<=`. The join quals recheck it.
+    OpenEnded,
+}
+
+/// A range clause of a plan.
+pub struct RangeClause {
+    pub limit: Limit,
+    pub bound: Bound,
+    pub probe: *mut Node,
+    pub build: *mut Node,
+}
+
+impl Shape {
+    /// Splits the expressions after the keys into range clauses and join quals.
+    pub fn split_ranges<'a>(&self, expressions: &'a [*mut Node]) -> (Vec<RangeClause>, &'a [*mut Node]) {
+        let bounds = LIMITS.into_iter().zip(self.bounds).filter_map(|(limit, bound)| Some((limit, bound?)));
+        let ranges: Vec<_> = bounds
+            .zip(expressions.as_chunks().0)
+            .map(|((limit, bound), &[probe, build])| RangeClause { limit, bound, probe, build })
+            .collect();
+        let quals = &expressions[2 * ranges.len()..];
+        (ranges, quals)
+    }
 }
 
 /// Writes the shape for `custom_private`, in the current memory context, which has to be the plan's.
 pub fn encode(shape: &Shape) -> *mut List {
-    let Shape { way, probe, build, keys, probe_batches, build_batches } = *shape;
+    let Shape { way, probe, build, keys, probe_batches, build_batches, null_safe, hashed, single_reader, bounds } =
+        *shape;
+    let [min, max, end] = bounds.map(|bound| bound.map_or(0, |bound| bound as usize + 1));
     let batches = usize::from(probe_batches) + 2 * usize::from(build_batches);
-    compat::list_of_ints([way as usize, probe, build, keys, batches].map(|number| number as i32))
+    compat::list_of_ints(
+        [way as usize, probe, build, keys, batches, null_safe, hashed, single_reader.into(), min, max, end]
+            .map(|number| number as i32),
+    )
 }
 
 /// Reads what [`encode`] wrote.
@@ -105,9 +153,25 @@ pub fn encode(shape: &Shape) -> *mut List {
 pub unsafe fn decode(list: *mut List) -> Option<Shape> {
     // SAFETY: the caller's promise.
     let numbers: Vec<usize> = unsafe { int_list(list) }.into_iter().map(|number| number as usize).collect();
-    let &[way, probe, build, keys, batches] = numbers.as_slice() else { return None };
+    let &[way, probe, build, keys, batches, null_safe, hashed, single_reader, min, max, end] = numbers.as_slice()
+    else {
+        return None;
+    };
     let (probe_batches, build_batches) = (batches & 1 != 0, batches & 2 != 0);
-    Some(Shape { way: *Way::ALL.get(way)?, probe, build, keys, probe_batches, build_batches })
+    let bounds = [min, max, end]
+        .map(|code| [Bound::Inclusive, Bound::Exclusive, Bound::OpenEnded].get(code.checked_sub(1)?).copied());
+    Some(Shape {
+        way: *Way::ALL.get(way)?,
+        null_safe,
+        hashed,
+        single_reader: single_reader != 0,
+        bounds,
+        probe,
+        build,
+        keys,
+        probe_batches,
+        build_batches,
+    })
 }
 
 /// The columns of both sides, as the expressions above the join name them.

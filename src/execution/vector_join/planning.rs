@@ -1,19 +1,26 @@
 //! Planner paths for VectorJoin.
 
+use super::clauses::{Inequality, Sides};
 use super::plan::{self, Columns, Shape, Way};
 use super::{node, semi_keys};
+use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{
     BatchPath, any_source, batch_cost, batch_source, can_project, fitting_target, gives_batches, have_kinds,
 };
 use crate::execution::custom_node::Methods;
+use crate::execution::expression::is_native_comparison;
 use crate::execution::expression::kind_of;
+use crate::execution::memory;
 use crate::execution::settings;
+use crate::execution::toast_cost::toast_cost;
 use crate::execution::vector_aggregate::equality_of;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, children, list_of, null_test};
 use crate::pg::pg_sys::*;
+use crate::planner::infallible::is_infallible;
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 
@@ -47,11 +54,20 @@ const VALUE_COST: f64 = 0.05;
 /// How much more a join may cost than going through all pairs of the few rows that are expected.
 const NEAR: f64 = 1.01;
 const FEW_ROWS_COST: f64 = 1.0;
+/// One step of a sort or of a binary search, in units of `cpu_operator_cost`.
+const SEARCH_STEP_COST: f64 = 0.05;
+/// With fewer build rows per key, testing each is faster than a binary search.
+const MIN_RANGE_ROWS: f64 = 6.0;
+/// From so many build rows on, string keys are hashed and rechecked instead of interned.
+const MIN_HASHED_ROWS: f64 = 50_000.0;
+/// A join without keys is left to PostgreSQL if it is expected to test fewer pairs.
+const MIN_LOOP_PAIRS: f64 = 100.0;
 
 /// Our path: what all have that give batches, then ours.
 #[repr(C)]
 struct JoinPath {
     base: BatchPath,
+    single_reader: bool,
     way: Way,
     clauses: Clauses,
 }
@@ -65,6 +81,85 @@ struct Clauses {
     residual: *mut List,
     /// What rows have to meet that come out.
     others: *mut List,
+    /// As in [`Shape`].
+    null_safe: usize,
+    hashed: usize,
+    ranges: [Option<Inequality>; 3],
+    /// The estimated build rows per key, if there are ranges.
+    range_rows: Option<f64>,
+}
+
+impl Clauses {
+    fn quals(&self) -> Vec<NodeRef> {
+        // SAFETY: the list holds expressions of the query that is being planned.
+        unsafe { NodeRef::members(self.residual) }
+    }
+
+    /// Each becomes two keys: the value, and whether it is null.
+    fn find_null_safe_keys(&mut self, sides: Sides) {
+        let mut quals = self.quals();
+        let is_guarded = !self.probe_keys.is_null() || quals.iter().any(|qual| sides.null_safe_key(*qual).is_none());
+        quals.retain(|qual| {
+            let Some(key) =
+                sides.null_safe_key(*qual).filter(|key| !is_guarded || key.iter().all(|side| is_infallible(*side)))
+            else {
+                return true;
+            };
+            for (keys, value) in [&mut self.probe_keys, &mut self.build_keys].into_iter().zip(key) {
+                // SAFETY: no path shares the lists yet.
+                *keys = unsafe { lappend(lcons(value.raw(), *keys), null_test(value, NullTestType::IS_NULL).raw()) };
+            }
+            self.null_safe += 1;
+            false
+        });
+        self.residual = list_of(quals);
+    }
+
+    fn find_ranges(&mut self, sides: Sides) {
+        // SAFETY: the list holds expressions of the query that is being planned.
+        let (quals, keys) = (self.quals(), unsafe { NodeRef::members(self.build_keys) });
+        let ranges = sides.ranges(&quals, !keys.is_empty());
+        if ranges.iter().all(Option::is_none) {
+            return;
+        }
+        let rows = sides.build.rows / sides.root.group_count(&keys, sides.build.rows);
+        if rows >= MIN_RANGE_ROWS || (keys.is_empty() && rows > 1.0) {
+            let is_decided =
+                |qual: &NodeRef| ranges.iter().flatten().any(|range| range.is_exact() && range.clause.is(*qual));
+            self.residual = list_of(quals.into_iter().filter(|qual| !is_decided(qual)));
+            (self.ranges, self.range_rows) = (ranges, Some(rows));
+        }
+    }
+
+    /// Moves the keys that are string columns to the end, and their clauses to the front of the quals.
+    ///
+    /// # Safety
+    /// The restrictions must be those that the clauses came from.
+    unsafe fn hash_string_keys(&mut self, restrictions: &[*mut RestrictInfo]) {
+        // SAFETY: all nodes belong to the join that is being planned, and no path shares the lists yet.
+        unsafe {
+            for clause in restrictions.iter().filter_map(|info| Ref::of(*info).condition().cast::<OpExpr>()) {
+                let operands = children!(clause.args);
+                let is_string = |key: &NodeRef| {
+                    operands.iter().any(|operand| operand.is(*key))
+                        && key.without_relabeling().tag() == NodeTag::T_Var
+                        && matches!(key.result_type(), TEXTOID | BYTEAOID | UUIDOID)
+                };
+                let mut keys: Vec<_> =
+                    NodeRef::members(self.probe_keys).into_iter().zip(NodeRef::members(self.build_keys)).collect();
+                let found = (self.null_safe..keys.len() - self.hashed)
+                    .find(|at| is_string(&keys[*at].0) && is_string(&keys[*at].1));
+                if let Some(at) = found.filter(|_| is_key_equality(clause) && is_native_comparison(clause.raw().cast()))
+                {
+                    keys[at..].rotate_left(1);
+                    (self.probe_keys, self.build_keys) =
+                        (list_of(keys.iter().map(|key| key.0)), list_of(keys.iter().map(|key| key.1)));
+                    self.residual = lcons(clause.raw().cast(), self.residual);
+                    self.hashed += 1;
+                }
+            }
+        }
+    }
 }
 
 /// A join as the planner asks for it.
@@ -90,9 +185,8 @@ pub unsafe extern "C-unwind" fn add_paths(
 ) {
     // SAFETY: the caller's promise.
     unsafe {
-        let query = (*root).parse;
         // Rows that are locked or changed are looked up again one by one.
-        let plain = (*query).commandType == CmdType::CMD_SELECT && (*root).rowMarks.is_null();
+        let plain = Ref::of(root).only_reads();
         if !settings::enable_vectorized_execution() || !enable_hashjoin || !plain || !(*output).lateral_relids.is_null()
         {
             return;
@@ -134,6 +228,16 @@ impl Join {
             if way == Way::BuildSemi && !self.add_output_keys(&mut clauses, probe, build) {
                 return;
             }
+            let sides = Sides { root: Ref::of(self.root), probe: Ref::of(probe), build: Ref::of(build) };
+            clauses.find_null_safe_keys(sides);
+            clauses.find_ranges(sides);
+            if way.gives_pairs() && clauses.range_rows.is_none() && (*build).rows >= MIN_HASHED_ROWS {
+                clauses.hash_string_keys(&self.restrictions);
+            }
+            let is_small = (*probe).rows * (*build).rows < MIN_LOOP_PAIRS;
+            if clauses.probe_keys.is_null() && (is_small || !enable_nestloop || !can_project(clauses.others)) {
+                return;
+            }
             // Rows of heaps are collected into batches only where core would visit all pairs.
             let is_derived = matches!((*probe).rtekind, RTEKind::RTE_CTE | RTEKind::RTE_SUBQUERY);
             let collects = || is_derived || batch_source((*probe).partial_pathlist).is_some() || is_loop(self.output);
@@ -158,7 +262,8 @@ impl Join {
                 {
                     add_partial_path(self.output, self.path(source, table, way, clauses, rows, false).cast());
                 }
-                if let Some(table) = build_source((*build).partial_pathlist, build, true) {
+                let whole = || build_source((*build).pathlist, build, true).filter(|_| way.marks());
+                if let Some(table) = build_source((*build).partial_pathlist, build, true).or_else(whole) {
                     add_partial_path(self.output, self.path(source, table, way, clauses, rows, true).cast());
                 }
             }
@@ -213,10 +318,19 @@ impl Join {
         }
     }
 
-    /// Sorts the conditions; `None` if no key is among them, or something that batches cannot do.
+    /// Sorts the conditions; `None` if batches cannot evaluate one.
     unsafe fn clauses(&self, probe: *mut RelOptInfo, build: *mut RelOptInfo) -> Option<Clauses> {
         let nil = std::ptr::null_mut();
-        let mut found = Clauses { probe_keys: nil, build_keys: nil, residual: nil, others: nil };
+        let mut found = Clauses {
+            probe_keys: nil,
+            build_keys: nil,
+            residual: nil,
+            others: nil,
+            null_safe: 0,
+            hashed: 0,
+            ranges: [None; 3],
+            range_rows: None,
+        };
         // SAFETY: the caller's promise.
         unsafe {
             let outer = matches!(
@@ -241,7 +355,14 @@ impl Join {
                 }
             }
         }
-        let usable = !found.probe_keys.is_null();
+        // PostgreSQL rejects a full join without an equality, and hashes some that are no keys here. A wrong estimate would make testing all pairs ruinous.
+        // SAFETY: the restrictions are those of the join that is being planned.
+        let has_equality = self.restrictions.iter().any(|info| unsafe {
+            (**info).can_join
+                && (**info).hashjoinoperator != InvalidOid
+                && list_member_ptr(found.residual, (**info).clause.cast())
+        });
+        let usable = !found.probe_keys.is_null() || !(has_equality || self.kind == JoinType::JOIN_FULL);
         usable.then_some(found)
     }
 
@@ -260,6 +381,7 @@ impl Join {
             let target = (*self.output).reltarget;
             let found = palloc0(size_of::<JoinPath>()).cast::<JoinPath>();
             (*found).way = way;
+            (*found).single_reader = together && (*build).parallel_workers == 0;
             (*found).clauses = clauses;
             (*found).base.batches = can_project(clauses.others);
             (*found).base.target = fitting_target(self.output);
@@ -311,7 +433,7 @@ impl Join {
     ) -> PathCost {
         // SAFETY: the caller's promise.
         unsafe {
-            let keys = f64::from(list_length(clauses.probe_keys));
+            let keys = f64::from(list_length(clauses.probe_keys).max(1));
             let columns = f64::from(list_length((*(*build).pathtarget).exprs));
             let built = if together { (*(*build).parent).rows } else { (*build).rows };
             let bytes = table_bytes(build, built, keys);
@@ -324,7 +446,9 @@ impl Join {
             // Runtime filters remove most rows without a match before they reach the table. The root allows for estimation errors,
             // and for filters that test each key separately.
             let is_integer = |key: &*mut Node| matches!(kind_of(exprType(*key)), Some(Kind::Word(_)));
-            let is_filtered = self.kind == JoinType::JOIN_INNER && pointers(clauses.probe_keys).iter().all(is_integer);
+            let is_filtered = self.kind == JoinType::JOIN_INNER
+                && !clauses.probe_keys.is_null()
+                && pointers(clauses.probe_keys).iter().all(is_integer);
             let reaching = if is_filtered { (rows / (*probe).rows.max(1.0)).min(1.0).powf(0.5 / keys) } else { 1.0 };
             let miss = MISS_COST * uncached * reaching;
             let looks = (*probe).rows * (PROBE_COST + miss) * keys * cpu_operator_cost;
@@ -332,13 +456,21 @@ impl Join {
             cost_qual_eval(&mut residual, clauses.residual, self.root);
             let values = f64::from(list_length((*(*self.output).reltarget).exprs));
             let pairs = rows * (values * VALUE_COST * cpu_operator_cost + residual.per_tuple * VALUE_COST);
-            let mut startup = batch_cost(build) + table + residual.startup;
+            let search = clauses.range_rows.map_or(0.0, |rows| rows.log2() * SEARCH_STEP_COST * cpu_operator_cost);
+            let fetching = |path| toast_cost(Ref::of(self.root), Ref::of(path));
+            let mut startup = batch_cost(build) + fetching(build) + table + 2.0 * built * search + residual.startup;
             if !together && (*probe).parallel_workers > 0 {
                 startup *= REPEAT_FACTOR;
             }
-            let mut run = batch_cost(probe) + looks + pairs;
+            let mut run = batch_cost(probe) + fetching(probe) + looks + (*probe).rows * search + pairs;
+            if clauses.probe_keys.is_null() && clauses.range_rows.is_none() {
+                run += (*probe).rows
+                    * built
+                    * (cpu_operator_cost + residual.per_tuple + string_cost(clauses.residual))
+                    * PROBE_COST;
+            }
             if bytes
-                > get_hash_memory_limit() as f64
+                > memory::expected_limit() as f64
                     * if together { f64::from((*probe).parallel_workers) + 1.0 } else { 1.0 }
             {
                 let pages = |path: *mut Path| (*path).rows * row_bytes(path) / f64::from(BLCKSZ);
@@ -440,8 +572,7 @@ unsafe fn key_of(
         let lie = |a: *mut RelOptInfo, b: *mut RelOptInfo| {
             bms_is_subset((*info).left_relids, (*a).relids) && bms_is_subset((*info).right_relids, (*b).relids)
         };
-        let known = equal_by_bytes((*clause).inputcollid, exprType(left));
-        if !known || !alike(left, right) || !is_default_equality((*clause).opno, exprType(left)) {
+        if !is_key_equality(Ref::of(clause)) {
             return None;
         }
         match (lie(probe, build), lie(build, probe)) {
@@ -449,6 +580,17 @@ unsafe fn key_of(
             (_, true) => Some((right, left)),
             _ => None,
         }
+    }
+}
+
+/// Whether the hash table can decide an operator.
+pub fn is_key_equality(call: Ref<OpExpr>) -> bool {
+    let &[left, right] = children!(call.args).as_slice() else { return false };
+    // SAFETY: the operands are well-formed expressions, and planning runs in a transaction.
+    unsafe {
+        equal_by_bytes(call.inputcollid, left.result_type())
+            && alike(left.raw(), right.raw())
+            && is_default_equality(call.opno, left.result_type())
     }
 }
 
@@ -480,7 +622,7 @@ unsafe extern "C-unwind" fn plan_path(
 ) -> *mut Plan {
     // SAFETY: core's arguments; the node is zeroed, then its fields are set.
     unsafe {
-        let JoinPath { way, clauses, .. } = *path.cast::<JoinPath>();
+        let JoinPath { way, clauses, single_reader, .. } = *path.cast::<JoinPath>();
         let &[probe, build] = pointers::<Plan>(plans).as_slice() else {
             OrochiError::Internal("VectorJoin requires two child plans".into()).raise();
         };
@@ -505,7 +647,8 @@ unsafe extern "C-unwind" fn plan_path(
             let entry = makeTargetEntry(copy, number as i16 + 1, std::ptr::null_mut(), false);
             (*scan).custom_scan_tlist = lappend((*scan).custom_scan_tlist, entry.cast());
         }
-        for list in [clauses.probe_keys, clauses.build_keys, clauses.residual] {
+        let ranges = list_of(clauses.ranges.iter().flatten().flat_map(|range| [range.probe, range.build]));
+        for list in [clauses.probe_keys, clauses.build_keys, ranges, clauses.residual] {
             for condition in pointers::<Node>(list) {
                 (*scan).custom_exprs = lappend((*scan).custom_exprs, columns.renamed(condition).cast());
             }
@@ -515,7 +658,18 @@ unsafe extern "C-unwind" fn plan_path(
             pointers::<Path>((*path).custom_paths).into_iter().map(|path| gives_batches(path)).collect();
         let (probe_batches, build_batches) = (sides.first() == Some(&true), sides.last() == Some(&true));
         let (probe, build) = (probe_columns, build_columns);
-        (*scan).custom_private = plan::encode(&Shape { way, probe, build, keys, probe_batches, build_batches });
+        (*scan).custom_private = plan::encode(&Shape {
+            way,
+            probe,
+            build,
+            keys,
+            probe_batches,
+            build_batches,
+            null_safe: clauses.null_safe,
+            hashed: clauses.hashed,
+            single_reader,
+            bounds: clauses.ranges.map(|range| Some(range?.bound)),
+        });
         scan.cast()
     }
 }

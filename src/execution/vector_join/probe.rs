@@ -14,6 +14,8 @@ use std::rc::Rc;
 
 /// Rows come out where they lie if at least one of so many does; otherwise they are put together.
 const SPARSE: usize = 8;
+/// A nested loop tests a probe batch of at least this many rows against one build row at a time.
+const MIN_BROADCAST_ROWS: usize = 64;
 
 /// A batch of the probe side that is being looked for.
 pub struct Probing {
@@ -28,6 +30,8 @@ pub struct Probing {
     next: Option<(usize, u32)>,
     /// Only rows without a pair are left.
     paired: bool,
+    /// The next build row of a nested loop.
+    broadcast: Option<u32>,
 }
 
 impl State {
@@ -63,8 +67,12 @@ impl State {
                         // SAFETY: as above.
                         if let Some(joined) = unsafe { contexts.in_batch(|| self.step(&mut probing))? } {
                             self.probing = Some(probing);
+                            if joined.rows.is_empty() {
+                                continue;
+                            }
                             return Ok(Some(joined));
                         }
+                        self.spill.record_matches(probing.matched);
                         continue;
                     }
                     // SAFETY: as above.
@@ -91,27 +99,36 @@ impl State {
         let keys = self.probe.keys(&batch)?;
         let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
         let mut first = Box::new([NONE; MAX_ROWS]);
-        let found = self.table.first(&keys, &batch.rows, &mut first);
+        let matched = self.spill.earlier_matches();
+        let needs_one = matches!(self.shape.way, Way::ProbeSemi | Way::ProbeAnti);
+        let mut found =
+            self.table.first(&keys, &if needs_one { batch.rows.and_not(&matched) } else { batch.rows }, &mut first);
+        if !self.ranges.is_empty() && !found.is_empty() {
+            found = self.search_ranges(&batch, found, &mut first)?;
+        }
+        let is_loop = keys.is_empty() && self.ranges.is_empty();
+        let broadcast = (is_loop && found.count() >= MIN_BROADCAST_ROWS.min(self.table.len())).then_some(0);
         let next = found.at_or_after(0).map(|row| (row, first[row]));
-        Ok(Probing { batch: Rc::new(batch), first, found, matched: Selection::none(), next, paired: false })
+        Ok(Probing { batch: Rc::new(batch), first, found, matched, next, broadcast, paired: false })
     }
 
     /// The next rows of a batch; `None` when there are no more.
     fn step(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
         let way = self.shape.way;
+        if let Some(joined) = self.nested_loop(probing)? {
+            return Ok(Some(joined));
+        }
         if !probing.paired && matches!(way, Way::ProbeSemi | Way::ProbeAnti) {
             let (matched, rights) = self.matched(probing)?;
             probing.paired = true;
-            let without = probing.batch.rows.and_not(&matched);
-            probing.matched = probing.batch.rows;
-            // What stands above may take a key from either side.
-            return Ok(match way {
-                Way::ProbeAnti => self.lone(probing, without),
-                _ if matched.is_empty() => None,
-                _ => Some(Joined { pairs: self.in_place(probing, Rights::Some(rights)), rows: matched }),
-            });
+            probing.matched = probing.matched.or(&matched);
+            if way == Way::ProbeSemi && !matched.is_empty() {
+                // What stands above may take a key from either side.
+                let rights = Rights::Some(self.build_rows(&rights));
+                return Ok(Some(Joined { pairs: self.in_place(probing, rights), rows: matched }));
+            }
         }
-        if !probing.paired && way.gives_pairs() && self.is_single(probing) {
+        if !probing.paired && way.gives_pairs() && !self.spill.is_chunked() && self.is_single(probing) {
             probing.paired = true;
             return self.single(probing);
         }
@@ -122,12 +139,42 @@ impl State {
                 return Ok(Some(joined));
             }
         }
-        if !way.gives_lone_probe() {
+        if !way.gives_lone_probe() || self.spill.has_more_chunks() {
             return Ok(None);
         }
         let rows = probing.batch.rows.and_not(&probing.matched);
         probing.matched = probing.batch.rows;
         Ok(self.lone(probing, rows))
+    }
+
+    /// Pairs the batch with the next build row, whose columns act as constants.
+    fn nested_loop(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
+        let way = self.shape.way;
+        probing.paired |= probing.broadcast.is_some();
+        while let Some(build) =
+            probing.broadcast.filter(|row| (*row as usize) < self.table.len() && !probing.found.is_empty())
+        {
+            check_for_interrupts();
+            probing.broadcast = Some(build + 1);
+            if way.marks() && !way.gives_pairs() && self.marks.contains(build) {
+                continue;
+            }
+            let (mut rows, mut pairs) = (probing.found, self.in_place(probing, Rights::One(build)));
+            self.meet(&mut rows, &mut pairs)?;
+            probing.matched = probing.matched.or(&rows);
+            if way.marks() && !rows.is_empty() {
+                self.marks.set(build);
+            }
+            if matches!(way, Way::ProbeSemi | Way::ProbeAnti) {
+                probing.found = probing.found.and_not(&rows);
+            }
+            // Returning without rows lets the caller free what the quals have allocated.
+            return Ok(Some(Joined {
+                pairs,
+                rows: if way.gives_pairs() || way == Way::ProbeSemi { rows } else { Selection::none() },
+            }));
+        }
+        Ok(None)
     }
 
     /// Rows of the probe side as they lie, without the build side.
@@ -138,19 +185,19 @@ impl State {
     /// Whether no row has a second match, and the pairs may be given where the rows lie.
     fn is_single(&self, probing: &Probing) -> bool {
         let dense = probing.found.count() * SPARSE >= probing.batch.len || self.shape.way.gives_lone_probe();
-        let last = |row| self.table.following(row, probing.first[row]) == NONE;
+        let last = |row| self.following(row, probing.first[row]) == NONE;
         dense && (self.table.is_unique() || probing.found.iter().all(last))
     }
 
     /// The pairs of a batch whose rows have no more than one match.
     fn single(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
         let len = probing.batch.len;
-        let mut rights = probing.first.get(..len).unwrap_or_default().to_vec();
+        let mut rights = self.build_rows(&probing.first[..len]);
         let mut rows = probing.found;
         let mut pairs = self.in_place(probing, Rights::Some(rights.clone()));
         self.meet(&mut rows, &mut pairs)?;
         if self.shape.way.marks() {
-            rows.iter().for_each(|row| self.marks.set(probing.first[row]));
+            rows.iter().for_each(|row| self.marks.set(rights[row]));
         }
         probing.matched = rows;
         if self.shape.way.gives_lone_probe() {
@@ -194,13 +241,13 @@ impl State {
         let mut left = probing.found;
         while !left.is_empty() {
             check_for_interrupts();
-            let mut pairs = self.in_place(probing, Rights::Some(current.clone()));
+            let mut pairs = self.in_place(probing, Rights::Some(self.build_rows(&current)));
             let mut met = left;
             self.meet(&mut met, &mut pairs)?;
             matched = matched.or(&met);
             left = left.and_not(&met);
             for row in left.iter() {
-                current[row] = self.table.following(row, current[row]);
+                current[row] = self.following(row, current[row]);
             }
             left.keep(&current, |row| *row != NONE);
         }
@@ -217,12 +264,16 @@ impl State {
         while let Some((row, known)) = next.filter(|_| lefts.len() < MAX_ROWS && steps < 64 * MAX_ROWS) {
             steps += 1;
             // A build row needs only one match. Without residual clauses, the rest of its chain was marked with it.
-            let met = marking && self.marks.contains(known);
+            let met = marking && self.marks.contains(self.build_row(known));
             if !met {
                 lefts.push(row as u32);
-                rights.push(known);
+                rights.push(self.build_row(known));
             }
-            next = match if met && self.residual.is_empty() { NONE } else { self.table.following(row, known) } {
+            next = match if met && self.residual.is_empty() && self.ranges.is_empty() {
+                NONE
+            } else {
+                self.following(row, known)
+            } {
                 NONE => later.next().map(|row| (row, probing.first[row])),
                 following => Some((row, following)),
             };

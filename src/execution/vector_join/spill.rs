@@ -1,21 +1,24 @@
 //! Spilling: when the build side exceeds the memory limit, both sides are hash-partitioned into temporary files and
-//! joined one partition at a time. Oversized partitions are repartitioned.
+//! joined one partition at a time. Oversized partitions are repartitioned. One that hashing cannot split is loaded in chunks,
+//! each of which is joined with all of its probe rows.
 
 use super::build::Contexts;
+use super::partition_file::{self, PartitionWriter};
 use super::state::{Phase, State};
+use crate::execution::batch_bytes::{MAX_BYTES, prefix, wide_columns};
 use crate::execution::batch_node::Batch;
-use crate::execution::records::{self, Records};
+
 use crate::execution::shared_state::SharedState;
-use crate::execution::spread::{BITS, FILES, Spread};
+use crate::execution::spread::{BITS, FILES};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
 use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
-use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
+use orochi_kernels::batch::{Column, MAX_ROWS};
 use std::rc::Rc;
 
-/// So often rows are spread: beyond that they have the same keys, and memory has to do.
+/// So often rows are spread: beyond that they have the same keys, and are joined in chunks.
 const MAX_LEVEL: u32 = 6;
 
 /// Parts of the work that the processes share: files that are joined.
@@ -34,14 +37,33 @@ struct Part {
     probe: Option<TempFile>,
 }
 
+/// A file for each partition that has rows.
+type Writers = Vec<Option<PartitionWriter>>;
+
+fn take_files(writers: &mut Writers) -> impl Iterator<Item = Option<TempFile>> {
+    writers.drain(..).map(|writer| Some(writer?.file))
+}
+
+/// The progress of a partition that is joined in chunks.
+#[derive(Default)]
+struct Chunks {
+    /// The build rows that have not been loaded.
+    rest: Option<TempFile>,
+    /// The matched rows of each probe batch.
+    matched: Vec<Selection>,
+    /// The number of the current probe batch.
+    batch: usize,
+}
+
 /// Rows that are in files.
 #[derive(Default)]
 pub struct Spill {
     /// Yet to be joined.
     parts: Vec<Part>,
     /// Files that are being written.
-    build: Spread,
-    probe: Spread,
+    build: Writers,
+    probe: Writers,
+    chunks: Option<Chunks>,
     /// The probe side of the part at hand.
     source: Option<TempFile>,
     /// How often the rows at hand were spread.
@@ -52,8 +74,7 @@ pub struct Spill {
     pub partitions: u64,
     /// Bytes written in all, for EXPLAIN.
     pub bytes: u64,
-    record: Vec<u8>,
-    records: Records,
+
     /// Others that write to files and read them, too, as long as rows are spread for the first time.
     shared: Option<SharedState>,
 }
@@ -61,7 +82,32 @@ pub struct Spill {
 impl Spill {
     /// Whether rows are written instead of being kept.
     pub fn is_open(&self) -> bool {
-        self.build.is_open()
+        !self.build.is_empty()
+    }
+
+    pub fn is_chunked(&self) -> bool {
+        self.chunks.is_some()
+    }
+
+    /// Whether an unmatched probe row may still find a match.
+    pub fn has_more_chunks(&self) -> bool {
+        self.chunks.as_ref().is_some_and(|chunks| chunks.rest.is_some())
+    }
+
+    /// The rows of the current probe batch that matched in earlier chunks.
+    pub fn earlier_matches(&self) -> Selection {
+        self.chunks.as_ref().and_then(|chunks| chunks.matched.get(chunks.batch).copied()).unwrap_or(Selection::none())
+    }
+
+    /// Ends the current probe batch.
+    pub fn record_matches(&mut self, rows: Selection) {
+        if let Some(chunks) = &mut self.chunks {
+            match chunks.matched.get_mut(chunks.batch) {
+                Some(matched) => *matched = rows,
+                None => chunks.matched.push(rows),
+            }
+            chunks.batch += 1;
+        }
     }
 
     /// Whether rows were written.
@@ -72,8 +118,12 @@ impl Spill {
     /// Removes all files.
     pub fn forget(&mut self) {
         let parts = self.parts.drain(..).flat_map(|part| [part.build, part.probe]);
-        let open = self.build.take().chain(self.probe.take());
-        parts.chain(open).chain([self.source.take()]).flatten().for_each(TempFile::close);
+        let open = take_files(&mut self.build).chain(take_files(&mut self.probe));
+        parts
+            .chain(open)
+            .chain([self.source.take(), self.chunks.take().and_then(|chunks| chunks.rest)])
+            .flatten()
+            .for_each(TempFile::close);
         self.level = 0;
         self.written = 0;
         self.shared = None;
@@ -83,36 +133,58 @@ impl Spill {
     ///
     /// # Safety
     /// The current memory context must live as long as the files.
-    unsafe fn write(&mut self, batch: &Batch, rows: &Selection, hashes: &[u64; MAX_ROWS], build: bool) {
+    unsafe fn write(
+        &mut self,
+        batch: &Batch,
+        rows: &Selection,
+        hashes: &[u64; MAX_ROWS],
+        build: bool,
+    ) -> Result<(), OrochiError> {
         let before = self.bytes;
         let shared = self.shared.filter(|_| self.level == 0).map(|shared| (shared, kind(build)));
         let files = if build { &mut self.build } else { &mut self.probe };
+        let (mut members, mut counts) = ([[0u16; MAX_ROWS]; FILES], [0; FILES]);
         for row in rows.iter() {
-            self.record.clear();
-            batch.columns.iter().for_each(|column| records::put_value(&mut self.record, column, row));
             // From the upper end of the hash: the table uses the lower one.
-            let hash = hashes[row] >> (64 - BITS * (self.level + 1));
-            // SAFETY: the caller's promise.
-            let written = unsafe { files.write(hash, &self.record, shared) };
-            self.partitions += u64::from(build && written.opened);
-            self.written += u64::from(written.opened);
-            self.bytes += written.bytes;
+            let part = (hashes[row] >> (64 - BITS * (self.level + 1))) as usize % FILES;
+            members[part][counts[part]] = row as u16;
+            counts[part] += 1;
+        }
+        for (part, writer) in files.iter_mut().enumerate().filter(|(part, _)| counts[*part] > 0) {
+            let writer = writer.get_or_insert_with(|| {
+                self.partitions += u64::from(build);
+                self.written += 1;
+                // SAFETY: the current memory context outlives the file.
+                PartitionWriter::new(unsafe {
+                    shared.map_or_else(|| TempFile::create(), |(shared, name)| shared.write(name, part))
+                })
+            });
+            self.bytes += writer.append(batch, &members[part][..counts[part]])?;
         }
         counters::add(Counter::JoinSpillBytes, self.bytes - before);
+        Ok(())
     }
 
-    fn flush(&mut self) {
-        let bytes = self.build.flush() + self.probe.flush();
+    fn flush(&mut self) -> Result<(), OrochiError> {
+        let bytes = self
+            .build
+            .iter_mut()
+            .chain(&mut self.probe)
+            .flatten()
+            .map(PartitionWriter::flush)
+            .sum::<Result<u64, _>>()?;
         self.bytes += bytes;
         counters::add(Counter::JoinSpillBytes, bytes);
+        Ok(())
     }
 
     /// The files that were written are to be joined.
-    fn close(&mut self) {
-        self.flush();
-        let level = self.level + 1;
-        let pairs = self.build.take().zip(self.probe.take());
+    fn close(&mut self) -> Result<(), OrochiError> {
+        self.flush()?;
+        let level = if self.build.iter().flatten().count() > 1 { self.level + 1 } else { MAX_LEVEL };
+        let pairs = take_files(&mut self.build).zip(take_files(&mut self.probe));
         self.parts.extend(pairs.map(|(build, probe)| Part { level, build, probe }));
+        Ok(())
     }
 
     /// Writes to files that all processes see, and reads from such.
@@ -123,15 +195,15 @@ impl Spill {
     }
 
     fn open(&mut self) {
-        self.build.open(BITS);
-        self.probe.open(BITS);
+        self.build.resize_with(FILES, || None);
+        self.probe.resize_with(FILES, || None);
     }
 
     /// Lets the others read what was written.
-    pub fn publish(&mut self) {
-        self.flush();
-        self.build.publish();
-        self.probe.publish();
+    pub fn publish(&mut self) -> Result<(), OrochiError> {
+        self.flush()?;
+        take_files(&mut self.build).chain(take_files(&mut self.probe)).flatten().for_each(TempFile::publish);
+        Ok(())
     }
 
     /// The next part that is to be joined.
@@ -148,21 +220,6 @@ impl Spill {
         let files = |build| unsafe { shared.read(kind(build), part) };
         (part < FILES).then(|| Part { level: 1, build: files(true), probe: files(false) })
     }
-
-    /// The next rows of a file.
-    fn read(&mut self, file: &mut TempFile, kinds: &[Option<Kind>]) -> Result<Option<Batch>, OrochiError> {
-        self.records.read(file)?;
-        let len = self.records.len();
-        if len == 0 {
-            return Ok(None);
-        }
-        let mut readers = self.records.readers()?;
-        let mut columns = Vec::with_capacity(kinds.len());
-        for kind in kinds {
-            columns.push(Rc::new(records::gather(&mut readers, kind.unwrap_or(Kind::Truth))?));
-        }
-        Ok(Some(Batch { rows: Selection::first(len), len, columns }))
-    }
 }
 
 impl State {
@@ -172,16 +229,19 @@ impl State {
     /// The node must be running, in these contexts; here and below.
     pub unsafe fn spill_build_if_large(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
         let used = self.note_size();
+        let is_allowed = self.reservation.allows(used);
         if let Some(shared) = self.shared.filter(|_| self.spill.shared.is_none()) {
             let before = std::mem::replace(&mut self.noted, used);
-            if !shared.note_memory(before, used) {
+            if !shared.fits_work_mem(before, used) && !is_allowed {
+                shared.spill();
+            }
+            if !shared.is_spilled() {
                 return Ok(());
             }
             // SAFETY: the caller's promise.
             return unsafe { self.spill_with(shared, contexts) };
         }
-        // SAFETY: a function of settings.
-        if used <= unsafe { pg_sys::get_hash_memory_limit() } || self.spill.level >= MAX_LEVEL {
+        if is_allowed || self.spill.level >= MAX_LEVEL {
             return Ok(());
         }
         self.spill.open();
@@ -197,7 +257,7 @@ impl State {
         self.spill.open_for(shared);
         // SAFETY: the caller's promise.
         unsafe { self.write_table(contexts)? };
-        shared.note_memory(std::mem::take(&mut self.noted), 0);
+        shared.fits_work_mem(std::mem::take(&mut self.noted), 0);
         Ok(())
     }
 
@@ -218,7 +278,7 @@ impl State {
             // SAFETY: the caller's promise.
             unsafe {
                 let keys = contexts.in_batch(|| self.build.keys(&batch))?;
-                self.write_build(&batch, &keys, contexts);
+                self.write_build(&batch, &keys, contexts)?;
             }
         }
         Ok(())
@@ -228,7 +288,12 @@ impl State {
     ///
     /// # Safety
     /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn write_build(&mut self, batch: &Batch, keys: &[Rc<Column>], contexts: Contexts) {
+    pub unsafe fn write_build(
+        &mut self,
+        batch: &Batch,
+        keys: &[Rc<Column>],
+        contexts: Contexts,
+    ) -> Result<(), OrochiError> {
         let keep_nulls = self.shape.way.gives_lone_build();
         // SAFETY: the caller's promise.
         unsafe { self.write(batch, keys, keep_nulls, true, contexts) }
@@ -241,24 +306,36 @@ impl State {
         unsafe {
             let keys = contexts.in_batch(|| self.probe.keys(batch))?;
             let keep_nulls = self.shape.way.gives_lone_probe();
-            self.write(batch, &keys, keep_nulls, false, contexts);
+            self.write(batch, &keys, keep_nulls, false, contexts)
         }
-        Ok(())
     }
 
     /// # Safety
     /// As for [`Self::spill_build_if_large`].
-    unsafe fn write(&mut self, batch: &Batch, keys: &[Rc<Column>], keep_nulls: bool, build: bool, contexts: Contexts) {
+    unsafe fn write(
+        &mut self,
+        batch: &Batch,
+        keys: &[Rc<Column>],
+        keep_nulls: bool,
+        build: bool,
+        contexts: Contexts,
+    ) -> Result<(), OrochiError> {
         let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
         let mut hashes = [0; MAX_ROWS];
         let hashed = self.table.hashes(&keys, &batch.rows, &mut hashes);
-        let rows = if keep_nulls { batch.rows } else { hashed };
-        // SAFETY: the caller's promise.
-        unsafe {
-            let old = pg_sys::MemoryContextSwitchTo(contexts.query);
-            self.spill.write(batch, &rows, &hashes, build);
-            pg_sys::MemoryContextSwitchTo(old);
+        let (mut rest, wide) = (if keep_nulls { batch.rows } else { hashed }, wide_columns(&batch.columns));
+        while !rest.is_empty() {
+            let rows = prefix(&wide, &rest, MAX_BYTES);
+            rest = rest.and_not(&rows);
+            // SAFETY: the query's context outlives the files.
+            unsafe {
+                let old = pg_sys::MemoryContextSwitchTo(contexts.query);
+                let result = self.spill.write(batch, &rows, &hashes, build);
+                pg_sys::MemoryContextSwitchTo(old);
+                result?;
+            }
         }
+        Ok(())
     }
 
     /// Writes the probe side's rows, since the build side's are in files.
@@ -277,7 +354,6 @@ impl State {
             Some(_) => self.spill.publish(),
             None => self.spill.close(),
         }
-        Ok(())
     }
 
     /// The next rows of the probe side, or of the part at hand.
@@ -291,7 +367,7 @@ impl State {
             return unsafe { self.probe.source.next_coalesced() };
         }
         let Some(mut file) = self.spill.source.take() else { return Ok(None) };
-        let batch = self.spill.read(&mut file, &self.probe.source.kinds)?;
+        let batch = partition_file::read(&mut file, &self.probe.source.kinds)?;
         self.spill.source = Some(file);
         Ok(batch)
     }
@@ -302,6 +378,10 @@ impl State {
     /// As for [`Self::spill_build_if_large`].
     pub unsafe fn next_part(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
         let way = self.shape.way;
+        if let Some(Chunks { rest: Some(file), matched, .. }) = self.spill.chunks.take() {
+            // SAFETY: the node is running in these contexts.
+            return unsafe { self.load_chunk(file, matched, contexts) };
+        }
         // SAFETY: the caller's promise.
         while let Some(Part { level, build, probe }) = unsafe { self.next_files(contexts) } {
             if let Some(last) = self.spill.source.take() {
@@ -316,14 +396,19 @@ impl State {
             self.spill.level = level;
             // SAFETY: the caller's promise.
             unsafe {
-                if let Some(file) = build {
+                if let Some(mut file) = build {
+                    if level >= MAX_LEVEL {
+                        file.rewind()?;
+                        self.spill.source = probe;
+                        return self.load_chunk(file, Vec::new(), contexts);
+                    }
                     self.for_each_batch(file, true, contexts)?;
                 }
                 if self.spill.is_open() {
                     if let Some(file) = probe {
                         self.for_each_batch(file, false, contexts)?;
                     }
-                    self.spill.close();
+                    self.spill.close()?;
                     continue;
                 }
             }
@@ -351,6 +436,35 @@ impl State {
         }
     }
 
+    /// Loads as many build rows as fit, and restarts the partition's probe rows.
+    ///
+    /// # Safety
+    /// As for [`Self::spill_build_if_large`].
+    unsafe fn load_chunk(
+        &mut self,
+        mut file: TempFile,
+        matched: Vec<Selection>,
+        contexts: Contexts,
+    ) -> Result<(), OrochiError> {
+        self.forget_build();
+        let rest = loop {
+            check_for_interrupts();
+            let Some(batch) = partition_file::read(&mut file, &self.build.source.kinds)? else {
+                file.close();
+                break None;
+            };
+            // SAFETY: the node is running in these contexts.
+            unsafe { self.take_build(&batch, contexts)? };
+            if !self.reservation.allows(self.build_memory()) {
+                break Some(file);
+            }
+        };
+        self.spill.chunks = Some(Chunks { rest, matched, batch: 0 });
+        self.spill.source.iter_mut().try_for_each(TempFile::rewind)?;
+        self.phase = Phase::Probe;
+        self.finish_build()
+    }
+
     /// Takes the rows of a file, and removes it.
     ///
     /// # Safety
@@ -363,7 +477,7 @@ impl State {
     ) -> Result<(), OrochiError> {
         let kinds = if build { self.build.source.kinds.clone() } else { self.probe.source.kinds.clone() };
         file.rewind()?;
-        while let Some(batch) = self.spill.read(&mut file, &kinds)? {
+        while let Some(batch) = partition_file::read(&mut file, &kinds)? {
             check_for_interrupts();
             // SAFETY: the caller's promise.
             unsafe {

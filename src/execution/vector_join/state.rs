@@ -4,24 +4,30 @@ use super::key_filters::KeyFilters;
 use super::pairs::Pairs;
 use super::plan::Shape;
 use super::probe::Probing;
+use super::ranges::Range;
 use super::semi_keys::KeyColumns;
 use super::spill::Spill;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
 use crate::execution::expression::{Input, Program, Root};
+use crate::execution::memory::Reservation;
 use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Bitmapset;
 use orochi_encoding::Selection;
-use orochi_kernels::aggregate::{Equality, OutOfMemory};
-use orochi_kernels::batch::{Column, Kind};
-use orochi_kernels::join::{Marks, Stored, Table};
+use orochi_kernels::aggregate::{Equality, Key, OutOfMemory};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
+use orochi_kernels::join::{Marks, RangeIndex, Stored, Table};
 use std::rc::Rc;
 
 /// How the keys of a side come out of its rows.
 pub struct Side {
     pub program: Program,
     pub keys: Vec<Root>,
+    /// As in [`Shape`].
+    pub null_safe: usize,
+    /// Compute the hashes that replace the last keys.
+    pub hashers: Vec<Key>,
     /// Its first column among those of the join.
     pub first: usize,
     pub source: Source,
@@ -64,6 +70,12 @@ pub struct State {
     pub wanted: Vec<usize>,
     pub phase: Phase,
     pub table: Table,
+    pub ranges: Vec<Range>,
+    /// Built when the first probe row finds its key.
+    pub range_index: Option<RangeIndex>,
+    pub reservation: Reservation,
+    /// Pairs that did not fit into the previous output batch.
+    pub overflow: Option<Joined>,
     /// The rows of the table.
     pub columns: Rc<Vec<Stored>>,
     /// Those that were met.
@@ -98,6 +110,8 @@ impl State {
     pub fn forget_build(&mut self) {
         self.key_filters.forget();
         self.table = Table::new(&self.key_types);
+        self.table.null_safe = self.shape.null_safe;
+        self.range_index = None;
         let kinds = self.build.source.kinds.iter().map(|kind| Stored::new(kind.unwrap_or(Kind::Truth)));
         self.columns = Rc::new(kinds.collect());
         self.marks = Marks::default();
@@ -126,6 +140,7 @@ impl State {
     pub fn restart(&mut self, build_again: bool) {
         self.probing = None;
         self.rows = None;
+        self.overflow = None;
         self.noted = 0;
         self.program.restart();
         self.probe.program.restart();
@@ -159,8 +174,16 @@ impl Side {
         let mut found = Vec::with_capacity(self.keys.len());
         for key in &self.keys {
             let column = self.program.evaluate(*key, &rows, &mut input)?;
-            rows = rows.and_not(&column.null_rows());
+            if found.len() >= self.null_safe {
+                rows = rows.and_not(&column.null_rows());
+            }
             found.push(column);
+        }
+        for (column, hasher) in found.iter_mut().rev().zip(self.hashers.iter_mut().rev()) {
+            let mut hashes = [0; MAX_ROWS];
+            hasher.add_hashes(column, &rows, &mut hashes);
+            let values = Values::Words(hashes[..batch.len].iter().map(|hash| *hash as i64).collect());
+            *column = Rc::new(Column { values, nulls: column.null_rows(), same: false });
         }
         self.program.forget_batch();
         Ok(found)
@@ -173,9 +196,9 @@ pub fn short(_: OutOfMemory) -> OrochiError {
 }
 
 /// The columns of a side.
-struct SideInput<'a> {
-    batch: &'a Batch,
-    first: usize,
+pub struct SideInput<'a> {
+    pub batch: &'a Batch,
+    pub first: usize,
 }
 
 impl Input for SideInput<'_> {

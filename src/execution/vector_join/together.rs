@@ -33,6 +33,8 @@ mod phase {
 
 /// Parts of the work that the processes share: pieces of the table that are cleared.
 const CLEARED: usize = 0;
+/// Likewise: the build side, if it is not a partial plan.
+const WHOLE_INPUT: usize = 2;
 
 impl Member for State {
     fn shared(&mut self) -> &mut Option<SharedState> {
@@ -62,8 +64,10 @@ impl State {
         let mut at = shared.attach();
         let mut elected = false;
         if at == phase::READ {
-            // SAFETY: the caller's promise.
-            unsafe { self.read_rows(contexts)? };
+            if !self.shape.single_reader || shared.next_part(WHOLE_INPUT) == 0 {
+                // SAFETY: the node is running in these contexts.
+                unsafe { self.read_rows(contexts)? };
+            }
             if !shared.is_spilled() {
                 shared.say(0, &describe(&self.table, &self.columns).map_err(short)?, contexts.area)?;
             }
@@ -111,6 +115,7 @@ impl State {
         let unique = !shared.common().noticed.load(Ordering::Relaxed);
         let (table, columns, marks) = whole.open(unique, block).map_err(trouble)?;
         (self.table, self.columns, self.marks) = (table, Rc::new(columns), marks);
+        self.table.null_safe = self.shape.null_safe;
         shared.common().rows.store(self.table.len() as u64, Ordering::Relaxed);
         shared.common().bytes.store(self.note_size() as u64, Ordering::Relaxed);
         self.phase = self.first_phase();
@@ -138,7 +143,7 @@ impl State {
                     self.write_probe_side(contexts)?;
                     shared.meet();
                 }
-                false => self.spill.publish(),
+                false => self.spill.publish()?,
             }
             self.next_part(contexts)
         }

@@ -6,13 +6,19 @@
 //! best form depends on the size of `o` and on indexes, so all are planned and the cheapest is used.
 
 mod estimate;
+mod keyed;
+mod lateral;
+mod level;
 mod nodes;
 mod restriction;
 mod rewrite;
 mod safety;
+mod set_returning;
+mod sublinks;
 mod subquery;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
+pub use level::{REWRITES, rewritten};
 pub use safety::{compares, is_exact};
 
 use crate::columnar::am;
@@ -22,11 +28,11 @@ use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};
 use crate::pg::transaction::subtransaction::attempt;
 use crate::pg::{OpenRel, compat};
-use crate::planner::settings;
+
 use pgrx::pg_guard;
 use std::ffi::c_char;
 
-/// Whether a query may have subqueries at all; a quick look at its top.
+/// Whether a query may have subqueries or set-returning functions; a quick look at its top.
 ///
 /// # Safety
 /// `query` must be a valid query.
@@ -42,7 +48,7 @@ pub unsafe fn may_have(query: *mut Query) -> bool {
                 let entry = (*(*entries).elements.add(i)).ptr_value.cast::<pg_sys::RangeTblEntry>();
                 (*entry).rtekind == RTEKind::RTE_SUBQUERY
             });
-        ((*query).hasSubLinks || nested || !(*query).cteList.is_null()) && settings::enable_joined_subqueries()
+        (*query).hasSubLinks || (*query).hasTargetSRFs || nested || !(*query).cteList.is_null()
     }
 }
 

@@ -264,7 +264,7 @@ unsafe fn columns(subquery: &Correlated, keys: usize) -> *mut List {
 ///
 /// # Safety
 /// As for [`join_all`]; `groups` must be the number of the subquery among the query's tables, whose columns have been set.
-unsafe fn key_clause(correlation: &Correlation, groups: i32, at: usize) -> *mut Node {
+pub unsafe fn key_clause(correlation: &Correlation, groups: i32, at: usize) -> *mut Node {
     // SAFETY: the caller's promise.
     unsafe {
         let value = pg_sys::copyObjectImpl(correlation.value.cast()).cast::<Node>();
@@ -366,7 +366,7 @@ unsafe fn names(entries: *mut List) -> *mut List {
 ///
 /// # Safety
 /// Both must be valid queries, the second one's columns named.
-unsafe fn add_subquery(query: *mut Query, subquery: *mut Query, name: &CStr, lateral: bool) -> i32 {
+pub unsafe fn add_subquery(query: *mut Query, subquery: *mut Query, name: &CStr, lateral: bool) -> i32 {
     // SAFETY: the caller's promise; the node is made zeroed, then its fields are set.
     unsafe {
         let entry = node::<RangeTblEntry>(NodeTag::T_RangeTblEntry);
@@ -384,7 +384,7 @@ unsafe fn add_subquery(query: *mut Query, subquery: *mut Query, name: &CStr, lat
 ///
 /// # Safety
 /// `query` must be a valid query.
-unsafe fn add_entry(query: *mut Query, entry: *mut RangeTblEntry) -> i32 {
+pub unsafe fn add_entry(query: *mut Query, entry: *mut RangeTblEntry) -> i32 {
     // SAFETY: the caller's promise.
     unsafe {
         (*query).rtable = pg_sys::lappend((*query).rtable, entry.cast());

@@ -180,7 +180,7 @@ unsafe extern "C-unwind" fn find_read_as_whole(node: *mut Node, context: *mut c_
 ///
 /// # Safety
 /// `condition` must be an expression of the subquery.
-unsafe fn correlation(condition: *mut Node) -> Option<Correlation> {
+pub unsafe fn correlation(condition: *mut Node) -> Option<Correlation> {
     // SAFETY: the caller's promise; the node has the type that its tag says.
     unsafe {
         if (*condition).type_ != NodeTag::T_OpExpr {

@@ -39,6 +39,8 @@ impl Numbers {
 struct Texts {
     physical: Physical,
     bytes: Vec<u8>,
+    /// The length of the longest value.
+    widest: usize,
     /// Where each row's value begins, or each entry's if there are codes.
     starts: Cells<u32>,
     /// Each row's entry, as long as there are no more different values than a dictionary may have.
@@ -70,7 +72,7 @@ const MAX_ENTRIES: usize = MAX_ROWS;
 impl Texts {
     fn new(physical: Physical) -> Self {
         let codes = Some((Interner::new(Equality::Whole), Cells::default()));
-        Self { physical, bytes: Vec::new(), starts: Cells::default(), codes }
+        Self { physical, bytes: Vec::new(), widest: 0, starts: Cells::default(), codes }
     }
 
     /// Copies a value; where it begins.
@@ -79,6 +81,7 @@ impl Texts {
         let place = u32::try_from(start).map_err(|_| OutOfMemory)?;
         self.bytes.try_reserve(value.len() + ALIGN)?;
         self.bytes.resize(start, 0);
+        self.widest = self.widest.max(value.len());
         self.bytes.extend_from_slice(value);
         Ok(place)
     }
@@ -312,6 +315,23 @@ impl Stored {
             Held::Bytes(texts) => Values::Bytes(self.take_bytes(texts, rows)),
         };
         Column { values, nulls, same: false }
+    }
+
+    /// A column that has one row's value in all rows.
+    pub fn broadcast(&self, row: u32) -> Column {
+        let mut column = self.take(&[row]);
+        if let Values::Bytes(bytes) = &mut column.values {
+            (bytes.starts, bytes.codes) = (Rc::new([bytes.starts.get(bytes.entry(0)).copied().unwrap_or(0)]), None);
+        }
+        if column.nulls.contains(0) {
+            column.nulls = Selection::first(MAX_ROWS);
+        }
+        Column { same: true, ..column }
+    }
+
+    /// The length of the longest value that is held as bytes.
+    pub fn widest(&self) -> usize {
+        if let Held::Bytes(texts) = &self.held { texts.widest } else { 0 }
     }
 
     fn take_bytes(&self, texts: &Texts, rows: &[u32]) -> Bytes {

@@ -20,6 +20,8 @@ pub const NONE: u32 = u32::MAX;
 const UNCHAINED: u32 = u32::MAX - 1;
 /// Most rows of a table.
 const MAX_TABLE: usize = UNCHAINED as usize;
+/// The word of NULL in a null-safe key. No interned value has it.
+const NULL_WORD: u64 = u64::MAX;
 /// Words lie close together if there are no more of them between the least and the greatest than this for each row.
 const SPREAD: u64 = 8;
 /// So many places cost nothing.
@@ -49,6 +51,8 @@ enum Addressing {
 /// The rows of the build side: first all are added, then others look for them.
 #[derive(Debug)]
 pub struct Table {
+    /// In so many leading keys NULL matches NULL. For each, another key must tell NULL from the integer with the same word.
+    pub null_safe: usize,
     keys: Vec<Key>,
     /// Of each key the words of all rows.
     words: Vec<Cells<u64>>,
@@ -70,6 +74,7 @@ impl Table {
             keys: keys.iter().map(|(kind, equality)| Key::new(*kind, *equality)).collect(),
             words: keys.iter().map(|_| Cells::default()).collect(),
             next: Cells::default(),
+            null_safe: 0,
             index: Index::Hashed { heads: vec![NONE].into() },
             bounds: (i64::MAX, i64::MIN),
             unique: true,
@@ -97,18 +102,25 @@ impl Table {
         words + self.next.memory() + index + self.keys.iter().map(Key::memory).sum::<usize>()
     }
 
+    /// The rows that a null key keeps from matching.
+    pub fn unmatchable(&self, columns: &[&Column]) -> Selection {
+        columns.iter().skip(self.null_safe).fold(Selection::none(), |null, column| null.or(&column.null_rows()))
+    }
+
     /// Adds rows of a batch, in order.
     pub fn add(&mut self, columns: &[&Column], rows: &Selection) -> Result<(), OutOfMemory> {
         let count = rows.count();
         if self.next.len() + count > MAX_TABLE {
             return Err(OutOfMemory);
         }
-        let null = columns.iter().fold(Selection::none(), |null, column| null.or(&column.null_rows()));
+        let null = self.unmatchable(columns);
         let plain = rows.and_not(&null);
         for (((key, column), words), out) in
             self.keys.iter_mut().zip(columns).zip(&mut self.words).zip(&mut self.scratch)
         {
-            key.words(column, &plain, out)?;
+            let nulls = column.null_rows().and(&plain);
+            key.words(column, &plain.and_not(&nulls), out)?;
+            nulls.iter().for_each(|row| out[row] = NULL_WORD);
             if columns.len() == 1 {
                 let word = plain.iter().map(|row| out[row] as i64);
                 self.bounds = word.fold(self.bounds, |(low, high), word| (low.min(word), high.max(word)));
@@ -129,11 +141,11 @@ impl Table {
 
     /// Hashes of rows' keys, which do not depend on the rows of the table; which rows have no NULL among their keys. The hash of the others is 0.
     pub fn hashes(&mut self, columns: &[&Column], rows: &Selection, out: &mut [u64; MAX_ROWS]) -> Selection {
-        let null = columns.iter().fold(Selection::none(), |null, column| null.or(&column.null_rows()));
+        let null = self.unmatchable(columns);
         let plain = rows.and_not(&null);
         out.fill(0);
         for (key, column) in self.keys.iter_mut().zip(columns) {
-            key.add_hashes(column, &plain, out);
+            key.add_hashes(column, &plain.and_not(&column.null_rows()), out);
         }
         plain
     }
@@ -193,10 +205,18 @@ impl Table {
     /// The first row with the keys of each row of a batch, [`NONE`] where there is none; the rows that have one.
     pub fn first(&mut self, columns: &[&Column], rows: &Selection, first: &mut [u32; MAX_ROWS]) -> Selection {
         first.fill(NONE);
-        let mut candidates = *rows;
+        if self.keys.is_empty()
+            && let Index::Hashed { heads } = &self.index
+            && heads[0] != NONE
+        {
+            rows.iter().for_each(|row| first[row] = heads[0]);
+            return *rows;
+        }
+        let mut candidates = rows.and_not(&self.unmatchable(columns));
         for ((key, column), out) in self.keys.iter_mut().zip(columns).zip(&mut self.scratch) {
-            candidates = candidates.and_not(&column.null_rows());
-            candidates = key.known_words(column, &candidates, out);
+            let nulls = column.null_rows().and(&candidates);
+            candidates = key.known_words(column, &candidates.and_not(&nulls), out).or(&nulls);
+            nulls.iter().for_each(|row| out[row] = NULL_WORD);
         }
         match (&self.index, self.scratch.as_slice()) {
             (Index::Direct { low, heads }, [words]) => {
@@ -291,6 +311,7 @@ fn span((low, high): (i64, i64), rows: usize) -> Option<(u64, usize)> {
 /// Also returns the number of buckets.
 fn addressing(keys: usize, bounds: (i64, i64), rows: usize) -> (Addressing, usize) {
     match (keys, span(bounds, rows), KeyRanks::memory(bounds, rows)) {
+        (0, ..) => (Addressing::Hashed, 1),
         (1, Some((low, buckets)), _) => (Addressing::Direct { low }, buckets),
         (1, _, Some(bytes)) => (Addressing::Ranked { bytes }, rows),
         _ => (Addressing::Hashed, (rows + rows / 2).clamp(1, 1 << 31).next_power_of_two()),

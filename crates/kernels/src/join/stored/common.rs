@@ -30,6 +30,7 @@ struct Share {
     rows: usize,
     form: Form,
     nulls: bool,
+    /// Of the decimals, or of the lengths of other values.
     bounds: (i64, i64),
     /// Bytes of the values, and where the entries of the dictionary begin among them.
     bytes: usize,
@@ -71,8 +72,8 @@ impl Stored {
         out.extend([form, scale, u8::from(!self.nulls.is_empty())]);
         let (bounds, bytes, entries) = match &self.held {
             Held::Decimals(decimals) => ((decimals.low, decimals.high), 0, &[][..]),
-            Held::Bytes(texts) if texts.is_coded() => ((0, 0), texts.bytes.len(), &texts.starts[..]),
-            Held::Bytes(texts) => ((0, 0), texts.bytes.len(), &[][..]),
+            Held::Bytes(texts) if texts.is_coded() => ((0, texts.widest as i64), texts.bytes.len(), &texts.starts[..]),
+            Held::Bytes(texts) => ((0, texts.widest as i64), texts.bytes.len(), &[][..]),
             _ => ((0, 0), 0, &[][..]),
         };
         for word in [bounds.0, bounds.1, bytes as i64, entries.len() as i64] {
@@ -218,7 +219,9 @@ impl CommonColumn {
                 let bytes = self.shares.iter().map(Share::room).sum();
                 let memory = Rc::new(Memory::Common(block.read(self.bytes, bytes)?));
                 sealed = Some(Sealed { memory, entries: self.entries(form) });
-                Held::Bytes(Texts { physical: physical_of(self.kind), bytes: Vec::new(), starts, codes })
+                let lengths = self.shares.iter().filter(|share| matches!(share.form, Form::Coded | Form::Plain));
+                let widest = lengths.map(|share| share.bounds.1 as usize).max().unwrap_or(0);
+                Held::Bytes(Texts { physical: physical_of(self.kind), widest, bytes: Vec::new(), starts, codes })
             }
         };
         Some(Stored { held, rows, nulls, sealed })

@@ -106,7 +106,8 @@ impl CommonTable {
         let Some(Share { first, numbers }) = &self.share else { return Ok(()) };
         for ((words, numbers), at) in table.words.iter_mut().zip(numbers).zip(&self.words) {
             if !numbers.is_empty() {
-                let number = |word: &mut u64| *word = numbers.get(*word as usize).map_or(0, |known| u64::from(*known));
+                let number =
+                    |word: &mut u64| *word = numbers.get(*word as usize).map_or(*word, |known| u64::from(*known));
                 words.own().iter_mut().for_each(number);
             }
             let compared = self.places().0.is_none();
@@ -181,6 +182,7 @@ impl CommonTable {
         Some(Table {
             scratch: vec![[0; MAX_ROWS]; self.keys.len()],
             keys: self.keys,
+            null_safe: 0,
             words,
             next: block.read::<u32>(self.next, self.rows)?.into(),
             index: match (direct, self.ranks) {

@@ -1,0 +1,252 @@
+//! Executor state of VectorUnnest.
+
+use super::function::{Calls, SetFunction};
+use crate::execution::batch_bytes::{self, MAX_BYTES};
+use crate::execution::batch_node::Batch;
+use crate::execution::batch_path::can_project;
+use crate::execution::batch_source::Source;
+use crate::execution::expression::{Compiler, Datums, Input, Program, Root, kind_of};
+use crate::execution::vector_join::Contexts;
+use crate::pg::error::OrochiError;
+use crate::pg::node::named_columns::wanted_columns;
+use crate::pg::node::{NodeRef, Ref, children, items, list_of};
+use crate::pg::pg_sys::{self, CustomScanState, PlanState, TupleTableSlot};
+use crate::pg::{check_for_interrupts, compat};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Column, Kind};
+use std::rc::Rc;
+
+/// Input rows beside results of the function.
+struct Expanded {
+    input: Rc<Batch>,
+    /// The input row of each result; `None` for the input rows themselves.
+    sources: Option<Vec<u32>>,
+    results: Vec<Rc<Column>>,
+}
+
+impl Input for Expanded {
+    fn len(&self) -> usize {
+        self.sources.as_ref().map_or(self.input.len, Vec::len)
+    }
+
+    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
+        Ok(match (self.input.columns.get(number), &self.sources) {
+            (Some(column), Some(sources)) => Rc::new(column.take(sources)),
+            (Some(column), None) => column.clone(),
+            (None, _) => self.results[number - self.input.columns.len()].clone(),
+        })
+    }
+}
+
+/// The input batch that is being expanded.
+struct Current {
+    input: Rc<Batch>,
+    calls: Calls,
+    unmatched: Selection,
+}
+
+/// Invariant: belongs to a node that is running in `contexts`.
+pub struct State {
+    pub source: Source,
+    pub is_left: bool,
+    contexts: Contexts,
+    function: SetFunction,
+    /// A null column for each of the function's.
+    nulls: Vec<Rc<Column>>,
+    program: Program,
+    arguments: Vec<Root>,
+    join_quals: Vec<Root>,
+    filters: Vec<Root>,
+    output: Vec<Root>,
+    /// The columns that the filters and the output use.
+    wanted: Vec<usize>,
+    current: Option<Current>,
+    /// Rows that did not fit into the previous output batch.
+    overflow: Option<(Expanded, Selection)>,
+    /// Rows that are yet to be returned one by one, and their wanted columns.
+    slot_rows: Selection,
+    slot_columns: Vec<(Datums, Rc<Column>)>,
+}
+
+impl State {
+    /// # Safety
+    /// `node` must be in its begin callback, with this child, and own the result.
+    pub unsafe fn new(node: *mut CustomScanState, child: *mut PlanState) -> Result<Self, OrochiError> {
+        let invalid = || OrochiError::Internal("invalid VectorUnnest plan".into());
+        // SAFETY: the expressions are those of the node's finished plan, and the current context is the query's.
+        unsafe {
+            let (parent, scan) = (&raw mut (*node).ss.ps, Ref::of((*node).ss.ps.plan.cast::<pg_sys::CustomScan>()));
+            let (private, expressions) = (compat::int_list(scan.custom_private), children!(scan.custom_exprs));
+            let ([is_left, fields @ ..], [call, join_quals @ ..]) = (private.as_slice(), expressions.as_slice()) else {
+                return Err(invalid());
+            };
+            let call = call.cast::<pg_sys::FuncExpr>().ok_or_else(invalid)?;
+            let kinds: Vec<_> =
+                items!(scan.custom_scan_tlist, TargetEntry).map(|entry| kind_of(entry.value().result_type())).collect();
+            let (inputs, results) = kinds.split_at(kinds.len() - fields.len());
+            let results: Vec<Kind> = results.iter().copied().collect::<Option<_>>().ok_or_else(invalid)?;
+            let mut targets: Vec<_> = items!(scan.scan.plan.targetlist, TargetEntry).map(Ref::value).collect();
+            if !can_project(list_of(targets.clone())) {
+                targets.clear();
+            }
+            let mut compiler = Compiler::new(pg_sys::INDEX_VAR, kinds.clone(), parent, (*node).ss.ss_ScanTupleSlot);
+            let mut compile = |expressions: &[NodeRef]| {
+                expressions.iter().map(|expression| compiler.add(expression.raw())).collect::<Result<Vec<_>, _>>()
+            };
+            let named = wanted_columns(
+                [scan.scan.plan.targetlist, scan.scan.plan.qual],
+                pg_sys::INDEX_VAR as pg_sys::Index,
+                kinds.len() as i32,
+            );
+            Ok(Self {
+                source: Source::of_child(child, inputs.to_vec()),
+                is_left: *is_left != 0,
+                contexts: Contexts {
+                    query: (*(*parent).state).es_query_cxt,
+                    batch: (*(*parent).ps_ExprContext).ecxt_per_tuple_memory,
+                    area: std::ptr::null_mut(),
+                },
+                nulls: results.iter().map(|kind| Rc::new(Column::null(*kind))).collect(),
+                function: SetFunction::new(call, fields.iter().copied().zip(results).collect(), parent),
+                arguments: compile(&children!(call.args))?,
+                join_quals: compile(join_quals)?,
+                filters: compile(&children!(scan.scan.plan.qual))?,
+                output: compile(&targets)?,
+                program: compiler.finish(),
+                wanted: (0..named.len()).filter(|column| named[*column]).collect(),
+                current: None,
+                overflow: None,
+                slot_rows: Selection::none(),
+                slot_columns: Vec::new(),
+            })
+        }
+    }
+
+    pub fn restart(&mut self) {
+        self.function.restart();
+        self.source.restart();
+        self.program.restart();
+        (self.current, self.overflow, self.slot_rows) = (None, None, Selection::none());
+    }
+
+    /// Applies conditions to the rows, then evaluates expressions unless no row is left.
+    fn evaluate(
+        &mut self,
+        roots: fn(&Self) -> [&[Root]; 2],
+        rows: &mut Selection,
+        input: &mut Expanded,
+    ) -> Result<Vec<Rc<Column>>, OrochiError> {
+        let [conditions, expressions] = roots(self).map(<[Root]>::to_vec);
+        // SAFETY: the node is running, and columns never point into the context of the batch.
+        let columns = unsafe {
+            self.contexts.in_batch(|| {
+                conditions.into_iter().try_for_each(|condition| self.program.filter(condition, rows, input))?;
+                expressions
+                    .into_iter()
+                    .filter(|_| !rows.is_empty())
+                    .map(|root| self.program.evaluate(root, rows, input))
+                    .collect()
+            })
+        };
+        self.program.forget_batch();
+        columns
+    }
+
+    fn read(&mut self) -> Result<Option<Current>, OrochiError> {
+        // SAFETY: the child has begun, and only this source reads it.
+        let Some(input) = unsafe { self.source.next_coalesced()? }.map(Rc::new) else { return Ok(None) };
+        let mut rows = input.rows;
+        let arguments =
+            self.evaluate(|state| [&[], &state.arguments], &mut rows, &mut self.unexpanded(input.clone()))?;
+        if self.function.is_strict {
+            rows = arguments.iter().fold(rows, |rows, argument| rows.and_not(&argument.null_rows()));
+        }
+        Ok(Some(Current {
+            unmatched: if self.is_left { input.rows } else { Selection::none() },
+            input,
+            calls: Calls::new(arguments, rows),
+        }))
+    }
+
+    fn unexpanded(&self, input: Rc<Batch>) -> Expanded {
+        Expanded { input, sources: None, results: self.nulls.clone() }
+    }
+
+    /// The next rows of the join, before the filters.
+    fn next_joined(&mut self) -> Result<Option<(Expanded, Selection)>, OrochiError> {
+        loop {
+            check_for_interrupts();
+            if self.overflow.is_some() {
+                return Ok(self.overflow.take());
+            }
+            if self.current.is_none() {
+                self.current = self.read()?;
+            }
+            let Some(mut current) = self.current.take() else { return Ok(None) };
+            if current.calls.is_done() {
+                self.overflow =
+                    (!current.unmatched.is_empty()).then(|| (self.unexpanded(current.input), current.unmatched));
+                continue;
+            }
+            let (sources, results) = self.function.next(&mut current.calls)?;
+            let mut rows = Selection::first(sources.len());
+            let mut expanded = Expanded { input: current.input.clone(), sources: Some(sources), results };
+            self.evaluate(|state| [&state.join_quals, &[]], &mut rows, &mut expanded)?;
+            if let Some(sources) = expanded.sources.as_ref().filter(|_| self.is_left) {
+                rows.iter().for_each(|row| current.unmatched.remove(sources[row] as usize));
+            }
+            self.current = Some(current);
+            if !rows.is_empty() {
+                return Ok(Some((expanded, rows)));
+            }
+        }
+    }
+
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, OrochiError> {
+        while let Some((mut expanded, all)) = self.next_joined()? {
+            let input = expanded.input.clone();
+            let wide = self
+                .wanted
+                .iter()
+                .filter(|number| input.columns.get(**number).is_some_and(|column| batch_bytes::may_be_wide(column)));
+            let wide = wide.map(|number| expanded.column(*number)).collect::<Result<Vec<_>, _>>()?;
+            let mut rows = batch_bytes::prefix(&wide, &all, MAX_BYTES);
+            let (len, rest) = (expanded.len(), all.and_not(&rows));
+            let columns = self.evaluate(|state| [&state.filters, &state.output], &mut rows, &mut expanded)?;
+            self.overflow = (!rest.is_empty()).then_some((expanded, rest));
+            if !rows.is_empty() {
+                return Ok(Some(Batch { rows, len, columns }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stores the next row before the filters, or leaves the slot empty.
+    ///
+    /// # Safety
+    /// `slot` must be the node's scan slot.
+    pub unsafe fn next_row(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
+        if self.slot_rows.is_empty()
+            && let Some((mut expanded, rows)) = self.next_joined()?
+        {
+            self.slot_rows = rows;
+            self.slot_columns.clear();
+            for number in &self.wanted {
+                let column = expanded.column(*number)?;
+                self.slot_columns.push((Datums::new(&column, &rows, expanded.len()), column));
+            }
+        }
+        // SAFETY: the slot has the wanted columns, and `slot_columns` keeps their values alive until the next call.
+        unsafe {
+            pg_sys::ExecClearTuple(slot);
+            let Some(row) = self.slot_rows.at_or_after(0) else { return Ok(()) };
+            self.slot_rows.remove(row);
+            for (number, (datums, column)) in self.wanted.iter().zip(&self.slot_columns) {
+                (*(*slot).tts_values.add(*number), *(*slot).tts_isnull.add(*number)) =
+                    (datums.get(row), column.is_null(row));
+            }
+            pg_sys::ExecStoreVirtualTuple(slot);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! Plans equivalent forms of a statement and keeps the cheapest. Each stage rewrites the best form of the stage before it.
+
+use super::joined_subqueries::{self, Form, Planner, is_cheaper};
+use super::{cte_inlining, settings};
+use crate::columnar::am;
+use crate::execution;
+use crate::monitor::counters::{self, Counter};
+use crate::pg::OpenRel;
+use crate::pg::node::{Ref, field, items};
+use crate::pg::pg_sys::{self, CmdType, ParamListInfo, PlannedStmt, Query, RTEKind, RangeTblEntry};
+use pgrx::pg_guard;
+
+/// Planning again takes about this many cost units per range table entry, times a safety factor.
+const MIN_COST_PER_ENTRY: f64 = 400.0;
+
+fn may_be_columnar(entry: Ref<RangeTblEntry>) -> bool {
+    entry.rtekind == RTEKind::RTE_RELATION
+        && OpenRel::locked(entry.relid)
+            .is_some_and(|table| table.rel().is_partitioned() || am::is_columnar(table.rel().raw()))
+}
+
+/// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.
+fn only_reads(levels: &[Ref<Query>]) -> bool {
+    levels
+        .iter()
+        .all(|level| matches!(level.commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT) && level.rowMarks.is_null())
+}
+
+/// A copy of the statement if it may have other forms, and otherwise null.
+///
+/// # Safety
+/// `query` must be a rewritten query that has not been planned.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
+    // SAFETY: such a query is well-formed.
+    let (statement, has_aggregates) =
+        unsafe { (Ref::of(query), settings::enable_joined_subqueries() && joined_subqueries::has_any(query)) };
+    let levels = statement.levels();
+    let entries = || levels.iter().flat_map(|&level| items!(level.rtable, RangeTblEntry));
+    let has_others = levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
+        || entries().any(|entry| entry.lateral);
+    if has_aggregates || (has_others && entries().any(may_be_columnar)) {
+        statement.copy().raw()
+    } else {
+        std::ptr::null_mut()
+    }
+}
+
+struct Search {
+    planner: Planner,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+    query: Ref<Query>,
+    form: Option<Form>,
+    plan: Ref<PlannedStmt>,
+}
+
+impl Search {
+    fn consider(&mut self, query: Ref<Query>, form: Option<Form>) {
+        // SAFETY: the planner consumes a copy, with the arguments of the hook.
+        unsafe {
+            let plan = joined_subqueries::plan(
+                self.planner,
+                query.copy().raw(),
+                form.as_ref(),
+                self.text,
+                self.options,
+                self.parameters,
+            );
+            if let Some(plan) = Ref::new(plan).filter(|plan| is_cheaper(plan.raw(), self.plan.raw())) {
+                (self.query, self.form, self.plan) = (query, form, plan);
+            }
+        }
+    }
+
+    fn is_worthwhile(&self) -> bool {
+        let plan = self.plan;
+        field!(plan.planTree)
+            .zip(field!(plan.rtable))
+            .is_some_and(|(top, entries)| top.total_cost > MIN_COST_PER_ENTRY * f64::from(entries.length))
+    }
+}
+
+/// The cheapest of `plan` and the plans of the other forms.
+///
+/// # Safety
+/// `query` must come from [`copy_if_any`], and `plan` from planning its original just now with the other arguments.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn cheapest(
+    planner: Planner,
+    query: *mut Query,
+    plan: *mut PlannedStmt,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: pg_sys::ParamListInfo,
+) -> *mut PlannedStmt {
+    // SAFETY: both trees are well-formed, and only copies of the query are changed or planned.
+    let mut search = unsafe {
+        Search { planner, text, options, parameters, query: Ref::of(query), form: None, plan: Ref::of(plan) }
+    };
+    let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
+    if settings::enable_joined_subqueries() {
+        // SAFETY: the query has not been planned.
+        unsafe {
+            if joined_subqueries::has_any(query) {
+                for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
+                    Ref::new(joined_subqueries::alternative(query, form))
+                        .into_iter()
+                        .for_each(|other| search.consider(other, Some(form)));
+                }
+            }
+        }
+        for rewrite in joined_subqueries::REWRITES {
+            if is_analytical
+                && search.is_worthwhile()
+                && let Some(other) = joined_subqueries::rewritten(search.query, rewrite)
+            {
+                search.consider(other, search.form);
+            }
+        }
+        counters::add(Counter::JoinedSubqueries, u64::from(search.plan.raw() != plan));
+    }
+    if is_analytical && settings::enable_cte_inlining() && search.is_worthwhile() {
+        cte_inlining::alternatives(search.query).into_iter().for_each(|other| search.consider(other, search.form));
+    }
+    search.plan.raw()
+}

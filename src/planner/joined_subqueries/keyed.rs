@@ -1,0 +1,310 @@
+//! Turns a correlated subquery into one that computes its result for all keys at once.
+//!
+//! Equalities with outer columns become the keys. For other correlations, the subquery is joined with the distinct values of the
+//! outer columns, which then are the keys (Neumann and Kemper, Unnesting Arbitrary Queries, 2015).
+
+use super::level::{
+    Level, add_key, add_output, add_source, all_of, columns_of_level, expose_outputs, from, select, set, table,
+};
+use super::rewrite::key_clause;
+use super::safety::is_count;
+use super::subquery::{Correlation, correlation};
+use crate::pg::catalog::collation::equal_by_bytes;
+use crate::pg::compat;
+use crate::pg::node::build::{Strategy, coalesce};
+use crate::pg::node::{NodeRef, Ref, bigint, child, children, comparison, field, list_of};
+use crate::pg::pg_sys::{self, JoinType, NodeTag, Query, RTEKind, Var};
+use crate::planner::cte_inlining::is_materialized;
+use crate::planner::infallible::is_infallible;
+use std::ptr::null_mut;
+
+/// A subquery whose outputs are followed by its keys, and then by a row number if it has `ranks`.
+pub struct Keyed {
+    pub query: Ref<Query>,
+    outputs: usize,
+    correlations: Vec<Correlation>,
+    /// OFFSET and LIMIT within each key.
+    ranks: Option<(i64, i64)>,
+}
+
+impl Keyed {
+    /// The conditions that join it as range table entry `index`.
+    pub fn conditions(&self, index: i32) -> Vec<NodeRef> {
+        // SAFETY: each correlation's key is the output at that position.
+        let keys = self
+            .correlations
+            .iter()
+            .zip(self.outputs..)
+            .map(|(key, at)| unsafe { Ref::of(key_clause(key, index, at)) }.node());
+        let mut conditions: Vec<_> = keys.collect();
+        if let Some((offset, count)) = self.ranks {
+            let rank = bigint(0).as_column(index, (self.outputs + self.correlations.len() + 1) as i16);
+            conditions.push(Strategy::LessEqual.apply(rank, bigint(offset + count)));
+            conditions.extend((offset > 0).then(|| Strategy::Greater.apply(rank, bigint(offset))));
+        }
+        conditions
+    }
+}
+
+/// OFFSET and LIMIT, if they are constants.
+pub fn limits(query: Ref<Query>) -> Option<(i64, i64)> {
+    let number = |node: NodeRef| {
+        node.without_implicit_casts().constant_value::<i32>().map(i64::from).filter(|number| *number >= 0)
+    };
+    let limits = (child!(query.limitOffset).map_or(Some(0), number)?, number(child!(query.limitCount)?)?);
+    (query.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES).then_some(limits)
+}
+
+/// Whether a query returns exactly one row of aggregates.
+pub fn is_total(query: Ref<Query>) -> bool {
+    query.hasAggs
+        && query.groupClause.is_null()
+        && query.havingQual.is_null()
+        && !query.has_limit()
+        && query.sortClause.is_null()
+}
+
+pub fn has_subquery(node: NodeRef) -> bool {
+    node.contains(&mut |part| part.tag() == NodeTag::T_SubLink)
+}
+
+/// Whether no outer join can null a table's columns.
+fn is_preserved(item: NodeRef, index: i32) -> bool {
+    crate::pg::memory::stack::check_depth();
+    let parts = match (item.cast::<pg_sys::FromExpr>(), item.cast::<pg_sys::JoinExpr>()) {
+        (Some(list), _) => children!(list.fromlist),
+        (_, Some(join)) if join.jointype == JoinType::JOIN_INNER => {
+            child!(join.larg).into_iter().chain(child!(join.rarg)).collect()
+        }
+        (_, Some(join)) if join.jointype == JoinType::JOIN_LEFT => Vec::from_iter(child!(join.larg)),
+        _ => return item.cast::<pg_sys::RangeTblRef>().is_some_and(|table| table.rtindex == index),
+    };
+    parts.into_iter().any(|part| is_preserved(part, index))
+}
+
+/// Whether equal values of a column are indistinguishable.
+fn has_identity(column: Ref<Var>) -> bool {
+    use pg_sys::*;
+    // SAFETY: planning runs in a transaction.
+    let is_bytewise = unsafe { equal_by_bytes(column.varcollid, column.vartype) };
+    matches!(
+        column.vartype,
+        BOOLOID
+            | INT2OID
+            | INT4OID
+            | INT8OID
+            | DATEOID
+            | TIMEOID
+            | TIMESTAMPOID
+            | TIMESTAMPTZOID
+            | UUIDOID
+            | TEXTOID
+            | VARCHAROID
+    ) && is_bytewise
+}
+
+fn redirect(column: Ref<Var>, index: i32, number: i16) {
+    // SAFETY: the column belongs to a private copy, and both nodes are Vars.
+    unsafe { *column.raw() = *column.node().as_column(index, number).raw() };
+}
+
+impl Level<'_> {
+    /// Whether a subquery of this level may run in full, and more than once. A materialized CTE is computed in any case.
+    pub(super) fn can_precompute(&mut self, subquery: Ref<Query>) -> bool {
+        self.nesting.add(subquery.node(), self.query);
+        self.nesting.closure(subquery, |cte| !is_materialized(cte)).iter().all(|level| is_infallible(level.node()))
+    }
+
+    /// Changes `query`, which must be a copy of a subquery. If `groups`, the keys are added to its GROUP BY.
+    pub(super) fn keyed(&mut self, query: Ref<Query>, groups: bool) -> Option<Keyed> {
+        let mut ranks = if query.has_limit() { Some(limits(query)?) } else { None };
+        set!(query.limitCount = null_mut());
+        set!(query.limitOffset = null_mut());
+        let is_plain = query.distinctClause.is_null() && query.windowClause.is_null() && !query.hasTargetSRFs;
+        let tree = field!(query.jointree).filter(|tree| is_plain && !tree.fromlist.is_null())?;
+        let conditions = child!(tree.quals).filter(|_| self.can_precompute(query))?.conjuncts();
+        let (mut correlations, mut local) = (Vec::new(), Vec::new());
+        for condition in &conditions {
+            // SAFETY: the condition belongs to the subquery.
+            match unsafe { correlation(condition.raw()) } {
+                Some(found) => correlations.push(found),
+                None => local.push(*condition),
+            }
+        }
+        set!(tree.quals = all_of(local));
+        let is_correlated = || !columns_of_level(query.node(), 0).is_empty();
+        if is_correlated() {
+            set!(tree.quals = all_of(conditions.clone()));
+            correlations = self.join_outer_values(query, &conditions)?;
+        }
+        if correlations.is_empty() || is_correlated() {
+            return None;
+        }
+        expose_outputs(query);
+        let (outputs, order) = (query.outputs().count(), children!(query.sortClause));
+        // SAFETY: the keys are expressions of the subquery.
+        let keys = correlations
+            .iter()
+            .map(|found| add_key(query, unsafe { NodeRef::new(found.key) }?))
+            .collect::<Option<Vec<_>>>()?;
+        let keys_and = |rest: Vec<NodeRef>| list_of(keys.iter().map(|key| key.copy()).chain(rest));
+        set!(query.sortClause = null_mut());
+        if groups {
+            set!(query.groupClause = keys_and(children!(query.groupClause)));
+        }
+        if ranks.take_if(|ranks| *ranks == (0, 1)).is_some() {
+            set!(query.hasDistinctOn = true);
+            set!(query.distinctClause = keys_and(Vec::new()));
+            set!(query.sortClause = keys_and(order));
+        } else if ranks.is_some() {
+            add_row_number(query, keys_and(Vec::new()), list_of(order));
+        }
+        Some(Keyed { query, outputs, correlations, ranks })
+    }
+
+    /// Replaces the outer columns by those of `SELECT DISTINCT columns FROM outer_table`.
+    fn join_outer_values(&self, query: Ref<Query>, conditions: &[NodeRef]) -> Option<Vec<Correlation>> {
+        // No row matches if a column of a strict condition is null, so the keys need not be null-safe.
+        // SAFETY: the conditions are well-formed expressions.
+        let strict =
+            conditions.iter().filter(|condition| !unsafe { pg_sys::contain_nonstrict_functions(condition.raw()) });
+        let mut outer = Vec::new();
+        for column in strict.flat_map(|condition| columns_of_level(*condition, 1)) {
+            column.copy().node().intern(&mut outer);
+        }
+        let index = outer.first()?.cast::<Var>()?.varno;
+        let (values, tree) = (self.filtered_table(index)?, field!(query.jointree)?);
+        let mut keys = Vec::new();
+        for column in &outer {
+            let var =
+                column.cast::<Var>().filter(|var| var.varno == index && var.varattno > 0 && has_identity(*var))?;
+            keys.push(add_key(values, column.as_column(1, var.varattno))?);
+        }
+        set!(values.groupClause = list_of(keys.clone()));
+        let source = add_source(query, values);
+        set!(tree.fromlist = list_of(children!(tree.fromlist).into_iter().chain([table(source)])));
+        for column in
+            conditions.iter().copied().chain(child!(query.targetList)).flat_map(|node| columns_of_level(node, 1))
+        {
+            redirect(column, source, outer.iter().position(|known| known.equals(column.node()))? as i16 + 1);
+        }
+        outer
+            .into_iter()
+            .zip(keys)
+            .zip(1..)
+            .map(|((value, clause), number)| {
+                let operand =
+                    |column: NodeRef| if column.result_type() == pg_sys::VARCHAROID { as_text(column) } else { column };
+                let [key, value] = [value.as_column(source, number), value].map(operand);
+                let clause =
+                    comparison(clause.cast::<pg_sys::SortGroupClause>()?.eqop, value.collation(), [key, value]);
+                Some(Correlation { clause: clause.raw(), key: key.raw(), value: value.raw() })
+            })
+            .collect()
+    }
+
+    /// A query over a table of this level, with the conditions of WHERE that concern only that table.
+    fn filtered_table(&self, index: i32) -> Option<Ref<Query>> {
+        let entry = self
+            .query
+            .entry(index)
+            .filter(|entry| {
+                entry.rtekind == RTEKind::RTE_RELATION
+                    && entry.relkind as u8 != pg_sys::RELKIND_FOREIGN_TABLE
+                    && entry.securityQuals.is_null()
+                    && entry.tablesample.is_null()
+            })?
+            .copy();
+        let tree = self.tree;
+        let mut filters = child!(tree.quals)
+            .filter(|_| is_preserved(tree.node(), index))
+            .map_or_else(Vec::new, |quals| quals.copy().conjuncts());
+        let is_foreign =
+            |node: NodeRef| node.cast::<Var>().is_some_and(|var| var.varno != index || var.varlevelsup > 0);
+        filters.retain(|filter| {
+            is_infallible(*filter) && !has_subquery(*filter) && !filter.contains(&mut |node| is_foreign(node))
+        });
+        filters
+            .iter()
+            .flat_map(|filter| columns_of_level(*filter, 0))
+            .for_each(|column| redirect(column, 1, column.varattno));
+        let query = select(from([table(1)], filters));
+        set!(query.rtable = list_of([entry.node()]));
+        // SAFETY: the entry is a copy of one of this level, and the only one of the new query.
+        unsafe { compat::copy_permissions(self.query.raw(), entry.raw(), query.raw()) };
+        Some(query)
+    }
+
+    /// Left-joins the aggregates of a subquery for which [`is_total`] holds. Returns the join and the outputs as expressions of this level.
+    pub(super) fn join_totals(&mut self, left: Vec<NodeRef>, subquery: Ref<Query>) -> Option<(NodeRef, Vec<NodeRef>)> {
+        let outputs =
+            child!(subquery.targetList).filter(|outputs| !outputs.is_volatile() && !has_subquery(*outputs))?;
+        let (query, mut calls) = (subquery.copy(), Vec::new());
+        outputs.walk(|node| {
+            if matches!(node.tag(), NodeTag::T_Aggref | NodeTag::T_GroupingFunc) {
+                node.intern(&mut calls);
+            }
+        });
+        set!(query.targetList = null_mut());
+        for call in &calls {
+            add_output(query, call.copy());
+        }
+        let keyed = self.keyed(query, true)?;
+        let (join, columns) = self.left_join(left, query, &|index| keyed.conditions(index));
+        Some((join, subquery.outputs().map(|output| from_columns(output.value(), &calls, &columns)).collect()))
+    }
+}
+
+fn as_text(value: NodeRef) -> NodeRef {
+    // SAFETY: the value is a varchar, which has the representation of text.
+    unsafe {
+        Ref::of(pg_sys::makeRelabelType(
+            value.raw(),
+            pg_sys::TEXTOID,
+            -1,
+            value.collation(),
+            pg_sys::CoercionForm::COERCE_IMPLICIT_CAST,
+        ))
+    }
+    .node()
+}
+
+/// Moves an output up one level, with columns in place of aggregates. The count of a missing group is 0.
+fn from_columns(node: NodeRef, calls: &[NodeRef], columns: &[NodeRef]) -> NodeRef {
+    if let (Some(call), Some(at)) = (node.cast::<pg_sys::Aggref>(), calls.iter().position(|call| call.equals(node))) {
+        return if is_count(&call) { coalesce([columns[at].copy(), bigint(0)]) } else { columns[at].copy() };
+    }
+    let copy = node.map_children(&mut |child| from_columns(child, calls, columns));
+    if let Some(column) = copy.cast::<Var>() {
+        set!(column.varlevelsup = column.varlevelsup - 1);
+    }
+    copy
+}
+
+fn add_row_number(query: Ref<Query>, partition: *mut pg_sys::List, order: *mut pg_sys::List) {
+    let frame = pg_sys::FRAMEOPTION_NONDEFAULT
+        | pg_sys::FRAMEOPTION_ROWS
+        | pg_sys::FRAMEOPTION_START_UNBOUNDED_PRECEDING
+        | pg_sys::FRAMEOPTION_END_CURRENT_ROW;
+    let window = pg_sys::WindowClause {
+        type_: NodeTag::T_WindowClause,
+        partitionClause: partition,
+        orderClause: order,
+        frameOptions: frame as i32,
+        winref: 1,
+        ..Default::default()
+    };
+    let call = pg_sys::WindowFunc {
+        xpr: pg_sys::Expr { type_: NodeTag::T_WindowFunc },
+        winfnoid: pg_sys::F_ROW_NUMBER.into(),
+        wintype: pg_sys::INT8OID,
+        winref: 1,
+        location: -1,
+        ..Default::default()
+    };
+    // SAFETY: both nodes have their tags, and the lists hold sort clauses.
+    let (window, call) = unsafe { (NodeRef::alloc(window), NodeRef::alloc(call)) };
+    set!(query.windowClause = list_of([window]));
+    set!(query.hasWindowFuncs = true);
+    add_output(query, call);
+}

@@ -1,0 +1,119 @@
+//! Decorrelates LATERAL subqueries that aggregate or have a LIMIT.
+
+use super::keyed::is_total;
+use super::level::{Level, add_output, all_of, columns_of_level, from, select, set};
+use crate::pg::compat::{self, list};
+use crate::pg::memory::stack;
+use crate::pg::node::{NodeRef, Ref, child, children, field, list_of};
+use crate::pg::pg_sys::{self, JoinExpr, JoinType, Query, RangeTblEntry, RangeTblRef};
+
+/// A LATERAL subquery in FROM.
+#[derive(Clone, Copy)]
+struct Lateral {
+    index: i32,
+    entry: Ref<RangeTblEntry>,
+    query: Ref<Query>,
+}
+
+pub fn rewrite(level: &mut Level<'_>) -> bool {
+    let (tree, mut left, mut is_changed) = (level.tree, Vec::new(), false);
+    for item in children!(tree.fromlist) {
+        is_changed |= rewrite_join(level, item);
+        if let Some(lateral) = Lateral::find(level, item, &left) {
+            if let Some(join) = lateral.join_totals(level, left.clone()) {
+                (left, is_changed) = (vec![join], true);
+            } else if let Some(conditions) = lateral.uncorrelate(level) {
+                set!(tree.quals = all_of(child!(tree.quals).into_iter().chain(conditions)));
+                is_changed = true;
+            }
+        }
+        left.push(item);
+    }
+    set!(tree.fromlist = list_of(left));
+    is_changed
+}
+
+fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
+    stack::check_depth();
+    let Some((join, left, right)) =
+        item.cast::<JoinExpr>().and_then(|join| Some((join, child!(join.larg)?, child!(join.rarg)?)))
+    else {
+        return false;
+    };
+    let is_changed = rewrite_join(level, left) | rewrite_join(level, right);
+    let Some(lateral) = Lateral::find(level, right, &[left]) else { return is_changed };
+    let is_inner =
+        join.jointype == JoinType::JOIN_INNER || child!(join.quals).and_then(NodeRef::constant_value) == Some(true);
+    if is_inner
+        && let Some(entry) = level.query.entry(join.rtindex)
+        && let Some(left) = lateral.join_totals(level, vec![left])
+    {
+        set!(join.larg = left.raw());
+        // The subquery always has a row.
+        set!(join.jointype = JoinType::JOIN_INNER);
+        set!(entry.jointype = JoinType::JOIN_INNER);
+        for column in columns_of_level(level.query.node(), -1) {
+            // SAFETY: the column belongs to the private copy.
+            compat::remove_nulling_join(unsafe { &mut *column.raw() }, join.rtindex);
+        }
+        return true;
+    }
+    let Some(conditions) = lateral.uncorrelate(level) else { return is_changed };
+    set!(join.quals = all_of(conditions.into_iter().chain(child!(join.quals))));
+    true
+}
+
+/// Whether an item of FROM contains a range table entry.
+fn provides(item: NodeRef, index: i32) -> bool {
+    let own = item.cast::<RangeTblRef>().map(|table| table.rtindex).or_else(|| Some(item.cast::<JoinExpr>()?.rtindex));
+    own == Some(index) || (item.cast::<Query>().is_none() && item.any_child(&mut |child| provides(child, index)))
+}
+
+impl Lateral {
+    /// The item, if it refers only to `left`.
+    fn find(level: &Level<'_>, item: NodeRef, left: &[NodeRef]) -> Option<Self> {
+        let index = item.cast::<RangeTblRef>()?.rtindex;
+        let entry = level.query.entry(index).filter(|entry| entry.lateral)?;
+        let query = field!(entry.subquery)?;
+        columns_of_level(query.node(), 0)
+            .iter()
+            .all(|column| left.iter().any(|item| provides(*item, column.varno)))
+            .then_some(Self { index, entry, query })
+    }
+
+    /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.
+    fn join_totals(self, level: &mut Level<'_>, left: Vec<NodeRef>) -> Option<NodeRef> {
+        let (join, outputs) = level.join_totals(left, Some(self.query).filter(|query| is_total(*query))?)?;
+        let (entry, projection) = (self.entry, select(from([], [])));
+        for output in outputs {
+            // SAFETY: the expression is a new copy.
+            unsafe { pg_sys::IncrementVarSublevelsUp(output.raw(), 1, 0) };
+            add_output(projection, output);
+        }
+        set!(entry.subquery = projection.raw());
+        Some(join)
+    }
+
+    /// Makes it an ordinary subquery with additional columns, and returns its join conditions.
+    fn uncorrelate(self, level: &mut Level<'_>) -> Option<Vec<NodeRef>> {
+        let Self { index, entry, query } = self;
+        let applies = if query.is_grouped() { !query.groupClause.is_null() } else { query.has_limit() };
+        if !applies
+            || columns_of_level(level.query.node(), -1)
+                .iter()
+                .any(|column| column.varno == index && column.varattno == 0)
+        {
+            return None;
+        }
+        let (keyed, names) = (level.keyed(query.copy(), query.is_grouped())?, field!(entry.eref)?);
+        let added = keyed.query.outputs().skip(query.outputs().count());
+        // SAFETY: all outputs have names, and the list belongs to the private copy.
+        let columns = unsafe {
+            pg_sys::list_concat(names.colnames, list(added.map(|output| pg_sys::makeString(output.resname))))
+        };
+        set!(names.colnames = columns);
+        set!(entry.subquery = keyed.query.raw());
+        set!(entry.lateral = false);
+        Some(keyed.conditions(index))
+    }
+}

@@ -1,0 +1,64 @@
+"""LATERAL subqueries, LIMIT 1, NOT IN, and IN and EXISTS below OR as joins, compared with heaps."""
+
+import pytest
+
+from harness import settings
+from harness.differential import check_same
+from harness.session import ok
+from harness.vectorized import PARALLEL, configure, metric
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")]
+
+SETTINGS = {"cpu_tuple_cost": 1, "enable_memoize": "off"}
+MATCH = "FROM $t_b b WHERE b.k = a.k"
+REWRITTEN = (
+    f"SELECT a.id, l.* FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY n DESC, id LIMIT 1) l",
+    f"SELECT a.id, l.* FROM $t_a a LEFT JOIN LATERAL (SELECT id, k, 1 {MATCH} AND a.s = s ORDER BY k, id DESC LIMIT 2 OFFSET 1) l ON l.id > a.id",
+    f"SELECT * FROM $t_a a LEFT JOIN LATERAL (SELECT count(*) + a.id c, max(s) {MATCH}) l ON true, LATERAL (SELECT sum(n) {MATCH} AND n > 2) m",
+    f"SELECT * FROM $t_a o LEFT JOIN ($t_a a CROSS JOIN LATERAL (SELECT count(*) {MATCH}) l) ON o.id = a.id + 9",
+    f"SELECT * FROM $t_a a JOIN LATERAL (SELECT s, sum(n) {MATCH} GROUP BY s ORDER BY 2, 1 LIMIT 2) l ON true",
+    f"SELECT * FROM $t_a a LEFT JOIN LATERAL (SELECT id {MATCH} AND b.id <= a.id AND b.s >= a.s ORDER BY id DESC LIMIT 1) l ON true WHERE a.n > 1",
+    f"SELECT id, (SELECT n {MATCH} ORDER BY id LIMIT 1), (SELECT count(*) {MATCH} AND b.id < a.id) FROM $t_a a",
+    f"SELECT s, sum((SELECT max(n) {MATCH})) FROM $t_a a GROUP BY 1",
+    f"SELECT EXISTS (SELECT {MATCH} AND n > 2), count(*) FROM $t_a a GROUP BY 1",
+    f"SELECT count(*) FILTER (WHERE EXISTS (SELECT {MATCH} AND b.id > a.id)) FROM $t_a a WHERE n > 3 OR NOT EXISTS (SELECT {MATCH} AND n = 1)",
+    f"WITH c AS (SELECT * FROM $t_b) SELECT (SELECT id FROM c WHERE c.k = a.k ORDER BY id LIMIT 1), (SELECT count(*) {MATCH}) FROM $t_a a",
+)
+
+
+def create(session):
+    for table, method in (("v", "columnar"), ("h", "heap")):
+        for name, rows, keys in (("a", 300, 120), ("b", 3000, 100)):
+            ok(session, f"""CREATE TABLE {table}_{name} USING {method} AS SELECT g AS id, nullif(g % {keys}, 7) AS k,
+                nullif('s' || g % 7, 's3')::varchar AS s, nullif(g % 13, 5) / 2.0 AS n FROM generate_series(1, {rows}) g; ANALYZE {table}_{name}""")
+
+
+def is_rewritten(session, sql):
+    before = metric(session, "joined_subqueries_total")
+    check_same(session, sql)
+    return metric(session, "joined_subqueries_total") > before
+
+
+@pytest.mark.parametrize("mode", [{}, PARALLEL], ids=["serial", "parallel"])
+def test_correlated(session, mode):
+    create(session)
+    configure(session, mode)
+    assert not [sql for sql in REWRITTEN if not is_rewritten(session, sql)]
+
+
+def test_membership_with_nulls(session):
+    create(session)
+    configure(session, {"cpu_tuple_cost": 10})
+    for rows in ("k FROM $t_b", "k FROM $t_b WHERE k > 20", "k FROM $t_b WHERE id < k"):
+        for sql in (f"SELECT count(*), sum(id) FROM $t_a WHERE k NOT IN (SELECT {rows})",
+                    f"SELECT count(*), sum(id) FROM $t_a WHERE n > 3 OR k IN (SELECT {rows})",
+                    f"SELECT count(*), sum(id) FROM $t_a WHERE NOT (n > 3 AND k IN (SELECT {rows}))",
+                    f"SELECT k IN (SELECT {rows}), count(*) FROM $t_a GROUP BY 1"):
+            assert is_rewritten(session, sql), sql
+
+
+def test_other_keys_raise_no_errors(session):
+    create(session)
+    for subquery in (f"SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1", f"SELECT sum(1 / (k - 50)) {MATCH}"):
+        assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL ({subquery}) l WHERE a.k < 50")
+    assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")
