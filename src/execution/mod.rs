@@ -8,6 +8,7 @@
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod appended;
+mod batch_bytes;
 mod batch_node;
 pub mod batch_path;
 mod batch_source;
@@ -24,15 +25,18 @@ pub mod settings;
 mod shared_state;
 mod spread;
 mod subquery_scan;
+mod toast_cost;
 pub mod vector_aggregate;
 pub mod vector_join;
 pub mod vector_top_n;
+pub mod vector_unnest;
 
 pub use columnar_scan::{fetches, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {
     columnar_scan::node::register();
+    vector_unnest::register();
     vector_aggregate::register();
     vector_join::register();
     vector_top_n::register();

@@ -124,6 +124,7 @@ pub unsafe extern "C-unwind" fn set_join_pathlist(
         if execution::planning::has_scans() {
             planner::join_sizes::lower_bound::apply(output, outer, inner, kind);
             execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
+            execution::vector_unnest::planning::add_paths(root, output, outer, inner, kind, extra);
         }
         if cluster::read::is_in_use() {
             reserve::require();

@@ -9,10 +9,9 @@ use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
-use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
-use crate::planner::cte_inlining;
+use crate::planner::alternatives;
 use crate::planner::{self, one_partition};
 
 pub unsafe extern "C-unwind" fn plan(
@@ -73,7 +72,7 @@ unsafe fn plan_here(
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
-    use planner::joined_subqueries::{self, Form, alternative, has_any, is_cheaper, may_have, plan_as};
+    use planner::joined_subqueries::{may_have, plan_as};
     // SAFETY: core's arguments. The other forms are made first, for planning uses a query up.
     unsafe {
         let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
@@ -93,34 +92,11 @@ unsafe fn plan_here(
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let around = note_scans(false);
-        if !may_have(query) || !has_any(query) {
-            let inlined = if cte_inlining::may_concern(query) {
-                reserve::require();
-                cte_inlining::alternative(query)
-            } else {
-                std::ptr::null_mut()
-            };
-            let mut plan = next(query, text, options, parameters);
-            if !inlined.is_null() && cte_inlining::is_worthwhile(Ref::of(plan)) {
-                let other = joined_subqueries::plan(next, inlined, None, text, options, parameters);
-                plan = if !other.is_null() && is_cheaper(other, plan) { other } else { plan };
-            }
-            note_scans(around);
-            finish_plan(plan);
-            return plan;
-        }
-        let others = [Form::Lateral, Form::Grouped, Form::Restricted].map(|form| (form, alternative(query, form)));
-        let plan = next(query, text, options, parameters);
-        let mut best = plan;
-        for (form, other) in others {
-            if other.is_null() {
-                continue;
-            }
-            let other = joined_subqueries::plan(next, other, Some(&form), text, options, parameters);
-            best = if !other.is_null() && is_cheaper(other, best) { other } else { best };
-        }
-        if best != plan {
-            counters::add(Counter::JoinedSubqueries, 1);
+        let copy = if may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
+        let mut best = next(query, text, options, parameters);
+        if !copy.is_null() {
+            reserve::require();
+            best = alternatives::cheapest(next, copy, best, text, options, parameters);
         }
         note_scans(around);
         finish_plan(best);

@@ -68,3 +68,12 @@ pub unsafe fn walk_unguarded(node: *mut Node, walker: Walker) -> bool {
         }
     }
 }
+
+/// Records that an outer join has become an inner join. Columns do not name their outer joins in 15.
+pub fn remove_nulling_join(_column: &mut pgrx::pg_sys::Var, _join: i32) {
+    #[cfg(not(feature = "pg15"))]
+    // SAFETY: the set is null or valid, and only a copy of it is changed.
+    unsafe {
+        _column.varnullingrels = pgrx::pg_sys::bms_del_member(pgrx::pg_sys::bms_copy(_column.varnullingrels), _join);
+    }
+}
