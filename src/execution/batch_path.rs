@@ -192,7 +192,7 @@ pub unsafe fn have_kinds(expressions: *mut List) -> bool {
     }
 }
 
-/// The cost per row of the string functions and patterns in a list of expressions. Arithmetic and comparisons are negligible beside them.
+/// The cost per row of the string functions, patterns and hashed subplans in a list of expressions. Arithmetic and comparisons are negligible beside them.
 ///
 /// # Safety
 /// `expressions` must be null or a list of expressions.
@@ -205,7 +205,9 @@ pub unsafe fn string_cost(expressions: *mut List) -> Cost {
             if let Some(call) = node.cast::<OpExpr>().filter(|call| call.inputcollid != InvalidOid) {
                 let is_equality = matches!(call.opfuncid.to_u32(), F_TEXTEQ | F_TEXTNE | F_BPCHAREQ | F_BPCHARNE);
                 operators += if is_equality { 0.0 } else { STRING_COST };
-            } else if node.cast::<FuncExpr>().is_some_and(|call| call.inputcollid != InvalidOid) {
+            } else if node.cast::<FuncExpr>().is_some_and(|call| call.inputcollid != InvalidOid)
+                || node.tag() == NodeTag::T_SubPlan
+            {
                 operators += STRING_COST;
             }
         })
