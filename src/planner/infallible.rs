@@ -112,9 +112,9 @@ fn is_total(function: Oid, arguments: &[NodeRef]) -> bool {
                         .ends_with(b"\\")
             })
         }
-        // SAFETY: the function exists, since an expression calls it.
         number => {
             number < FirstNormalObjectId
+                // SAFETY: the function exists, since an expression calls it.
                 && unsafe { get_func_leakproof(function) && func_volatile(function) as u8 != PROVOLATILE_VOLATILE }
         }
     }

@@ -21,7 +21,7 @@ pub fn init() {
     boolean(
         text(
             c"orochi.enable_joined_subqueries",
-            c"Enables decorrelation of aggregate subqueries into joins.",
+            c"Enables decorrelation of subqueries into joins.",
             c"When off, a correlated subquery runs once per outer row.",
         ),
         &ENABLE_JOINED_SUBQUERIES,

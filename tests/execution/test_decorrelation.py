@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason
 SETTINGS = {"cpu_tuple_cost": 1, "enable_memoize": "off"}
 MATCH = "FROM $t_b b WHERE b.k = a.k"
 REWRITTEN = (
-    f"SELECT a.id, l.* FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY n DESC, id LIMIT 1) l",
+    f"SELECT a.id, l.* FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY n DESC, id LIMIT 1) l WHERE a.n > 1",
     f"SELECT a.id, l.* FROM $t_a a LEFT JOIN LATERAL (SELECT id, k, 1 {MATCH} AND a.s = s ORDER BY k, id DESC LIMIT 2 OFFSET 1) l ON l.id > a.id",
     f"SELECT * FROM $t_a a LEFT JOIN LATERAL (SELECT count(*) + a.id c, max(s) {MATCH}) l ON true, LATERAL (SELECT sum(n) {MATCH} AND n > 2) m",
     f"SELECT * FROM $t_a o LEFT JOIN ($t_a a CROSS JOIN LATERAL (SELECT count(*) {MATCH}) l) ON o.id = a.id + 9",
@@ -48,17 +48,19 @@ def test_correlated(session, mode):
 
 def test_membership_with_nulls(session):
     create(session)
-    configure(session, {"cpu_tuple_cost": 10})
+    ok(session, "INSERT INTO v (id) VALUES (0); INSERT INTO h (id) VALUES (0); SET cpu_operator_cost = 0.2")
     for rows in ("k FROM $t_b", "k FROM $t_b WHERE k > 20", "k FROM $t_b WHERE id < k"):
-        for sql in (f"SELECT count(*), sum(id) FROM $t_a WHERE k NOT IN (SELECT {rows})",
-                    f"SELECT count(*), sum(id) FROM $t_a WHERE n > 3 OR k IN (SELECT {rows})",
-                    f"SELECT count(*), sum(id) FROM $t_a WHERE NOT (n > 3 AND k IN (SELECT {rows}))",
-                    f"SELECT k IN (SELECT {rows}), count(*) FROM $t_a GROUP BY 1"):
+        for sql in (f"SELECT count(*), sum(id) FROM $t WHERE k NOT IN (SELECT {rows})",
+                    f"SELECT count(*), sum(id) FROM $t WHERE n > 3 OR k IN (SELECT {rows})",
+                    f"SELECT count(*), sum(id) FROM $t WHERE NOT (n > 3 AND k IN (SELECT {rows}))",
+                    f"SELECT k IN (SELECT {rows}), count(*) FROM $t GROUP BY 1"):
             assert is_rewritten(session, sql), sql
 
 
 def test_other_keys_raise_no_errors(session):
     create(session)
     for subquery in (f"SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1", f"SELECT sum(1 / (k - 50)) {MATCH}"):
-        assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL ({subquery}) l WHERE a.k < 50")
+        assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL ({subquery}) l WHERE a.k * 2 < 100")
+    assert is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT sum(100 / (k - 50)), avg(n::float8) {MATCH}) l WHERE a.k <> 50")
+    assert not is_rewritten(session, f"SELECT CASE WHEN k <> 50 THEN (SELECT sum(100 / (k - 50)) {MATCH}) END FROM $t_a a")
     assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")

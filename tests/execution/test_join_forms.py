@@ -83,6 +83,14 @@ def test_large_string_keys(session, mode):
         check_same(session, sql)
 
 
+@MODES
+def test_numeric_scales(session, mode):
+    configure(session, mode)
+    for scale in ("id % 4", "id / 9000", "7 - id / 9000", "id / 3000"):
+        side = f"(SELECT id, k, round(nullif(n, 3), ({scale})::int) AS x FROM $t OFFSET 0)"
+        check_same(session, f"SELECT sum(hashtext(a.x || ' ' || b.x)) FROM {side} a JOIN {side} b ON a.k = b.id")
+
+
 def test_one_key_stays_within_memory(session):
     configure(session, SMALL)
     sql = "SELECT count(*), sum(a.k), sum(b.k) FROM $t a LEFT JOIN $t b ON b.id > a.id AND b.id < a.id + 2"

@@ -33,7 +33,7 @@ def test_planned(session):
 
 def test_not_planned(session):
     """What is not vectorised is PostgreSQL's business, and so is everything if a setting says so."""
-    without = ("SELECT count(*) FROM h a JOIN h b ON a.id = b.id", "SELECT * FROM v a JOIN v b ON a.id < b.id", "SELECT * FROM v JOIN h ON v.id = h.id FOR UPDATE OF h",
+    without = ("SELECT count(*) FROM h a JOIN h b ON a.id = b.id", "SELECT * FROM v JOIN h ON v.id = h.id FOR UPDATE OF h",
                "UPDATE h SET n = v.n FROM v WHERE v.id = h.id", "SELECT * FROM v a JOIN v b ON a.id = b.id AND a.n + b.n > random()",
                "SELECT * FROM v JOIN h ON v.id = h.id WHERE v.id = 7")
     ok(session, "CREATE INDEX ON h (id); CREATE INDEX ON v (id); ANALYZE h, v")

@@ -22,6 +22,7 @@ def create(session):
             CASE WHEN g % 9 > 0 THEN ARRAY(SELECT nullif('t' || i * g % 130, 't6') FROM generate_series(1, CASE g WHEN 5 THEN 2500 ELSE g % 4 END) i) END tags,
             CASE g % 3 WHEN 0 THEN jsonb_build_array('x', g / 2.0, NULL, true, 'é', jsonb_build_object('a', g), '[]'::jsonb) WHEN 1 THEN '[]' END doc
             FROM generate_series(1, 1500) g; ANALYZE {table}_a""")
+    ok(session, "CALL orochi.columnar_compact('v_a')")
 
 
 def is_vectorized(session, sql):
@@ -37,6 +38,9 @@ def test_functions(session, mode):
                 "SELECT count(*) FROM $t_a LEFT JOIN unnest(tags) x ON x > 't2' WHERE coalesce(x, 't3') < 't4'",
                 "SELECT id, key, value FROM $t_a, jsonb_each(doc -> 5)", "SELECT sum(x * y) FROM $t_a, generate_series(1, k) x, generate_series(x, k) y",
                 "SELECT x, count(*) FROM $t_a a LEFT JOIN $t_a b ON a.k = b.id + 1, unnest(b.tags) x GROUP BY 1",
+                "SELECT x, o, sum(id) FROM $t LEFT JOIN string_to_table(loose, '1', '2') WITH ORDINALITY u (x, o) ON true GROUP BY 1, 2",
+                "SELECT x, sum(id) FROM $t, string_to_table(repeat(loose, 20), '1') x WHERE id < 3000 GROUP BY 1",
+                "SELECT x, sum(id) FROM $t, string_to_table(repeat(loose, 20), NULL) x WHERE id < 3000 GROUP BY 1",
                 "SELECT unnest(tags), count(*) FROM $t_a GROUP BY 1", "SELECT x, sum(k) FROM (SELECT k, upper(unnest(tags)) x FROM $t_a) s GROUP BY 1",
                 "SELECT (SELECT x FROM $t_a, generate_series(g, id + 5000, 2) x WHERE id = 3 OFFSET 1500 LIMIT 1) FROM generate_series(1, 3) g"):
         assert is_vectorized(session, sql), sql

@@ -194,17 +194,6 @@ impl SharedState {
         self.common().parts.get(kind).map_or(usize::MAX, |part| part.fetch_add(1, Ordering::Relaxed) as usize)
     }
 
-    /// Notes that this process holds more or fewer bytes than before; whether all together hold too many, or did.
-    pub fn note_memory(self, before: usize, now: usize) -> bool {
-        let common = self.common();
-        let change = (now as u64).wrapping_sub(before as u64);
-        let used = common.used.fetch_add(change, Ordering::Relaxed).wrapping_add(change);
-        if used > common.limit {
-            common.spilled.store(true, Ordering::Relaxed);
-        }
-        self.is_spilled()
-    }
-
     /// Records a change of this process's bytes. Returns whether the total is within what `work_mem` grants all processes together.
     pub fn fits_work_mem(self, before: usize, now: usize) -> bool {
         let change = (now as u64).wrapping_sub(before as u64);

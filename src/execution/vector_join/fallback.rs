@@ -1,10 +1,9 @@
 //! Explains why a plan uses one of PostgreSQL's joins instead of VectorJoin.
 
-use super::planning::alike;
+use super::planning::is_key_equality;
 use crate::execution::explain_fallback::DEARER;
-use crate::pg::catalog::collation::equal_by_bytes;
-use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::pointers;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 
 /// Why it is there; `None` if it does something else.
@@ -58,14 +57,5 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
 /// `clause` must be a condition of a join in a finished plan.
 unsafe fn is_key(clause: *mut Node) -> bool {
     // SAFETY: the caller's promise.
-    unsafe {
-        if (*clause).type_ != NodeTag::T_OpExpr {
-            return false;
-        }
-        let operation = &*clause.cast::<OpExpr>();
-        let &[left, right] = pointers::<Node>(operation.args).as_slice() else { return false };
-        equal_by_bytes(operation.inputcollid, exprType(left))
-            && alike(left, right)
-            && is_default_equality(operation.opno, exprType(left))
-    }
+    unsafe { (*clause).type_ == NodeTag::T_OpExpr && is_key_equality(Ref::of(clause.cast())) }
 }

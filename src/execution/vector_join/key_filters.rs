@@ -23,8 +23,8 @@ impl KeyFilters {
     /// # Safety
     /// They must be expressions of the plan.
     pub unsafe fn new(probe_keys: &[*mut Node], plain: std::ops::Range<usize>) -> Self {
-        // SAFETY: the caller's promise. The probe side's columns come first.
         let keys = probe_keys.iter().enumerate().map(|(number, key)| {
+            // SAFETY: the caller's promise. The probe side's columns come first.
             (unsafe { column_of(*key) }.filter(|_| plain.contains(&number)), SharedKeys::default())
         });
         Self { keys: keys.collect(), handed_down: false }

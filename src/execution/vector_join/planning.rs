@@ -14,7 +14,6 @@ use crate::execution::memory;
 use crate::execution::settings;
 use crate::execution::toast_cost::toast_cost;
 use crate::execution::vector_aggregate::equality_of;
-use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
@@ -381,7 +380,7 @@ impl Join {
             let target = (*self.output).reltarget;
             let found = palloc0(size_of::<JoinPath>()).cast::<JoinPath>();
             (*found).way = way;
-            (*found).single_reader = together && (*build).parallel_workers == 0;
+            (*found).single_reader = together && list_member_ptr((*(*build).parent).pathlist, build.cast());
             (*found).clauses = clauses;
             (*found).base.batches = can_project(clauses.others);
             (*found).base.target = fitting_target(self.output);
@@ -413,7 +412,7 @@ impl Join {
         // SAFETY: the caller's promise.
         unsafe {
             if !contain_subplans(clauses.others.cast()) {
-                return f64::from(list_length(clauses.others)) * cpu_operator_cost;
+                return f64::from(list_length(clauses.others)) * PROBE_COST * cpu_operator_cost;
             }
             let mut cost = QualCost::default();
             cost_qual_eval(&mut cost, clauses.others, self.root);
@@ -588,7 +587,9 @@ pub fn is_key_equality(call: Ref<OpExpr>) -> bool {
     let &[left, right] = children!(call.args).as_slice() else { return false };
     // SAFETY: the operands are well-formed expressions, and planning runs in a transaction.
     unsafe {
-        equal_by_bytes(call.inputcollid, left.result_type())
+        let collations = [call.inputcollid, left.collation(), right.collation()];
+        (collations == [call.inputcollid; 3]
+            || collations.iter().all(|collation| *collation == InvalidOid || get_collation_isdeterministic(*collation)))
             && alike(left.raw(), right.raw())
             && is_default_equality(call.opno, left.result_type())
     }
@@ -598,7 +599,7 @@ pub fn is_key_equality(call: Ref<OpExpr>) -> bool {
 ///
 /// # Safety
 /// Both must be expressions of the query that is being planned.
-pub unsafe fn alike(left: *mut Node, right: *mut Node) -> bool {
+unsafe fn alike(left: *mut Node, right: *mut Node) -> bool {
     let known = |side: *mut Node| -> Option<(Kind, Equality)> {
         // SAFETY: the caller's promise.
         unsafe { Some((kind_of(exprType(side))?, equality_of(side)?)) }

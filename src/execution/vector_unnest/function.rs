@@ -1,14 +1,14 @@
 //! Produces the results of a set-returning function for the rows of a batch, natively or through the executor.
 
 use super::elements::{ArrayCursor, JsonbCursor, Layout};
-use crate::execution::batch_bytes::MAX_BYTES;
+use crate::execution::batch_bytes::{MAX_BYTES, may_be_wide};
 use crate::execution::expression::{Datums, Gatherer};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, children, list_of};
 use crate::pg::pg_sys::{self, ExprContext, FuncExpr, PlanState};
 use orochi_encoding::{Physical, Selection};
-use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
+use orochi_kernels::batch::{Bytes, Column, Kind, MAX_ROWS, Values};
 use std::rc::Rc;
 
 /// A column of the function: [`ORDINALITY`], [`SCALAR`], or the attribute number in its record.
@@ -31,6 +31,17 @@ enum Cursor {
     Executor,
 }
 
+/// The results for each dictionary entry of the first argument.
+struct Dictionary {
+    codes: Rc<[u16]>,
+    /// Where the results of each entry start, and where the last end.
+    offsets: Vec<u32>,
+    results: Vec<Rc<Column>>,
+}
+
+/// The input row of each result, and a column for each field.
+type Results = (Vec<u32>, Vec<Rc<Column>>);
+
 /// The calls for one input batch.
 pub struct Calls {
     arguments: Vec<Rc<Column>>,
@@ -39,12 +50,38 @@ pub struct Calls {
     rows: Selection,
     row: Option<usize>,
     cursor: Option<Cursor>,
+    dictionary: Option<Dictionary>,
     ordinality: i64,
 }
 
 impl Calls {
-    pub fn new(arguments: Vec<Rc<Column>>, rows: Selection) -> Self {
-        Self { arguments, datums: Vec::new(), rows, row: rows.at_or_after(0), cursor: None, ordinality: 0 }
+    fn new(arguments: Vec<Rc<Column>>, rows: Selection) -> Self {
+        Self {
+            arguments,
+            datums: Vec::new(),
+            rows,
+            row: rows.at_or_after(0),
+            cursor: None,
+            dictionary: None,
+            ordinality: 0,
+        }
+    }
+
+    fn next_from_dictionary(&mut self) -> Option<Results> {
+        let Dictionary { codes, offsets, results } = self.dictionary.as_ref()?;
+        let (mut sources, mut picks) = (Vec::with_capacity(MAX_ROWS), Vec::with_capacity(MAX_ROWS));
+        for row in self.rows.and_not(&Selection::first(self.row.take()?)).iter() {
+            let range = offsets[usize::from(codes[row])]..offsets[usize::from(codes[row]) + 1];
+            if picks.len() + range.len() > MAX_ROWS {
+                self.row = Some(row);
+                break;
+            }
+            for pick in range {
+                sources.push(row as u32);
+                picks.push(pick);
+            }
+        }
+        Some((sources, results.iter().map(|column| Rc::new(column.take(&picks))).collect()))
     }
 
     pub fn is_done(&self) -> bool {
@@ -121,8 +158,44 @@ impl SetFunction {
         unsafe { pg_sys::ReScanExprContext(self.context) };
     }
 
-    /// Up to a batch of results: the input row of each, and a column for each field.
-    pub fn next(&mut self, calls: &mut Calls) -> Result<(Vec<u32>, Vec<Rc<Column>>), OrochiError> {
+    /// Starts a batch. If only a dictionary-encoded first argument varies, the function is called once per entry.
+    pub fn calls(&mut self, arguments: Vec<Rc<Column>>, rows: Selection) -> Result<Calls, OrochiError> {
+        let mut calls = Calls::new(arguments, rows);
+        let [first, others @ ..] = calls.arguments.as_slice() else { return Ok(calls) };
+        let is_only = first.nulls.and(&rows).is_empty() && !first.same && others.iter().all(|argument| argument.same);
+        let Some(bytes @ Bytes { codes: Some(codes), .. }) =
+            first.bytes().filter(|bytes| is_only && bytes.starts.len() * 2 <= rows.count())
+        else {
+            return Ok(calls);
+        };
+        let entries = Column {
+            values: Values::Bytes(Bytes { codes: None, ..bytes.clone() }),
+            nulls: Selection::none(),
+            same: false,
+        };
+        let mut entry_calls = Calls::new([&[Rc::new(entries)], others].concat(), bytes.used_entries(&rows));
+        let (sources, mut results) = self.next(&mut entry_calls)?;
+        if !entry_calls.is_done() || results.iter().any(|column| may_be_wide(column)) {
+            self.restart();
+            return Ok(calls);
+        }
+        for column in results.iter_mut().filter(|column| column.nulls.is_empty()) {
+            if let Values::Bytes(bytes) = &mut Rc::make_mut(column).values {
+                bytes.codes.get_or_insert_with(|| (0..sources.len() as u16).collect());
+            }
+        }
+        let offsets = (0..=bytes.starts.len() as u32)
+            .map(|entry| sources.partition_point(|source| *source < entry) as u32)
+            .collect();
+        calls.dictionary = Some(Dictionary { codes: codes.clone(), offsets, results });
+        Ok(calls)
+    }
+
+    /// Up to a batch of results.
+    pub fn next(&mut self, calls: &mut Calls) -> Result<Results, OrochiError> {
+        if let Some(results) = calls.next_from_dictionary() {
+            return Ok(results);
+        }
         let mut out: Vec<_> = self.fields.iter().map(|(_, kind)| Gatherer::new(*kind)).collect();
         let (mut sources, mut ordinals, mut scratch) =
             (Vec::with_capacity(MAX_ROWS), Vec::with_capacity(MAX_ROWS), Vec::new());

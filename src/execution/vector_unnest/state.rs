@@ -164,7 +164,7 @@ impl State {
         Ok(Some(Current {
             unmatched: if self.is_left { input.rows } else { Selection::none() },
             input,
-            calls: Calls::new(arguments, rows),
+            calls: self.function.calls(arguments, rows)?,
         }))
     }
 

@@ -3,6 +3,7 @@
 //! PostgreSQL assumes that columns are independent, so it tends to underestimate joins and choose nested loops. With a
 //! thousand times more rows than estimated, those take hours.
 
+mod bands;
 pub mod composite_keys;
 mod joint_keys;
 mod key_ranges;
@@ -10,6 +11,7 @@ pub mod lower_bound;
 
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
 
@@ -28,5 +30,6 @@ pub unsafe extern "C-unwind" fn correct(root: *mut PlannerInfo, relations: *mut 
             key_ranges::correct(root, *rel).or_raise();
         }
         joint_keys::describe(root, &relations);
+        bands::correct(Ref::of(root), &Vec::from_iter(relations.iter().map(|rel| Ref::of(*rel))));
     }
 }

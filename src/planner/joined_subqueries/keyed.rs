@@ -12,7 +12,7 @@ use super::subquery::{Correlation, correlation};
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::compat;
 use crate::pg::node::build::{Strategy, coalesce};
-use crate::pg::node::{NodeRef, Ref, bigint, child, children, comparison, field, list_of};
+use crate::pg::node::{NodeRef, Ref, bigint, child, children, comparison, field, items, list_of};
 use crate::pg::pg_sys::{self, JoinType, NodeTag, Query, RTEKind, Var};
 use crate::planner::cte_inlining::is_materialized;
 use crate::planner::infallible::is_infallible;
@@ -116,13 +116,21 @@ impl Level<'_> {
     }
 
     /// Changes `query`, which must be a copy of a subquery. If `groups`, the keys are added to its GROUP BY.
-    pub(super) fn keyed(&mut self, query: Ref<Query>, groups: bool) -> Option<Keyed> {
+    /// If `is_exhaustive`, it ran for each row of [`Self::filtered_table`], so its outputs may fail as long as no other keys are computed.
+    pub(super) fn keyed(&mut self, query: Ref<Query>, groups: bool, is_exhaustive: bool) -> Option<Keyed> {
         let mut ranks = if query.has_limit() { Some(limits(query)?) } else { None };
         set!(query.limitCount = null_mut());
         set!(query.limitOffset = null_mut());
         let is_plain = query.distinctClause.is_null() && query.windowClause.is_null() && !query.hasTargetSRFs;
         let tree = field!(query.jointree).filter(|tree| is_plain && !tree.fromlist.is_null())?;
-        let conditions = child!(tree.quals).filter(|_| self.can_precompute(query))?.conjuncts();
+        let (conditions, can_fail) = (child!(tree.quals)?.conjuncts(), !self.can_precompute(query));
+        if can_fail {
+            let input = query.copy();
+            set!(input.targetList = null_mut());
+            if !is_exhaustive || !self.can_precompute(input) {
+                return None;
+            }
+        }
         let (mut correlations, mut local) = (Vec::new(), Vec::new());
         for condition in &conditions {
             // SAFETY: the condition belongs to the subquery.
@@ -133,9 +141,14 @@ impl Level<'_> {
         }
         set!(tree.quals = all_of(local));
         let is_correlated = || !columns_of_level(query.node(), 0).is_empty();
-        if is_correlated() {
-            set!(tree.quals = all_of(conditions.clone()));
-            correlations = self.join_outer_values(query, &conditions)?;
+        let is_required = can_fail || is_correlated();
+        // Runtime filters restrict an aggregation to the outer keys, but not a LIMIT per key.
+        if is_required || ranks.is_some() {
+            match self.join_outer_values(query, &conditions, is_required) {
+                Some(found) => correlations = found,
+                None if is_required => return None,
+                None => {}
+            }
         }
         if correlations.is_empty() || is_correlated() {
             return None;
@@ -162,8 +175,13 @@ impl Level<'_> {
         Some(Keyed { query, outputs, correlations, ranks })
     }
 
-    /// Replaces the outer columns by those of `SELECT DISTINCT columns FROM outer_table`.
-    fn join_outer_values(&self, query: Ref<Query>, conditions: &[NodeRef]) -> Option<Vec<Correlation>> {
+    /// Replaces the outer columns by those of `SELECT DISTINCT columns FROM outer_table`. Unless required, only if that table is filtered.
+    fn join_outer_values(
+        &self,
+        query: Ref<Query>,
+        conditions: &[NodeRef],
+        is_required: bool,
+    ) -> Option<Vec<Correlation>> {
         // No row matches if a column of a strict condition is null, so the keys need not be null-safe.
         // SAFETY: the conditions are well-formed expressions.
         let strict =
@@ -181,12 +199,17 @@ impl Level<'_> {
             keys.push(add_key(values, column.as_column(1, var.varattno))?);
         }
         set!(values.groupClause = list_of(keys.clone()));
+        let references =
+            conditions.iter().copied().chain(child!(query.targetList)).flat_map(|node| columns_of_level(node, 1));
+        let references = references
+            .map(|column| Some((column, outer.iter().position(|known| known.equals(column.node()))?)))
+            .collect::<Option<Vec<_>>>()?;
+        field!(values.jointree).filter(|filtered| is_required || !filtered.quals.is_null())?;
         let source = add_source(query, values);
+        set!(tree.quals = all_of(conditions.iter().copied()));
         set!(tree.fromlist = list_of(children!(tree.fromlist).into_iter().chain([table(source)])));
-        for column in
-            conditions.iter().copied().chain(child!(query.targetList)).flat_map(|node| columns_of_level(node, 1))
-        {
-            redirect(column, source, outer.iter().position(|known| known.equals(column.node()))? as i16 + 1);
+        for (column, at) in references {
+            redirect(column, source, at as i16 + 1);
         }
         outer
             .into_iter()
@@ -201,6 +224,29 @@ impl Level<'_> {
                 Some(Correlation { clause: clause.raw(), key: key.raw(), value: value.raw() })
             })
             .collect()
+    }
+
+    /// Whether the statement processes exactly the rows of [`Self::filtered_table`] for its only table.
+    fn is_exhaustive(&self) -> bool {
+        let (query, tree) = (self.query, self.tree);
+        let is_source = |entry: &Ref<pg_sys::RangeTblEntry>| {
+            !entry.lateral && entry.rtekind != RTEKind::RTE_JOIN && compat::group_expressions(*entry).is_none()
+        };
+        let sources = items!(query.rtable, RangeTblEntry)
+            .take(self.original_entries)
+            .zip(1..)
+            .filter(|(entry, _)| is_source(entry));
+        let [(_, index)] = Vec::from_iter(sources)[..] else { return false };
+        let count = |tree: Ref<pg_sys::FromExpr>| child!(tree.quals).map_or(0, |quals| quals.conjuncts().len());
+        let is_filter = |join: Ref<pg_sys::JoinExpr>| {
+            join.jointype != JoinType::JOIN_LEFT
+                && child!(join.quals).is_some_and(|quals| quals.constant_value() != Some(true))
+        };
+        self.nesting.ancestor(query, 1).is_none()
+            && query.havingQual.is_null()
+            && (!query.has_limit() || query.is_grouped())
+            && !tree.node().contains(&mut |node| node.cast().is_some_and(is_filter))
+            && self.filtered_table(index).and_then(|table| field!(table.jointree)).map(count) == Some(count(tree))
     }
 
     /// A query over a table of this level, with the conditions of WHERE that concern only that table.
@@ -236,7 +282,12 @@ impl Level<'_> {
     }
 
     /// Left-joins the aggregates of a subquery for which [`is_total`] holds. Returns the join and the outputs as expressions of this level.
-    pub(super) fn join_totals(&mut self, left: Vec<NodeRef>, subquery: Ref<Query>) -> Option<(NodeRef, Vec<NodeRef>)> {
+    pub(super) fn join_totals(
+        &mut self,
+        left: Vec<NodeRef>,
+        subquery: Ref<Query>,
+        is_unconditional: bool,
+    ) -> Option<(NodeRef, Vec<NodeRef>)> {
         let outputs =
             child!(subquery.targetList).filter(|outputs| !outputs.is_volatile() && !has_subquery(*outputs))?;
         let (query, mut calls) = (subquery.copy(), Vec::new());
@@ -245,11 +296,14 @@ impl Level<'_> {
                 node.intern(&mut calls);
             }
         });
+        if calls.iter().any(|call| call.cast::<pg_sys::Aggref>().is_none_or(|call| call.agglevelsup > 0)) {
+            return None;
+        }
         set!(query.targetList = null_mut());
         for call in &calls {
             add_output(query, call.copy());
         }
-        let keyed = self.keyed(query, true)?;
+        let keyed = self.keyed(query, true, is_unconditional && self.is_exhaustive())?;
         let (join, columns) = self.left_join(left, query, &|index| keyed.conditions(index));
         Some((join, subquery.outputs().map(|output| from_columns(output.value(), &calls, &columns)).collect()))
     }

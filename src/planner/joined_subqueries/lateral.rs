@@ -83,7 +83,7 @@ impl Lateral {
 
     /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.
     fn join_totals(self, level: &mut Level<'_>, left: Vec<NodeRef>) -> Option<NodeRef> {
-        let (join, outputs) = level.join_totals(left, Some(self.query).filter(|query| is_total(*query))?)?;
+        let (join, outputs) = level.join_totals(left, Some(self.query).filter(|query| is_total(*query))?, true)?;
         let (entry, projection) = (self.entry, select(from([], [])));
         for output in outputs {
             // SAFETY: the expression is a new copy.
@@ -105,7 +105,7 @@ impl Lateral {
         {
             return None;
         }
-        let (keyed, names) = (level.keyed(query.copy(), query.is_grouped())?, field!(entry.eref)?);
+        let (keyed, names) = (level.keyed(query.copy(), query.is_grouped(), false)?, field!(entry.eref)?);
         let added = keyed.query.outputs().skip(query.outputs().count());
         // SAFETY: all outputs have names, and the list belongs to the private copy.
         let columns = unsafe {

@@ -15,6 +15,8 @@ use std::ptr::null_mut;
 pub struct Level<'a> {
     pub(super) query: Ref<Query>,
     pub(super) tree: Ref<FromExpr>,
+    /// The length of the range table before the rewrite.
+    pub(super) original_entries: usize,
     pub(super) nesting: &'a mut Nesting,
 }
 
@@ -34,7 +36,12 @@ pub fn rewritten(statement: Ref<Query>, rewrite: Rewrite) -> Option<Ref<Query>> 
     }
     for query in levels.into_iter().rev().filter(|query| query.commandType == CmdType::CMD_SELECT) {
         if let Some(tree) = field!(query.jointree).filter(|tree| !tree.fromlist.is_null())
-            && rewrite(&mut Level { query, tree, nesting: &mut nesting })
+            && rewrite(&mut Level {
+                query,
+                tree,
+                original_entries: children!(query.rtable).len(),
+                nesting: &mut nesting,
+            })
         {
             nesting.refresh(query);
             is_changed = true;

@@ -40,11 +40,11 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     let is_safe = (call.funcid.to_u32() == pg_sys::F_UNNEST_ANYARRAY
         && children!(call.args).into_iter().all(is_infallible))
         || !level.nesting.closure(query, |_| true).into_iter().any(has_joins);
-    // SAFETY: the type is that of an expression.
     if !is_only
         || !is_safe
         || !call.node().has_columns()
         || outputs.into_iter().chain(keys).any(has_subquery)
+        // SAFETY: the type is that of an expression.
         || unsafe { pg_sys::type_is_rowtype(call.funcresulttype) }
     {
         return false;

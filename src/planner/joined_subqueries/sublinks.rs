@@ -98,8 +98,11 @@ fn join(
         SubLinkType::EXPR_SUBLINK if is_total(query) => {
             // SAFETY: the statement has not been planned.
             let has_own_forms = !level.query.is_grouped() && unsafe { Correlated::examine(link.raw()) }.is_some();
-            let (join, outputs) =
-                level.join_totals(children!(tree.fromlist), Some(query).filter(|_| !has_own_forms)?)?;
+            let (join, outputs) = level.join_totals(
+                children!(tree.fromlist),
+                Some(query).filter(|_| !has_own_forms)?,
+                level.query.outputs().any(|output| output.value().is(link.node())),
+            )?;
             return Some((join, outputs[0]));
         }
         SubLinkType::EXPR_SUBLINK if limits(query)?.1 == 1 && query.is_grouped() != query.groupClause.is_null() => {}
@@ -108,7 +111,7 @@ fn join(
         }
         _ => return None,
     }
-    let keyed = level.keyed(query, is_exists || query.is_grouped())?;
+    let keyed = level.keyed(query, is_exists || query.is_grouped(), false)?;
     let (join, columns) = level.left_join(children!(tree.fromlist), query, &|index| keyed.conditions(index));
     Some((join, if is_exists { null_test(columns[0], IS_NOT_NULL) } else { columns[0] }))
 }

@@ -7,7 +7,11 @@ use super::{NONE, Table};
 use crate::aggregate::OutOfMemory;
 use crate::batch::MAX_ROWS;
 use orochi_encoding::Selection;
+use orochi_simd::prefetch_element;
 use std::ops::Range;
+
+/// A larger index is prefetched.
+const CACHED_ROWS: usize = 8192;
 
 /// An inclusive limit that a probe row sets for its matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +70,13 @@ impl RangeIndex {
                 self.groups[head] = self.sort_chain(table, row, first[row]);
             }
             self.candidates[row] = (self.groups[head].start as usize..self.groups[head].end as usize, i64::MIN);
+            let Range { start, end } = self.candidates[row].0;
+            if self.sorted.len() > CACHED_ROWS {
+                [start, start.midpoint(end), end.saturating_sub(1)]
+                    .into_iter()
+                    .for_each(|at| prefetch_element(&self.sorted, at));
+                prefetch_element(&self.max_ends, start.midpoint(end));
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use super::{Cells, NONE};
 use crate::aggregate::{Equality, Interner, OutOfMemory};
 use crate::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Memory, Values, append_selected, taken};
 use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
+use orochi_simd::prefetch_element;
 use std::rc::Rc;
 
 /// Values as a column has them, but of all rows.
@@ -23,6 +24,8 @@ enum Held {
 #[derive(Debug, Default)]
 struct Numbers {
     integers: Cells<i64>,
+    /// The display scale of each row; empty if all have `scale`.
+    shown: Cells<u8>,
     scale: u8,
     low: i64,
     high: i64,
@@ -30,7 +33,47 @@ struct Numbers {
 
 impl Numbers {
     fn decimal(&self, row: usize) -> Decimal {
-        Decimal { value: self.integers.get(row).copied().unwrap_or(0), scale: self.scale }
+        let scale = self.shown_scale(row);
+        Decimal {
+            value: self.integers.get(row).copied().unwrap_or(0)
+                / 10i64.saturating_pow(self.scale.saturating_sub(scale).into()),
+            scale,
+        }
+    }
+
+    fn shown_scale(&self, row: usize) -> u8 {
+        self.shown.get(row).copied().unwrap_or(self.scale)
+    }
+
+    /// Appends rows, at the larger of the two scales. Returns false, and changes nothing, if a value might overflow.
+    fn add(&mut self, decimals: &Decimals, same: bool, rows: &Selection) -> Result<bool, OutOfMemory> {
+        let (before, scale) = (self.integers.len(), self.scale.max(decimals.scale));
+        let rescaled = |from: u8, (low, high): (i64, i64)| {
+            let factor = 10i64.checked_pow((scale - from).into())?;
+            Some((factor, low.checked_mul(factor)?, high.checked_mul(factor)?))
+        };
+        let (Some(old), Some(new)) =
+            (rescaled(self.scale, (self.low, self.high)), rescaled(decimals.scale, decimals.bounds()))
+        else {
+            return Ok(false);
+        };
+        if decimals.shown.is_some() || !self.shown.is_empty() || new.0 != 1 || (before > 0 && old.0 != 1) {
+            let (shown, scales) =
+                (self.shown.own(), decimals.shown.as_deref().unwrap_or(std::slice::from_ref(&decimals.scale)));
+            shown.try_reserve(before + rows.count() - shown.len())?;
+            shown.resize(before, self.scale);
+            append_selected(shown, if same { &scales[..1] } else { scales }, rows);
+        }
+        let integers = self.integers.own();
+        integers.try_reserve(rows.count())?;
+        append_selected(integers, if same { &decimals.integers[..1] } else { &decimals.integers }, rows);
+        for (range, factor) in
+            [(0..before, old.0), (before..integers.len(), new.0)].into_iter().filter(|(_, factor)| *factor != 1)
+        {
+            integers[range].iter_mut().for_each(|value| *value = value.wrapping_mul(factor));
+        }
+        (self.scale, self.low, self.high) = (scale, old.1.min(new.1), old.2.max(new.2));
+        Ok(true)
     }
 }
 
@@ -66,6 +109,8 @@ pub struct Stored {
 
 /// Alignment of the values, which is enough for any type.
 const ALIGN: usize = 8;
+/// Values are prefetched from larger buffers.
+const CACHED_BYTES: usize = 1 << 20;
 /// Entries that a dictionary may have.
 const MAX_ENTRIES: usize = MAX_ROWS;
 
@@ -201,7 +246,7 @@ impl Stored {
         let held = match &self.held {
             Held::Truth(values) => values.memory(),
             Held::Words(words) => words.memory(),
-            Held::Decimals(decimals) => decimals.integers.memory(),
+            Held::Decimals(decimals) => decimals.integers.memory() + decimals.shown.memory(),
             Held::Bytes(texts) => texts.memory(),
         };
         sealed + held + self.nulls.memory()
@@ -221,7 +266,22 @@ impl Stored {
                 nulls.extend(rows.iter().map(|row| null.contains(row)));
             }
         }
-        self.make_room_for(column, self.rows == 0)?;
+        if let Held::Decimals(held) = &mut self.held {
+            let nothing;
+            let decimals = if null == *rows {
+                nothing = Decimals::new(vec![0], held.scale);
+                Some(&nothing)
+            } else {
+                column.decimals().map(|(decimals, _)| decimals)
+            };
+            if let Some(decimals) = decimals
+                && held.add(decimals, column.same, rows)?
+            {
+                self.rows += count;
+                return Ok(());
+            }
+            self.hold_as_bytes()?;
+        }
         match (&mut self.held, &column.values) {
             (Held::Truth(held), Values::Truth(truth)) => {
                 let held = held.own();
@@ -233,14 +293,7 @@ impl Stored {
                 held.try_reserve(count)?;
                 append_selected(held, if column.same { &words[..1] } else { words }, rows);
             }
-            (Held::Decimals(held), Values::Decimals(decimals)) => {
-                let integers = held.integers.own();
-                integers.try_reserve(count)?;
-                let found: &[i64] = &decimals.integers;
-                append_selected(integers, if column.same { &found[..1] } else { found }, rows);
-                let (low, high) = decimals.bounds();
-                (held.low, held.high) = (held.low.min(low), held.high.max(high));
-            }
+
             (Held::Bytes(held), Values::Bytes(bytes)) => held.add(bytes, column, rows)?,
             (Held::Bytes(held), Values::Decimals(decimals)) => {
                 for row in rows.iter() {
@@ -257,17 +310,9 @@ impl Stored {
         Ok(())
     }
 
-    /// Numerics that are not decimals of the scale that there was so far are held as bytes from then on.
-    fn make_room_for(&mut self, column: &Column, first: bool) -> Result<(), OutOfMemory> {
+    /// Numerics that do not fit 64 bits at a common scale are held as bytes from then on.
+    fn hold_as_bytes(&mut self) -> Result<(), OutOfMemory> {
         let Held::Decimals(held) = &mut self.held else { return Ok(()) };
-        if let Values::Decimals(decimals) = &column.values {
-            if first {
-                held.scale = decimals.scale;
-            }
-            if decimals.shown.is_none() && held.scale == decimals.scale {
-                return Ok(());
-            }
-        }
         let mut texts = Texts::new(Physical::Varlena { align: 4 });
         for row in 0..self.rows {
             match self.nulls.get(row) {
@@ -310,7 +355,9 @@ impl Stored {
             Held::Words(held) => Values::Words(taken(held, rows).into()),
             Held::Decimals(held) => {
                 let Numbers { scale, low, high, .. } = *held;
-                Values::Decimals(Decimals::within(taken(&held.integers, rows), scale, (low, high)))
+                let mut decimals = Decimals::within(taken(&held.integers, rows), scale, (low, high));
+                decimals.shown = (!held.shown.is_empty()).then(|| taken(&held.shown, rows));
+                Values::Decimals(decimals)
             }
             Held::Bytes(texts) => Values::Bytes(self.take_bytes(texts, rows)),
         };
@@ -344,7 +391,13 @@ impl Stored {
                 let codes = Some(taken(codes, rows).into());
                 Bytes { memory, physical: texts.physical, starts: entries, codes }
             }
-            None => Bytes { memory, physical: texts.physical, starts: taken(&texts.starts, rows).into(), codes: None },
+            None => {
+                let (starts, data) = (taken(&texts.starts, rows), memory.as_slice());
+                if data.len() > CACHED_BYTES {
+                    starts.iter().for_each(|start| prefetch_element(data, *start as usize));
+                }
+                Bytes { memory, physical: texts.physical, starts: starts.into(), codes: None }
+            }
         }
     }
 }

@@ -30,6 +30,7 @@ struct Share {
     rows: usize,
     form: Form,
     nulls: bool,
+    has_mixed_scales: bool,
     /// Of the decimals, or of the lengths of other values.
     bounds: (i64, i64),
     /// Bytes of the values, and where the entries of the dictionary begin among them.
@@ -45,6 +46,7 @@ pub struct CommonColumn {
     own: Option<usize>,
     form: Option<Form>,
     nulls: Option<usize>,
+    shown: Option<usize>,
     values: usize,
     bytes: usize,
 }
@@ -69,7 +71,12 @@ impl Stored {
             Form::Coded => (3, 0),
             Form::Plain => (4, 0),
         };
-        out.extend([form, scale, u8::from(!self.nulls.is_empty())]);
+        out.extend([
+            form,
+            scale,
+            u8::from(!self.nulls.is_empty()),
+            u8::from(matches!(&self.held, Held::Decimals(held) if !held.shown.is_empty())),
+        ]);
         let (bounds, bytes, entries) = match &self.held {
             Held::Decimals(decimals) => ((decimals.low, decimals.high), 0, &[][..]),
             Held::Bytes(texts) if texts.is_coded() => ((0, texts.widest as i64), texts.bytes.len(), &texts.starts[..]),
@@ -85,12 +92,12 @@ impl Stored {
 
 impl CommonColumn {
     pub fn new(kind: Kind) -> Self {
-        Self { kind, shares: Vec::new(), own: None, form: None, nulls: None, values: 0, bytes: 0 }
+        Self { kind, shares: Vec::new(), own: None, form: None, nulls: None, shown: None, values: 0, bytes: 0 }
     }
 
     /// Adds what [`Stored::describe`] said of so many rows.
     pub fn add(&mut self, reader: &mut Reader<'_>, rows: usize, own: bool) -> Option<()> {
-        let [form, scale, nulls] = reader.array()?;
+        let [form, scale, nulls, mixed] = reader.array()?;
         let form = match form {
             0 => Form::Truth,
             1 => Form::Words,
@@ -104,7 +111,7 @@ impl CommonColumn {
         if own {
             self.own = Some(self.shares.len());
         }
-        self.shares.push(Share { rows, form, nulls: nulls == 1, bounds, bytes, entries });
+        self.shares.push(Share { rows, form, nulls: nulls == 1, has_mixed_scales: mixed == 1, bounds, bytes, entries });
         Some(())
     }
 
@@ -122,6 +129,9 @@ impl CommonColumn {
         self.form = self.common_form();
         if self.shares.iter().any(|share| share.nulls) {
             self.nulls = Some(room.take::<bool>(rows)?);
+        }
+        if self.shares.iter().any(|share| share.has_mixed_scales) {
+            self.shown = Some(room.take::<u8>(rows)?);
         }
         self.values = match self.form {
             None => return Ok(()),
@@ -158,6 +168,9 @@ impl CommonColumn {
             (Held::Words(words), Form::Words) => block.write(self.values + first * 8, words.iter().copied()),
             (Held::Decimals(decimals), Form::Decimals(_)) => {
                 block.write(self.values + first * 8, decimals.integers.iter().copied())
+                    && self
+                        .shown
+                        .is_none_or(|at| block.write(at + first, (0..rows).map(|row| decimals.shown_scale(row))))
             }
             (Held::Decimals(decimals), Form::Plain) => {
                 let base: usize = before.iter().map(Share::room).sum();
@@ -206,7 +219,17 @@ impl CommonColumn {
             Form::Decimals(scale) => {
                 let shares = self.shares.iter().filter(|share| share.rows > 0).map(|share| share.bounds);
                 let (low, high) = shares.fold((0, 0), |(low, high), share| (low.min(share.0), high.max(share.1)));
-                Held::Decimals(super::Numbers { integers: block.read(self.values, rows)?.into(), scale, low, high })
+                let shown = match self.shown {
+                    Some(at) => block.read::<u8>(at, rows)?.into(),
+                    None => Cells::default(),
+                };
+                Held::Decimals(super::Numbers {
+                    shown,
+                    integers: block.read(self.values, rows)?.into(),
+                    scale,
+                    low,
+                    high,
+                })
             }
             Form::Coded | Form::Plain => {
                 let (starts, codes) = match form {

@@ -142,7 +142,7 @@ impl CommonTable {
         let (direct, places) = self.places();
         let heads = block.words(self.heads, places)?;
         let next = block.words(self.next, self.rows)?;
-        let is_hashed = direct.is_none() && self.ranks.is_none();
+        let is_hashed = direct.is_none() && self.ranks.is_none() && !self.keys.is_empty();
         let compared = self.words.iter().filter(|_| is_hashed).map(|at| block.read(*at, self.rows));
         let compared: Vec<&[u64]> = compared.collect::<Option<_>>()?;
         let keys: Vec<&[u64]> = table.words.iter().map(|words| &words[..]).collect();
