@@ -1,10 +1,9 @@
 //! Explains why a plan uses one of PostgreSQL's joins instead of VectorJoin.
 
-use super::planning::alike;
+use super::planning::is_key_equality;
 use crate::execution::explain_fallback::DEARER;
-use crate::pg::catalog::collation::equal_by_bytes;
-use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::pointers;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 
 /// Why it is there; `None` if it does something else.
@@ -27,7 +26,9 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         if !enable_hashjoin {
             return "enable_hashjoin is off";
         }
-        if (*statement).commandType != CmdType::CMD_SELECT || !(*statement).rowMarks.is_null() {
+        if !matches!((*statement).commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT)
+            || !(*statement).rowMarks.is_null()
+        {
             return "the statement locks or modifies rows";
         }
         let mut conditions = pointers::<Node>((*above).joinqual);
@@ -43,7 +44,7 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         if conditions.iter().any(unknown) {
             return "a volatile function or a subquery in a join condition";
         }
-        if !conditions.iter().any(|clause| is_key(*clause)) {
+        if (*above).plan.type_ != NodeTag::T_NestLoop && !conditions.iter().any(|clause| is_key(*clause)) {
             return "a join without a vectorizable equality condition";
         }
         DEARER
@@ -56,14 +57,5 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
 /// `clause` must be a condition of a join in a finished plan.
 unsafe fn is_key(clause: *mut Node) -> bool {
     // SAFETY: the caller's promise.
-    unsafe {
-        if (*clause).type_ != NodeTag::T_OpExpr {
-            return false;
-        }
-        let operation = &*clause.cast::<OpExpr>();
-        let &[left, right] = pointers::<Node>(operation.args).as_slice() else { return false };
-        equal_by_bytes(operation.inputcollid, exprType(left))
-            && alike(left, right)
-            && is_default_equality(operation.opno, exprType(left))
-    }
+    unsafe { (*clause).type_ == NodeTag::T_OpExpr && is_key_equality(Ref::of(clause.cast())) }
 }
