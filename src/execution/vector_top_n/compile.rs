@@ -4,19 +4,21 @@ use super::passes::Pass;
 use super::plan::{self, SortColumn, Wanted};
 use super::rows::Rows;
 use super::state::{Goal, Phase, State, keeps_most};
-use crate::columnar::stripe::columns;
 use crate::execution::batch_source::Source;
 use crate::execution::columnar_scan::lineage::{NearestSearch, ScanColumn};
 use crate::execution::columnar_scan::zone_filter::Owner;
 use crate::execution::expression::kind_of;
-use crate::execution::vector_aggregate::{Server, equality_of};
+use crate::execution::vector_sort::comparator::SortSupport;
+use crate::execution::vector_sort::keys::{default_equality, native_order};
 use crate::pg;
 use crate::pg::catalog::collation::sorted_by_bytes;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, *};
 use orochi_encoding::Order;
 use orochi_kernels::batch::Kind;
+use orochi_kernels::order::Comparator;
 use orochi_kernels::order::{SortKey, Way};
 use std::result::Result;
 
@@ -30,15 +32,16 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
         let entries: Vec<*mut pg_sys::Node> =
             pointers::<TargetEntry>((*scan).custom_scan_tlist).iter().map(|entry| (**entry).expr.cast()).collect();
         let kinds: Vec<Option<Kind>> = entries.iter().map(|entry| kind_of(exprType(*entry))).collect();
-        let mut server = Server::default();
+        let mut comparators: Vec<Box<dyn Comparator>> = Vec::new();
         let (mut keys, mut sort_keys) = (Vec::with_capacity(columns.len()), Vec::with_capacity(columns.len()));
         for (number, column) in columns.iter().enumerate() {
             let known = entries.get(column.place).and_then(|entry| sort_key(*entry, number, column));
             keys.push(known.ok_or_else(|| OrochiError::Internal("unsupported sort key in VectorTopN plan".into()))?);
             let entry = entries[column.place];
             let (type_oid, collation) = (exprType(entry), exprCollation(entry));
-            server.comparisons.push(Server::comparison(type_oid, collation));
+
             let known = lookup_type_cache(type_oid, (TYPECACHE_LT_OPR | TYPECACHE_GT_OPR) as i32);
+            comparators.push(Box::new(SortSupport::new((*known).lt_opr, collation)));
             sort_keys.push(pg::sort::SortKey {
                 attribute: column.place as i16 + 1,
                 operator: if column.descending { (*known).gt_opr } else { (*known).lt_opr },
@@ -51,7 +54,7 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
             Wanted::OfEach(keys) => {
                 let key = |column: &SortColumn| {
                     let entry = entries.get(column.place)?;
-                    Some((kind_of(exprType(*entry))?, equality_of(*entry)?))
+                    Some((kind_of(exprType(*entry))?, default_equality(NodeRef::new(*entry)?)?))
                 };
                 Goal::OfEach(columns.iter().take(keys as usize).filter_map(key).collect())
             }
@@ -70,7 +73,8 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
             source: Source::new(child, kinds, true),
             places: columns.iter().map(|column| column.place).collect(),
             keys,
-            server,
+            comparators: comparators.into(),
+            reservation: Default::default(),
             kept: goal.start(),
             goal,
             rows: Rows::new((*(*node).ss.ps.state).es_query_cxt, (*(*node).ss.ss_ScanTupleSlot).tts_tupleDescriptor),
@@ -94,7 +98,7 @@ unsafe fn sort_key(entry: *mut pg_sys::Node, number: usize, column: &SortColumn)
     unsafe {
         let (type_oid, collation) = (exprType(entry), exprCollation(entry));
         let kind = kind_of(type_oid)?;
-        let way = match columns::order(type_oid) {
+        let way = match native_order(type_oid) {
             Order::None => Way::Server,
             order if order.is_exact() => Way::Exact(order),
             order if sorted_by_bytes(collation, type_oid) => Way::Bounded(order),

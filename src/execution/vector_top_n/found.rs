@@ -87,7 +87,7 @@ impl State {
                 }
                 let own = keys_of(keys, &self.places, slot)?;
                 let same =
-                    last.as_ref().is_some_and(|last| SortKey::order_rows(keys, last, &own, &mut self.server).is_eq());
+                    last.as_ref().is_some_and(|last| SortKey::order_rows(keys, last, &own, &self.comparators).is_eq());
                 *last = Some(own);
                 if !same {
                     return Ok(true);

@@ -1,11 +1,11 @@
 //! The current top-N candidates.
 
 use super::rows::forget;
-use crate::execution::vector_aggregate::Server;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::MinimalTuple;
 use orochi_encoding::{Selection, Test};
+use orochi_kernels::order::Comparators;
 use orochi_kernels::order::{Best, Entry, Key, KeyColumn, Leaders, SortKey};
 
 /// Comparisons after which interrupts are served.
@@ -48,7 +48,7 @@ impl Kept {
         &mut self,
         columns: &[KeyColumn<'_>],
         rows: &Selection,
-        server: &mut Server,
+        comparators: &Comparators,
     ) -> Result<Selection, OrochiError> {
         let mut left = Vec::new();
         let mut found = Selection::none();
@@ -58,12 +58,15 @@ impl Kept {
                 let mut added = false;
                 let rows = best.last().map_or(*rows, |last| KeyColumn::may_precede(columns, rows, &last.keys));
                 for row in rows.iter() {
-                    if best.last().is_some_and(|last| KeyColumn::order_row(columns, row, &last.keys, server).is_ge()) {
+                    if best
+                        .last()
+                        .is_some_and(|last| KeyColumn::order_row(columns, row, &last.keys, comparators).is_ge())
+                    {
                         continue;
                     }
                     let entry =
                         Entry { keys: columns.iter().map(|column| column.get(row)).collect(), row: Place::Batch(row) };
-                    let last = best.add(entry, |a, b| SortKey::order_rows(&keys, &a.keys, &b.keys, server));
+                    let last = best.add(entry, |a, b| SortKey::order_rows(&keys, &a.keys, &b.keys, comparators));
                     left.extend(last.map(|last| last.row));
                     added = true;
                 }
@@ -74,7 +77,7 @@ impl Kept {
                 }
             }
             Kept::OfEach(leaders, fresh) => {
-                (*fresh, left) = leaders.add(columns, rows, Place::Batch, server).map_err(short)?;
+                (*fresh, left) = leaders.add(columns, rows, Place::Batch, comparators).map_err(short)?;
                 for group in fresh {
                     if let Some(Entry { row: Place::Batch(row), .. }) = leaders.get_mut(*group) {
                         found.insert(*row);
@@ -96,12 +99,13 @@ impl Kept {
         &mut self,
         columns: &[KeyColumn<'_>],
         rows: &Selection,
-        server: &mut Server,
+        comparators: &Comparators,
     ) -> Result<Selection, OrochiError> {
         let mut found = Selection::none();
         if let Kept::OfEach(leaders, fresh) = self {
-            *fresh =
-                leaders.find(columns, rows, |place| *place == Place::Known, Place::Batch, server).map_err(short)?;
+            *fresh = leaders
+                .find(columns, rows, |place| *place == Place::Known, Place::Batch, comparators)
+                .map_err(short)?;
             for group in fresh {
                 if let Some(Entry { row: Place::Batch(row), .. }) = leaders.get_mut(*group) {
                     found.insert(*row);
@@ -168,14 +172,14 @@ impl Kept {
     }
 
     /// All rows in their order.
-    pub fn into_sorted(self, keys: &[SortKey], server: &mut Server) -> Result<Vec<MinimalTuple>, OrochiError> {
+    pub fn into_sorted(self, keys: &[SortKey], comparators: &Comparators) -> Result<Vec<MinimalTuple>, OrochiError> {
         let mut compared = 0usize;
         let order = |a: &Entry<Place>, b: &Entry<Place>| {
             compared += 1;
             if compared.is_multiple_of(STEP) {
                 check_for_interrupts();
             }
-            SortKey::order_rows(keys, &a.keys, &b.keys, server)
+            SortKey::order_rows(keys, &a.keys, &b.keys, comparators)
         };
         let sorted = match self {
             Kept::First(best) => best.into_sorted(order),

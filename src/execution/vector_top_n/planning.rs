@@ -2,18 +2,19 @@
 
 use super::node;
 use super::plan::{self, SortColumn, Wanted};
-use crate::columnar::stripe::columns;
 use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{batch_cost, batch_source};
 use crate::execution::custom_node::Methods;
 use crate::execution::expression::kind_of;
+use crate::execution::memory;
 use crate::execution::settings;
-use crate::execution::vector_aggregate::equality_of;
+use crate::execution::vector_sort::keys::default_equality;
+use crate::execution::vector_sort::path::unsorted;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::*;
-use orochi_encoding::Order;
-use orochi_kernels::batch::Kind;
+use orochi_kernels::batch::MAX_ROWS;
 use pgrx::pg_guard;
 
 static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
@@ -24,6 +25,8 @@ static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
 
 /// Comparing a row of a batch with the last one that is kept, in units of `cpu_operator_cost`.
 const ROW_COST: f64 = 0.2;
+/// Replacing a group's first row, which can happen once per group and batch; likewise.
+const REPLACE_COST: f64 = 6.0;
 
 /// Bytes that a row takes besides its values, about: tuple header, keys, allocator.
 const ROW_OVERHEAD: f64 = 128.0;
@@ -54,8 +57,9 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
         let Some(limit) = limit(root) else { return };
         let target = (*root).upper_targets[UpperRelationKind::UPPERREL_ORDERED as usize];
 
-        let partial = batch_source((*input).partial_pathlist).filter(|_| (*output).consider_parallel);
-        for child in batch_source((*input).pathlist).into_iter().chain(partial) {
+        let partial = batch_source((*input).partial_pathlist);
+        let serial = batch_source(list(unsorted(Ref::of(root), Ref::of(input)).into_iter().map(Ref::raw)));
+        for child in serial.into_iter().chain(partial) {
             let mut rows = (*child).rows.min(f64::from(limit));
             let Some(columns) = sort_columns((*(*root).parse).sortClause, child).filter(|_| fits(child, rows)) else {
                 continue;
@@ -79,6 +83,8 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
                 (*path).total_cost -= saved;
             }
             if Some(child) == partial {
+                // The final target, which may be restricted to the leader, is computed above Gather Merge.
+                (*path).parallel_safe = true;
                 (*path).parallel_workers = (*child).parallel_workers;
                 path = create_gather_merge_path(
                     root,
@@ -119,7 +125,9 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
         let expressions = pointers::<Node>((*(*child).pathtarget).exprs);
         let groups: Vec<*mut Node> =
             columns.iter().take(keys as usize).map(|column| expressions[column.place]).collect();
-        if groups.len() > MAX_KEYS || groups.iter().any(|group| equality_of(*group).is_none()) {
+        if groups.len() > MAX_KEYS
+            || groups.iter().any(|group| NodeRef::new(*group).and_then(default_equality).is_none())
+        {
             return;
         }
         let rows = estimate_num_groups(root, list(groups), (*child).rows, std::ptr::null_mut(), std::ptr::null_mut());
@@ -127,6 +135,9 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
             return;
         }
         let path = path(output, child, Wanted::OfEach(keys), &columns, rows).cast::<Path>();
+        let replacing = (*child).rows * (rows / MAX_ROWS as f64).min(1.0) * REPLACE_COST * cpu_operator_cost;
+        (*path).startup_cost += replacing;
+        (*path).total_cost += replacing;
         (*path).pathkeys = pathkeys;
         add_path(output, path);
     }
@@ -138,7 +149,7 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
 /// `child` must be a path.
 unsafe fn fits(child: *mut Path, rows: f64) -> bool {
     // SAFETY: the caller's promise.
-    unsafe { rows * (f64::from((*(*child).pathtarget).width) + ROW_OVERHEAD) < get_hash_memory_limit() as f64 / 2.0 }
+    unsafe { rows * (f64::from((*(*child).pathtarget).width) + ROW_OVERHEAD) < memory::expected_limit() as f64 / 2.0 }
 }
 
 /// How many rows the query asks for, those that OFFSET leaves out included, if that is known and no other node asks for more.
@@ -187,18 +198,13 @@ unsafe fn sort_columns(order: *mut List, child: *mut Path) -> Option<Vec<SortCol
         let column = |clause: *mut SortGroupClause| {
             let place = references.iter().position(|reference| *reference == (*clause).tleSortGroupRef)?;
             let type_oid = exprType(expressions[place]);
-            let known = lookup_type_cache(type_oid, (TYPECACHE_LT_OPR | TYPECACHE_GT_OPR | TYPECACHE_CMP_PROC) as i32);
+            let known = lookup_type_cache(type_oid, (TYPECACHE_LT_OPR | TYPECACHE_GT_OPR) as i32);
             let descending = match (*clause).sortop {
                 operator if operator == (*known).lt_opr => false,
                 operator if operator == (*known).gt_opr => true,
                 _ => return None,
             };
-            // Values that lie in words and have an order of their own, such as those of an enum, are PostgreSQL's business.
-            let sortable = match kind_of(type_oid)? {
-                Kind::Bytes(_) | Kind::Numeric => (*known).cmp_proc != InvalidOid,
-                _ => columns::order(type_oid) != Order::None,
-            };
-            sortable.then_some(SortColumn { place, descending, nulls_first: (*clause).nulls_first })
+            Some(SortColumn { place, descending, nulls_first: (*clause).nulls_first })
         };
         pointers::<SortGroupClause>(order).into_iter().map(column).collect()
     }

@@ -9,13 +9,14 @@ use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
 use crate::execution::columnar_scan::lineage::{ScanColumn, SharedSearch};
 use crate::execution::columnar_scan::zone_filter::Owner;
-use crate::execution::vector_aggregate::Server;
+use crate::execution::memory::Reservation;
 use crate::pg;
 use crate::pg::error::OrochiError;
 use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::{Selection, Test};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
+use orochi_kernels::order::Comparators;
 use orochi_kernels::order::Way;
 use orochi_kernels::order::{Best, Key, KeyColumn, Leaders, SortKey};
 
@@ -63,7 +64,8 @@ pub struct State {
     /// The child's columns that rows are sorted by.
     pub places: Vec<usize>,
     pub keys: Vec<SortKey>,
-    pub server: Server,
+    pub comparators: Box<Comparators>,
+    pub reservation: Reservation,
     /// What is looked for.
     pub goal: Goal,
     pub kept: Kept,
@@ -160,7 +162,7 @@ impl State {
             }
             let kept = std::mem::replace(&mut self.kept, self.goal.start());
             self.found = Some(match self.sorter.take() {
-                None => Found::kept(kept.into_sorted(&self.keys, &mut self.server)?),
+                None => Found::kept(kept.into_sorted(&self.keys, &self.comparators)?),
                 Some(sorter) => Found::sorted(sorter),
             });
             Ok(())
@@ -251,7 +253,7 @@ impl State {
                 self.rows.keep(batch, &rows, |row, tuple| copies[row] = tuple);
                 self.kept.settle(&copies);
             }
-            if self.rows.memory() + self.kept.memory() > pg_sys::get_hash_memory_limit() {
+            if !self.reservation.allows(self.rows.memory() + self.kept.memory()) {
                 self.hand_over();
             }
             Ok(self.phase != Phase::Copy || self.bound())
@@ -312,9 +314,9 @@ impl State {
             return Ok(rows);
         }
         if self.phase == Phase::Find {
-            return self.kept.find(&columns, &rows, &mut self.server);
+            return self.kept.find(&columns, &rows, &self.comparators);
         }
         // SAFETY: the caller's promise.
-        unsafe { self.kept.add(&columns, &rows, &mut self.server) }
+        unsafe { self.kept.add(&columns, &rows, &self.comparators) }
     }
 }

@@ -1,6 +1,7 @@
 //! Sort keys.
 
-use crate::aggregate::Server;
+use super::Comparators;
+use super::Value;
 use crate::batch::{Column, Kind, MAX_ROWS, Values};
 use orochi_encoding::{Decimal, Order, Physical, Selection, Test, Zone, order_keys};
 use std::cmp::Ordering;
@@ -55,8 +56,12 @@ impl SortKey {
         }
     }
 
-    fn order_images(&self, a: &[u8], b: &[u8], server: &mut impl Server) -> Ordering {
-        if a == b { Ordering::Equal } else { self.directed(server.order(self.number, a, b)) }
+    fn order_images(&self, a: &[u8], b: &[u8], comparators: &Comparators) -> Ordering {
+        let value = |image| match (self.kind.pointed_len(), <[u8]>::first_chunk(image)) {
+            (None, Some(word)) => Value::Word(i64::from_le_bytes(*word)),
+            _ => Value::Bytes(image),
+        };
+        if a == b { Ordering::Equal } else { self.directed(comparators[self.number].compare(value(a), value(b))) }
     }
 
     fn directed(&self, order: Ordering) -> Ordering {
@@ -86,9 +91,9 @@ impl SortKey {
     }
 
     /// The order of two rows by sort keys, of which the first that differs decides.
-    pub fn order_rows(keys: &[SortKey], a: &[Key], b: &[Key], server: &mut impl Server) -> Ordering {
+    pub fn order_rows(keys: &[SortKey], a: &[Key], b: &[Key], comparators: &Comparators) -> Ordering {
         for (key, (a, b)) in keys.iter().zip(a.iter().zip(b)) {
-            let order = key.order(a.zone, b.zone).unwrap_or_else(|| key.order_images(&a.image, &b.image, server));
+            let order = key.order(a.zone, b.zone).unwrap_or_else(|| key.order_images(&a.image, &b.image, comparators));
             if order != Ordering::Equal {
                 return order;
             }
@@ -186,7 +191,8 @@ impl<'a> KeyColumn<'a> {
                 scratch.get(..len).unwrap_or_default()
             }
             Values::Bytes(bytes) => bytes.value(bytes.entry(place)),
-            _ => &[],
+            Values::Words(words) => bytemuck::bytes_of(&words[place]),
+            Values::Truth(_) => &[],
         }
     }
 
@@ -215,11 +221,11 @@ impl<'a> KeyColumn<'a> {
     }
 
     /// The order of a batch's row and one that was kept.
-    pub fn order_row(columns: &[KeyColumn<'_>], row: usize, kept: &[Key], server: &mut impl Server) -> Ordering {
+    pub fn order_row(columns: &[KeyColumn<'_>], row: usize, kept: &[Key], comparators: &Comparators) -> Ordering {
         for (column, kept) in columns.iter().zip(kept) {
             let order = column.key.order(column.zone(row), kept.zone).unwrap_or_else(|| {
                 let mut scratch = [0; Decimal::MAX_LEN];
-                column.key.order_images(column.image(row, &mut scratch), &kept.image, server)
+                column.key.order_images(column.image(row, &mut scratch), &kept.image, comparators)
             });
             if order != Ordering::Equal {
                 return order;
@@ -229,11 +235,11 @@ impl<'a> KeyColumn<'a> {
     }
 
     /// The order of two rows of a batch.
-    pub fn order_two(columns: &[KeyColumn<'_>], a: usize, b: usize, server: &mut impl Server) -> Ordering {
+    pub fn order_two(columns: &[KeyColumn<'_>], a: usize, b: usize, comparators: &Comparators) -> Ordering {
         for column in columns {
             let order = column.key.order(column.zone(a), column.zone(b)).unwrap_or_else(|| {
                 let (mut first, mut second) = ([0; Decimal::MAX_LEN], [0; Decimal::MAX_LEN]);
-                column.key.order_images(column.image(a, &mut first), column.image(b, &mut second), server)
+                column.key.order_images(column.image(a, &mut first), column.image(b, &mut second), comparators)
             });
             if order != Ordering::Equal {
                 return order;
@@ -248,20 +254,6 @@ mod unit {
     use super::*;
     use crate::batch::{double_word, float4_word};
 
-    /// Compares texts as numbers, as no bytes do.
-    struct ByLength;
-    impl Server for ByLength {
-        fn add(&mut self, _: &[u8], _: &[u8]) -> Vec<u8> {
-            unreachable!()
-        }
-        fn multiply(&mut self, _: &[u8], _: &[u8]) -> Vec<u8> {
-            unreachable!()
-        }
-        fn order(&mut self, _: usize, a: &[u8], b: &[u8]) -> Ordering {
-            a.len().cmp(&b.len())
-        }
-    }
-
     fn words(values: &[Option<i64>]) -> Column {
         let mut nulls = Selection::none();
         values.iter().enumerate().filter(|(_, value)| value.is_none()).for_each(|(row, _)| nulls.insert(row));
@@ -274,8 +266,8 @@ mod unit {
         let mut rows: Vec<usize> = (0..values.len()).collect();
         rows.sort_by(|a, b| {
             let kept = [column.get(*b)];
-            let order = KeyColumn::order_row(std::slice::from_ref(&column), *a, &kept, &mut ByLength);
-            assert_eq!(order, SortKey::order_rows(&[key], &[column.get(*a)], &kept, &mut ByLength));
+            let order = KeyColumn::order_row(std::slice::from_ref(&column), *a, &kept, &[]);
+            assert_eq!(order, SortKey::order_rows(&[key], &[column.get(*a)], &kept, &[]));
             order
         });
         rows

@@ -1,7 +1,8 @@
 //! The first row of each group.
 
+use super::Comparators;
 use super::{Entry, KeyColumn};
-use crate::aggregate::{Equality, Groups, OutOfMemory, Server};
+use crate::aggregate::{Equality, Groups, OutOfMemory};
 use crate::batch::{Column, Kind, MAX_ROWS};
 use orochi_encoding::{Selection, Zone};
 use std::cmp::Ordering;
@@ -37,7 +38,7 @@ impl<T> Leaders<T> {
         columns: &[KeyColumn<'_>],
         rows: &Selection,
         made: impl Fn(usize) -> T,
-        server: &mut impl Server,
+        comparators: &Comparators,
     ) -> Result<(Vec<u32>, Vec<T>), OutOfMemory> {
         let mut groups = [0; MAX_ROWS];
         let group_columns: Vec<&Column> = columns.iter().take(self.keys).map(|key| key.column).collect();
@@ -51,7 +52,7 @@ impl<T> Leaders<T> {
         let mut met = Vec::new();
         for row in rows.iter() {
             match self.heads.get_mut(groups[row] as usize) {
-                Some(Some(head)) if KeyColumn::order_two(order, row, usize::from(*head), server).is_ge() => {}
+                Some(Some(head)) if KeyColumn::order_two(order, row, usize::from(*head), comparators).is_ge() => {}
                 Some(Some(head)) => *head = row as u16,
                 Some(none) => {
                     *none = Some(row as u16);
@@ -66,7 +67,7 @@ impl<T> Leaders<T> {
             let head = self.heads.get_mut(place).and_then(Option::take).map(usize::from);
             let (Some(head), Some(entry)) = (head, self.entries.get_mut(place)) else { return false };
             let known = entry.as_ref().and_then(|known| known.keys.get(self.keys..));
-            if known.is_some_and(|known| KeyColumn::order_row(order, head, known, server).is_ge()) {
+            if known.is_some_and(|known| KeyColumn::order_row(order, head, known, comparators).is_ge()) {
                 return false;
             }
             let keys = columns.iter().map(|column| column.get(head)).collect();
@@ -84,7 +85,7 @@ impl<T> Leaders<T> {
         rows: &Selection,
         wanted: impl Fn(&T) -> bool,
         made: impl Fn(usize) -> T,
-        server: &mut impl Server,
+        comparators: &Comparators,
     ) -> Result<Vec<u32>, OutOfMemory> {
         let mut groups = [0; MAX_ROWS];
         let group_columns: Vec<&Column> = columns.iter().take(self.keys).map(|key| key.column).collect();
@@ -94,7 +95,7 @@ impl<T> Leaders<T> {
         for row in rows.iter() {
             let Some(Some(entry)) = self.entries.get_mut(groups[row] as usize) else { continue };
             let known = entry.keys.get(self.keys..).unwrap_or_default();
-            if wanted(&entry.row) && KeyColumn::order_row(order, row, known, server).is_eq() {
+            if wanted(&entry.row) && KeyColumn::order_row(order, row, known, comparators).is_eq() {
                 entry.row = made(row);
                 met.push(groups[row]);
             }
@@ -136,7 +137,6 @@ impl<T> Leaders<T> {
 mod unit {
     use super::super::{SortKey, Way};
     use super::*;
-    use crate::aggregate::Nobody;
     use crate::batch::Values;
     use orochi_encoding::Order;
 
@@ -154,15 +154,15 @@ mod unit {
             let groups = column(batch.iter().map(|pair| pair.0).collect());
             let values = column(batch.iter().map(|pair| pair.1).collect());
             let columns = [KeyColumn::new(keys[0], &groups, &rows), KeyColumn::new(keys[1], &values, &rows)];
-            let (_, left) = leaders.add(&columns, &rows, |row| (number, row), &mut Nobody).unwrap();
+            let (_, left) = leaders.add(&columns, &rows, |row| (number, row), &[]).unwrap();
             assert_eq!(left, if number == 0 { vec![] } else { vec![(0, 1)] });
             if number == 1 {
-                let found = leaders.find(&columns, &rows, |place| place.0 < 2, |row| (2, row), &mut Nobody).unwrap();
+                let found = leaders.find(&columns, &rows, |place| place.0 < 2, |row| (2, row), &[]).unwrap();
                 assert_eq!(found, [0, 1, 2]);
             }
         }
         assert_eq!(leaders.span(1).0, Some(Zone { min: 1 << 63, max: (1 << 63) + 6 }));
-        let sorted = leaders.into_sorted(|a, b| SortKey::order_rows(&keys, &a.keys, &b.keys, &mut Nobody));
+        let sorted = leaders.into_sorted(|a, b| SortKey::order_rows(&keys, &a.keys, &b.keys, &[]));
         let rows: Vec<(usize, usize)> = sorted.iter().map(|entry| entry.row).collect();
         assert_eq!(rows, [(2, 2), (2, 0), (2, 1)]);
     }

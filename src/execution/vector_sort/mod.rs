@@ -1,0 +1,20 @@
+//! VectorSort: sorts batches, for ORDER BY, DISTINCT ON and window functions.
+//!
+//! Rows pass up to three stages: top-k pruning, hash partitioning ([`buckets`], with an [`exchange`] between parallel
+//! processes), and the external merge sort of each bucket ([`sorter`]). [`operator`], [`path`] and [`storage`] are
+//! shared with VectorWindow.
+
+mod buckets;
+pub(super) mod comparator;
+mod exchange;
+pub(super) mod keys;
+mod node;
+pub(super) mod operator;
+pub(super) mod path;
+pub(super) mod plan;
+pub mod planning;
+mod sorter;
+mod state;
+pub(super) mod storage;
+
+pub use node::register;

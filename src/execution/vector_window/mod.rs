@@ -1,0 +1,23 @@
+//! VectorWindow: computes the functions of one window over batches that arrive grouped by partition and sorted.
+//!
+//! It streams. Rows have positions in the input, [`frame`] computes each row's frame as a range of positions, and
+//! the [`spool`] keeps only the batches that a frame can still reach.
+
+mod aggregate;
+mod arrangement;
+mod compile;
+mod exact_sum;
+mod extreme;
+mod float_sum;
+mod frame;
+mod function;
+mod navigation;
+mod node;
+mod numerics;
+pub mod planning;
+mod range;
+mod ranking;
+mod spool;
+mod state;
+
+pub use node::register;

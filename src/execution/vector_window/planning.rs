@@ -1,0 +1,265 @@
+//! Planner paths for window functions.
+//!
+//! PostgreSQL's own path supplies the order of the windows, their targets and their run conditions. It is rebuilt with
+//! VectorSort, and with VectorWindow for each window whose functions and frame are vectorized.
+
+use super::arrangement::Arrangement;
+use super::frame::Bound;
+use super::function::{Function, calls, integer};
+use super::ranking::Rank;
+use super::{compile, node};
+use crate::execution::batch_path::have_kinds;
+use crate::execution::explain_fallback::DEARER;
+use crate::execution::vector_sort::keys::KeyPlan;
+use crate::execution::vector_sort::path::{
+    self, OperatorPath, gather, input_cost, inputs, offer, operator_cost, target,
+};
+use crate::execution::vector_sort::plan::SortPlan;
+use crate::execution::vector_sort::planning::is_enabled;
+use crate::pg::compat::windows::run_conditions;
+use crate::pg::node::build::Strategy;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field, items, list_of};
+use crate::pg::pg_sys::{self, List, NodeTag, Path, SortGroupClause, WindowAggPath, WindowClause, WindowFunc};
+use std::ptr::null_mut;
+
+/// Per row and function, in units of `cpu_operator_cost`.
+const FUNCTION_COST: f64 = 0.9;
+/// Returning a row to PostgreSQL, likewise.
+const ROW_COST: f64 = 2.0;
+
+struct Window {
+    /// A copy of PostgreSQL's path, which `add_path` may free.
+    original: WindowAggPath,
+    /// WindowAgg's own cost per row.
+    row_cost: f64,
+    clause: Ref<WindowClause>,
+    /// PARTITION BY, then ORDER BY.
+    keys: Vec<Ref<SortGroupClause>>,
+    partitioned: usize,
+    pathkeys: *mut List,
+    calls: Vec<Ref<WindowFunc>>,
+    /// `None` if the window is left to WindowAgg.
+    functions: Option<Vec<Function>>,
+    conditions: Vec<NodeRef>,
+}
+
+/// The windows of one of PostgreSQL's paths from the bottom up, and whether it needs a full sort.
+fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
+    let (mut found, mut sorts, rel) = (Vec::new(), false, path.parent);
+    while path.parent == rel {
+        if matches!(path.type_, NodeTag::T_SortPath | NodeTag::T_IncrementalSortPath) {
+            sorts |= path.type_ == NodeTag::T_SortPath;
+            // SAFETY: an incremental sort path begins with a sort path.
+            path = unsafe { Ref::new((*path.raw().cast::<pg_sys::SortPath>()).subpath)? };
+            continue;
+        }
+        // SAFETY: the tag identifies the structure.
+        let window =
+            (path.type_ == NodeTag::T_WindowAggPath).then(|| unsafe { Ref::of(path.raw().cast::<WindowAggPath>()) })?;
+        let (clause, input) = (field!(window.winclause)?, field!(window.subpath)?);
+        let keys: Vec<_> = items!(clause.partitionClause, SortGroupClause)
+            .chain(items!(clause.orderClause, SortGroupClause))
+            .collect();
+        let mut calls = calls(target(path).expressions());
+        calls.retain(|call| call.winref == clause.winref);
+        let frame = Bound::of_frame(clause.frameOptions, [child!(clause.startOffset), child!(clause.endOffset)]);
+        found.push(Window {
+            original: *window,
+            row_cost: (path.total_cost - input.total_cost) / path.rows.max(1.0),
+            clause,
+            partitioned: children!(clause.partitionClause).len(),
+            // SAFETY: core has made pathkeys of the same clauses and target list.
+            pathkeys: unsafe {
+                pg_sys::make_pathkeys_for_sortclauses(
+                    root.raw(),
+                    list_of(keys.iter().map(|key| key.node())),
+                    root.processed_tlist,
+                )
+            },
+            keys,
+            functions: frame.and_then(|_| calls.iter().copied().map(Function::of_call).collect()).ok(),
+            calls,
+            conditions: run_conditions(window),
+        });
+        path = input;
+    }
+    found.reverse();
+    Some((found, sorts))
+}
+
+/// Core restricts window functions to the leader, because processes could order peers differently. That does not matter
+/// if each partition is computed once.
+fn is_parallel_safe(root: Planner, expressions: impl Iterator<Item = NodeRef>) -> bool {
+    fn as_plain_calls(node: NodeRef) -> NodeRef {
+        let Some(call) = node.cast::<WindowFunc>() else { return node.map_children(&mut as_plain_calls) };
+        let arguments: Vec<NodeRef> = children!(call.args).into_iter().chain(child!(call.aggfilter)).collect();
+        crate::pg::node::build::call(call.winfnoid, call.wintype, &arguments)
+    }
+    // SAFETY: a list of expressions of this query.
+    unsafe { pg_sys::is_parallel_safe(root.raw(), list_of(expressions.map(as_plain_calls)).cast()) }
+}
+
+/// For `UPPERREL_WINDOW`.
+pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
+    if !is_enabled(root) {
+        return;
+    }
+    let originals: Vec<_> = output.paths().into_iter().filter_map(|path| windows(root, path)).collect();
+    let Some((windows, top)) = originals.first().and_then(|(windows, _)| Some((windows, windows.last()?))) else {
+        return;
+    };
+    // WindowAgg then stops reading at the first row that fails, which its cost does not show.
+    let stops_early = top.partitioned == 0 && !top.conditions.is_empty() && originals.iter().any(|(_, sorts)| !sorts);
+    let conditions: Vec<NodeRef> = windows.iter().flat_map(|window| window.conditions.clone()).collect();
+    let all: Vec<NodeRef> = windows.iter().flat_map(|window| &window.calls).map(|call| call.node()).collect();
+    let is_computed = |call: &Ref<WindowFunc>| all.iter().any(|known| known.equals(call.node()));
+    // SAFETY: a list of expressions.
+    let fit_batches = unsafe { have_kinds(list_of(all.iter().copied())) };
+    if stops_early
+        || !fit_batches
+        || all.iter().any(|call| call.is_volatile())
+        || !calls(conditions.clone()).iter().all(is_computed)
+    {
+        return;
+    }
+    let offsets = windows
+        .iter()
+        .flat_map(|&Window { clause, .. }| [child!(clause.startOffset), child!(clause.endOffset)])
+        .flatten();
+    let expressions = target(output.paths()[0]).expressions().into_iter().chain(conditions.clone()).chain(offsets);
+    let is_parallel = input.consider_parallel && is_parallel_safe(root, expressions);
+    let builder = Builder { root, rel: output, windows, conditions };
+    for child in inputs(root, input.paths()) {
+        [false, true]
+            .into_iter()
+            .filter_map(|hashes| builder.build(child, hashes))
+            .for_each(|path| offer(output, path));
+    }
+    for child in inputs(root, if is_parallel { input.partial_paths() } else { Vec::new() }) {
+        if let Some((partial, gathered)) = builder.build(child, true).zip(builder.build(child, true)) {
+            // SAFETY: the relation is being planned. Its serial paths stay marked as unsafe.
+            unsafe { (*output.raw()).consider_parallel = true };
+            offer(output, partial);
+            offer(output, gather(root, output, gathered));
+        }
+    }
+}
+
+struct Builder<'a> {
+    root: Planner,
+    rel: PlannerRel,
+    windows: &'a [Window],
+    /// The run conditions. The outer query no longer checks them, so they filter the top window's rows.
+    conditions: Vec<NodeRef>,
+}
+
+impl Builder<'_> {
+    /// All windows above an input. With `hashes`, partitions come in no particular order.
+    fn build(&self, input: Ref<Path>, hashes: bool) -> Option<Ref<Path>> {
+        let (mut path, is_partial, mut limit) = (input, input.parallel_workers > 0, 0);
+        for (index, window) in self.windows.iter().enumerate() {
+            let keys = KeyPlan::find(window.keys.iter().copied(), target(path))?;
+            // SAFETY: both are lists of canonical pathkeys.
+            let is_sorted = !is_partial && unsafe { pg_sys::pathkeys_contained_in(window.pathkeys, path.pathkeys) };
+            if !is_sorted && !Arrangement::of(path).is_some_and(|known| known.satisfies(&keys, window.partitioned)) {
+                let rest = &self.windows[index..];
+                let hashed = if hashes { hashed_keys(rest, &keys, path) } else { 0 };
+                let (top, is_dense) = rank_limit(rest).unwrap_or_default();
+                let plan = SortPlan {
+                    keys: keys.clone(),
+                    hashed,
+                    group_keys: window.partitioned,
+                    top,
+                    is_dense,
+                    ..SortPlan::default()
+                };
+                let pathkeys = if hashed == 0 { window.pathkeys } else { null_mut() };
+                (path, limit) = (path::sort(self.root, self.rel, path, plan, pathkeys, is_partial), top);
+            }
+            // `rn = 1` also stays in the outer query, whose estimate of it applies to all rows.
+            let rows = if window.original.topwindow && limit == 1 { input.rows } else { path.rows };
+            path = self.window_path(window, path, &keys, rows);
+        }
+        Some(path)
+    }
+
+    fn window_path(&self, window: &Window, input: Ref<Path>, keys: &[KeyPlan], rows: f64) -> Ref<Path> {
+        let (original, parallel_safe) = (window.original, input.parallel_workers > 0);
+        let Path { type_, pathtype, parent, pathtarget, .. } = original.path;
+        if window.functions.is_none() {
+            let total_cost = input.total_cost + input.rows * window.row_cost;
+            let path = Path {
+                type_,
+                pathtype,
+                parent,
+                pathtarget,
+                parallel_safe,
+                parallel_aware: false,
+                total_cost,
+                ..*input
+            };
+            // SAFETY: the copy is well-formed, as its new input has the target of the old one.
+            return unsafe {
+                Ref::of(Ref::alloc(WindowAggPath { path, subpath: input.raw(), ..original }).raw().cast())
+            };
+        }
+        let (private, expressions) = compile::encode(window.clause, keys, &window.calls);
+        let path = OperatorPath::new(&node::PATH_METHODS.0, self.rel, input, private);
+        (path.computed, path.expressions) = (list_of(window.calls.iter().map(|call| call.node())), expressions);
+        path.filters = list_of(self.conditions.iter().copied().filter(|_| original.topwindow));
+        *path.path() = Path { pathtarget, parallel_safe, rows, ..*path.path() };
+        let unit = input.rows * operator_cost();
+        path.finish(input_cost(input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST)
+    }
+}
+
+/// How many keys the first window's sort hashes, so that it serves the most windows.
+fn hashed_keys(windows: &[Window], keys: &[KeyPlan], input: Ref<Path>) -> usize {
+    let served = |hashed: &usize| {
+        let arrangement = Arrangement { keys: keys.to_vec(), hashed: *hashed };
+        let is_served = |window: &&Window| {
+            KeyPlan::find(window.keys.iter().copied(), target(input))
+                .is_some_and(|keys| arrangement.satisfies(&keys, window.partitioned))
+        };
+        windows.iter().take_while(is_served).count()
+    };
+    (1..=windows[0].partitioned).max_by_key(served).unwrap_or(0)
+}
+
+/// The highest rank that a run condition admits, and whether it is dense. `None` if the results of these windows depend on later rows.
+fn rank_limit(windows: &[Window]) -> Option<(usize, bool)> {
+    let first = windows.first()?;
+    let only_ranks = |window: &Window| {
+        let is_rank =
+            |function: &Function| matches!(function, Function::Rank(Rank::RowNumber | Rank::Sparse | Rank::Dense));
+        (window.partitioned, window.keys.len()) == (first.partitioned, first.keys.len())
+            && window.keys.iter().zip(&first.keys).all(|(a, b)| a.node().equals(b.node()))
+            && window.functions.as_ref().is_some_and(|functions| functions.iter().all(is_rank))
+    };
+    let limit = |condition: &NodeRef| {
+        let (function, strategy, bound) = Strategy::of(*condition, |operand| Function::of_call(operand.cast()?).ok())?;
+        let highest = integer(bound)?.saturating_sub((strategy == Strategy::Less).into());
+        // Without ORDER BY, every row has rank 1.
+        let is_selective = first.keys.len() > first.partitioned || function == Function::Rank(Rank::RowNumber);
+        (is_selective && strategy <= Strategy::Equal && (1..1 << 31).contains(&highest))
+            .then_some((highest as usize, function == Function::Rank(Rank::Dense)))
+    };
+    windows
+        .iter()
+        .flat_map(|window| &window.conditions)
+        .filter_map(limit)
+        .min()
+        .filter(|_| windows.iter().all(only_ranks))
+}
+
+/// Why a WindowAgg is in the plan.
+///
+/// # Safety
+/// `plan` must be a node of a finished plan.
+pub unsafe fn fallback_reason(plan: *mut pg_sys::Plan, _: *mut pg_sys::PlannedStmt) -> Option<&'static str> {
+    // SAFETY: the tag identifies the structure.
+    let window = unsafe { ((*plan).type_ == NodeTag::T_WindowAgg).then(|| Ref::of(plan.cast::<pg_sys::WindowAgg>()))? };
+    let frame = Bound::of_frame(window.frameOptions, [child!(window.startOffset), child!(window.endOffset)]);
+    let function = calls(children!(window.plan.targetlist)).into_iter().find_map(|call| Function::of_call(call).err());
+    Some(function.or(frame.err()).unwrap_or(DEARER))
+}
