@@ -89,7 +89,9 @@ macro_rules! computing_node {
         $crate::execution::custom_node::named_node!($name, $state $(, $batches)?);
 
         #[pgrx::pg_guard]
-        unsafe extern "C-unwind" fn create(_plan: *mut pgrx::pg_sys::CustomScan) -> *mut pgrx::pg_sys::Node {
+        unsafe extern "C-unwind" fn create(plan: *mut pgrx::pg_sys::CustomScan) -> *mut pgrx::pg_sys::Node {
+            // SAFETY: the executor passes a finished plan.
+            unsafe { $crate::pg::compat::windows::make_explainable(plan) };
             // SAFETY: core makes nodes in the memory of the query.
             unsafe { $crate::execution::custom_node::create::<$state>(&raw const EXEC_METHODS.0, None).cast() }
         }

@@ -2,7 +2,7 @@
 //!
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
 //! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
-//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the executor nodes.
+//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`], [`spread`]: parallel coordination and spill files.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
@@ -26,7 +26,9 @@ mod spread;
 mod subquery_scan;
 pub mod vector_aggregate;
 pub mod vector_join;
+pub mod vector_sort;
 pub mod vector_top_n;
+pub mod vector_window;
 
 pub use columnar_scan::{fetches, planning};
 
@@ -35,5 +37,7 @@ pub fn init() {
     columnar_scan::node::register();
     vector_aggregate::register();
     vector_join::register();
+    vector_sort::register();
     vector_top_n::register();
+    vector_window::register();
 }

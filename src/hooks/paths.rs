@@ -6,6 +6,7 @@ use crate::columnar::stripe::summaries;
 use crate::pg::catalog::unsharded;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::{cluster, execution, functions, planner};
 use pgrx::pg_guard;
@@ -149,6 +150,8 @@ pub unsafe extern "C-unwind" fn create_upper_paths(
             UpperRelationKind::UPPERREL_GROUP_AGG
                 | UpperRelationKind::UPPERREL_DISTINCT
                 | UpperRelationKind::UPPERREL_ORDERED
+                | UpperRelationKind::UPPERREL_WINDOW
+                | UpperRelationKind::UPPERREL_FINAL
         );
         if ours && execution::planning::has_scans() {
             plan_upper(root, stage, input, output, extra.cast());
@@ -172,13 +175,22 @@ unsafe extern "C-unwind" fn plan_upper(
 ) {
     // SAFETY: the planner hook's arguments are passed on unchanged.
     unsafe {
+        let (planner, from, to) = (Ref::of(root), Ref::of(input), Ref::of(output));
+        if stage == UpperRelationKind::UPPERREL_FINAL {
+            return execution::vector_sort::planning::add_limit_paths(planner, from, to);
+        }
         // Core has appended the partitions again, with what the query wants of them.
         execution::planning::limit_workers(root, input);
         match stage {
-            UpperRelationKind::UPPERREL_ORDERED => execution::vector_top_n::planning::add_paths(root, input, output),
+            UpperRelationKind::UPPERREL_ORDERED => {
+                execution::vector_top_n::planning::add_paths(root, input, output);
+                execution::vector_sort::planning::add_paths(planner, from, to);
+            }
+            UpperRelationKind::UPPERREL_WINDOW => execution::vector_window::planning::add_paths(planner, from, to),
             UpperRelationKind::UPPERREL_DISTINCT => {
                 execution::vector_aggregate::planning::add_distinct_paths(root, input, output);
                 execution::vector_top_n::planning::add_distinct_paths(root, input, output);
+                execution::vector_sort::planning::add_distinct_paths(planner, from, to);
             }
             _ => execution::vector_aggregate::planning::add_paths(root, input, output, extra),
         }

@@ -29,4 +29,3 @@ mod together;
 pub use dependence::all_depend;
 pub use functions::equality_of;
 pub use node::register;
-pub use server::Server;

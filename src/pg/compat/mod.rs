@@ -17,6 +17,7 @@ pub mod range;
 pub mod session;
 pub mod table_am;
 mod vacuum;
+pub mod windows;
 pub mod workers;
 
 pub use dead_rows::dead_rows;

@@ -59,6 +59,15 @@ impl TempFile {
         }
     }
 
+    /// Goes to a byte offset, which must not lie after the end.
+    pub fn seek(&mut self, offset: usize) -> Result<(), OrochiError> {
+        // SAFETY: the file is open. An offset beyond the first segment carries over into the others.
+        match unsafe { pg_sys::BufFileSeek(self.file, 0, offset as _, 0) } {
+            0 => Ok(()),
+            _ => Err(OrochiError::Internal(format!("could not seek to offset {offset} of a temporary file"))),
+        }
+    }
+
     /// Fills the buffer; false at the end of the file.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<bool, OrochiError> {
         // SAFETY: the file is open and the buffer as long as stated.
