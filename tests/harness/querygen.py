@@ -8,6 +8,7 @@ from .querygen_aggregate import Aggregates, Item
 from .querygen_condition import Expr, normal
 from .querygen_from import Scope, Sources
 from .querygen_risk import risky
+from .querygen_window import Windows
 
 _DIRECTIONS = ("", "", " DESC", " NULLS FIRST", " DESC NULLS LAST")
 #: How a query is run: as it is, with its constants as parameters, or through a cursor.
@@ -164,13 +165,11 @@ class Queries(Sources):
     def _window(self):
         r = self.random
         scope = self._scope(0.2, 3000)
-        order = ", ".join([scope.any(0).sql, *scope.identity])
-        part = f"PARTITION BY {scope.any(r.choice((0, 1))).sql} " if r.random() < 0.7 else ""
-        number = scope.of("int", 1)
-        calls = ("row_number()", "rank()", f"lag({number.sql}) ", f"sum({number.sql})", "count(*)", f"first_value({number.sql})",
-                 f"max({number.sql})", "ntile(5)")
-        frame = r.choice(("", "", " ROWS BETWEEN 3 PRECEDING AND 1 FOLLOWING"))
-        items = [Item(f"{r.choice(calls)} OVER ({part}ORDER BY {order}{frame})") for _ in range(r.randrange(1, 3))]
+        windows = Windows(scope)
+        if r.random() < 0.25:
+            ranked = Query("ranked", [Item("a.id"), Item(f"{windows.rank()} AS n")], scope.source, self._where(scope))
+            return Query("window", [Item("w.id"), Item("w.n")], f"({ranked.sql()}) w", [f"w.n {r.choice(('= 1', '<= 3', '= 2'))}"])
+        items = [Item(windows.call()) for _ in range(r.randrange(1, 4))]
         return Query("window", self._items(scope, 2) + items, scope.source, self._where(scope))
 
     # Queries over queries
