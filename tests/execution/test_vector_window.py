@@ -41,7 +41,7 @@ def providers(session, sql):
 
 def compare(session, sql, ordered=False):
     """Runs a query on both tables, and returns the nodes of the columnar plan."""
-    expected, found = (perform(session, sql.format(table)) for table in "hv")
+    expected, found = perform(session, "SET LOCAL work_mem = '64MB';" + sql.format("h")), perform(session, sql.format("v"))
     assert found.error == expected.error, sql
     if not expected.error:
         missing, extra = Counter(expected.rows) - Counter(found.rows), Counter(found.rows) - Counter(expected.rows)

@@ -57,8 +57,7 @@ pub unsafe fn compile(node: *mut CustomScanState, setup: Setup) -> Result<Window
         let is_running = bounds[0] == Bound::Rows(-UNBOUNDED) || bounds[0] == Bound::Groups(0) && order_keys.is_empty();
         let (mut kinds, mut functions) = (Vec::new(), Vec::new());
         for &[function, collation, count] in calls.as_chunks().0 {
-            // Checks the EXECUTE privilege and calls the object access hook, as WindowAgg does.
-            pg_sys::ExecInitExpr(build::call(oid(function), pg_sys::INT8OID, &[]).raw(), std::ptr::null_mut());
+            crate::pg::compat::check_execute(oid(function), pg_sys::ObjectType::OBJECT_FUNCTION);
             let filter = compiler.add(expressions.next().ok_or_else(invalid)?.raw())?;
             let arguments: Vec<NodeRef> = expressions.by_ref().take(count).collect();
             let roots = arguments.iter().map(|argument| compiler.add(argument.raw())).collect::<Result<Vec<_>, _>>()?;
