@@ -231,7 +231,9 @@ unsafe fn path(
         (*base).path.parallel_safe = (*output).consider_parallel && (*child).parallel_safe;
         (*base).path.rows = rows;
         let kept = rows.max(2.0);
-        let looking = (*child).rows * columns.len() as f64 * ROW_COST;
+        let walked = if matches!(wanted, Wanted::First(_)) { (kept / MAX_ROWS as f64 - 1.0).max(0.0) } else { 0.0 };
+        // Each batch that changes the heap walks all of it.
+        let looking = (*child).rows * (columns.len() as f64 + walked) * ROW_COST;
         (*base).path.startup_cost = batch_cost(child) + (looking + kept * kept.log2() * 2.0) * cpu_operator_cost;
         (*base).path.total_cost = (*base).path.startup_cost + (*base).path.rows * cpu_tuple_cost;
         (*base).custom_paths = lappend(std::ptr::null_mut(), child.cast());
