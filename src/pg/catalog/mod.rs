@@ -1,5 +1,6 @@
 //! Catalog lookups by OID. They need a transaction, and raise an error for an object that does not exist.
 
+pub mod aggregate_support;
 pub mod collation;
 pub mod columns;
 pub mod constraints;

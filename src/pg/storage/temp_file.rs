@@ -78,6 +78,15 @@ impl TempFile {
         }
     }
 
+    /// Fills the buffer from a byte offset; false if that is beyond the end.
+    pub fn read_from(&mut self, offset: u64, buffer: &mut [u8]) -> Result<bool, OrochiError> {
+        /// `MAX_PHYSICAL_FILESIZE` of buffile.c.
+        const SEGMENT: u64 = 1 << 30;
+        // SAFETY: the file is open.
+        let status = unsafe { pg_sys::BufFileSeek(self.file, (offset / SEGMENT) as i32, (offset % SEGMENT) as _, 0) };
+        Ok(status == 0 && self.read(buffer)?)
+    }
+
     /// Removes the file.
     pub fn close(self) {
         // SAFETY: the file is open.
