@@ -1,149 +1,164 @@
 //! Builds the executor state from the plan.
 
+use super::aggregates::{Aggregates, CallPlan};
 use super::approximate::Approximate;
 use super::batches::Output;
-use super::functions::{equality_of, function_of};
+use super::distinct::Distinct;
+use super::functions::{self, Method};
 use super::grouping_sets::NUMBER;
-use super::plan::{self, Mode};
-use super::server::Server;
+use super::inputs::{Expression, Inputs};
+use super::key_types::{KeyType, key_type};
+use super::output::RowOutput;
+use super::partitions::Layout;
+use super::plan::Mode;
+use super::resources::{Contexts, Resources};
 use super::shape::Shape;
-use super::spill::Spill;
-use super::state::{Call, State};
+use super::state::State;
+use super::table::Table;
 use crate::execution::expression::{Compiler, kind_of};
-use crate::pg::compat::{self, pointers};
+use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, *};
-use orochi_kernels::aggregate::{Equality, Function, Groups, Order};
+use crate::pg::node::{NodeRef, Ref, children, items};
+use crate::pg::pg_sys::{self, Aggref, CustomScan, CustomScanState, PlanState};
+use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
-use std::result::Result;
 
 /// How many processes take part in a parallel plan, more or less.
 const PROCESSES: usize = 4;
 
-/// # Safety
-/// `node` must be in its begin callback, with its child.
-pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Result<State, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let unknown = || OrochiError::Internal("invalid VectorAggregate plan".into());
-        let shape = Shape::decode((*scan).custom_private).ok_or_else(unknown)?;
-        let Shape { mode, batches, columns, keys, sets, questions, calls } = shape;
-        let entries: Vec<*mut pg_sys::Node> =
-            pointers::<TargetEntry>((*scan).custom_scan_tlist).iter().map(|entry| (**entry).expr.cast()).collect();
-        let inputs: Vec<Option<Kind>> = entries.iter().take(columns).map(|entry| kind_of(exprType(*entry))).collect();
-        let expressions = pointers::<pg_sys::Node>((*scan).custom_exprs);
-        let parent = &raw mut (*node).ss.ps;
-        let mut compiler = Compiler::new(INDEX_VAR, inputs.clone(), parent, (*node).ss.ss_ScanTupleSlot);
-        let grouping = plan::Grouping { keys: keys.clone(), calls: Vec::new(), questions: Vec::new() };
-        let mut key_types = grouping.key_types(&entries);
-        if !sets.is_empty() {
-            key_types.push((NUMBER, Equality::Whole));
-        }
-        let questions = (columns + calls.len()..).zip(questions).collect();
-        let mut server = Server::default();
-        let mut found = Vec::new();
-        for (number, [argument, condition]) in calls.into_iter().enumerate() {
-            let place = columns + number;
-            let Some(entry) = entries.get(place).map(|entry| Ref::of(entry.cast::<Aggref>())) else { continue };
-            let (aggref, approximate) = (&*entry, Approximate::of(entry));
-            let function = function_of(aggref).map_err(|reason| OrochiError::Internal(reason.into()))?;
-            compat::check_execute(aggref.aggfnoid, ObjectType::OBJECT_AGGREGATE);
-            if mode == Mode::Final {
-                let argument_type = aggregated_type(aggref);
-                let (kind, type_oid) = (argument_type.and_then(kind_of), aggref.aggtype);
-                server.comparisons.push(comparison(function, argument_type, aggref.inputcollid));
-                found.push(Call {
-                    number,
-                    place,
-                    type_oid,
-                    argument: None,
-                    condition: None,
-                    function,
-                    approximate,
-                    kind,
-                    state: argument,
-                    distinct: None,
-                });
+fn invalid() -> OrochiError {
+    OrochiError::Internal("invalid VectorAggregate plan".into())
+}
+
+struct Builder<'a> {
+    shape: &'a Shape,
+    keys: Vec<KeyType>,
+    processes: usize,
+    compiler: Compiler,
+    expressions: Vec<Expression>,
+    distincts: Vec<Distinct>,
+}
+
+impl Builder<'_> {
+    /// The input column of an expression. Calls share equal ones.
+    fn input(
+        &mut self,
+        node: NodeRef,
+        filter: Option<usize>,
+        approximate: Option<Approximate>,
+    ) -> Result<(usize, Kind), OrochiError> {
+        // SAFETY: the expression is from the plan's `custom_exprs`.
+        let root = unsafe { self.compiler.add(node.raw()) }?;
+        let kind =
+            if approximate.is_some() { Kind::Word(8) } else { kind_of(node.result_type()).ok_or_else(invalid)? };
+        let is_same = |known: &Expression| (known.root, known.filter) == (root, filter) && known.approximate.is_none();
+        let known = self.expressions.iter().position(is_same).filter(|_| approximate.is_none());
+        let index = known.unwrap_or_else(|| {
+            self.expressions.push(Expression { root, kind, filter, approximate });
+            self.expressions.len() - 1
+        });
+        Ok((self.keys.len() + index, kind))
+    }
+
+    /// Gives a DISTINCT call a table for each grouping set.
+    fn deduplicate(&mut self, call: usize, argument: usize, filter: Option<usize>, key: KeyType) {
+        for number in 0..self.shape.sets.len().max(1) {
+            let set = (!self.shape.sets.is_empty()).then_some(number);
+            let is_same = |known: &&mut Distinct| {
+                (known.set, known.argument, known.table.layout.keys.last()) == (set, argument, Some(&key))
+            };
+            if let Some(known) = self.distincts.iter_mut().find(is_same) {
+                known.calls.push(call);
                 continue;
             }
-            let expression = |place: Option<usize>| place.and_then(|place| expressions.get(place).copied());
-            let argument_type = expression(argument).map(|argument| exprType(argument));
-            server.comparisons.push(comparison(function, argument_type, aggref.inputcollid));
-            found.push(Call {
-                number,
-                place,
-                type_oid: aggref.aggtype,
-                argument: expression(argument).map(|argument| compiler.add(argument)).transpose()?,
-                condition: expression(condition).map(|condition| compiler.add(condition)).transpose()?,
-                function,
-                approximate,
-                kind: argument_type.and_then(kind_of),
-                state: None,
-                distinct: distinct_of(aggref, &key_types).map(Box::new),
-            });
+            let keys: Vec<usize> =
+                set.map_or_else(|| (0..self.keys.len()).collect(), |set| self.shape.sets[set].clone());
+            let layout =
+                Layout { keys: keys.iter().map(|key| self.keys[*key]).chain([key]).collect(), inputs: Vec::new() };
+            let table = Table::new(self.distincts.len() + 1, layout, Aggregates::default(), false, self.processes);
+            self.distincts.push(Distinct { table, set, keys, argument, filter, calls: vec![call] });
         }
-        let groups = Groups::new(key_types.iter().copied());
-        let mut state = State {
-            mode,
-            batches,
-            program: compiler.finish(),
-            inputs,
-            keys,
-            key_types,
-            sets,
-            questions,
-            calls: found,
-            groups,
-            aggregates: Vec::new(),
-            server,
-            filled: false,
-            next: 0,
-            peak: 0,
-            spill: Spill::default(),
-            processes: if mode == Mode::Partial || (*scan).scan.plan.parallel_aware { PROCESSES } else { 1 },
-            shared: None,
-            given: Vec::new(),
-            tables: 1,
-            output: if mode == Mode::Partial { None } else { Output::new(node)?.map(Box::new) },
-        };
-        state.share_memory();
-        state.clear();
-        Ok(state)
+    }
+
+    fn aggregates(
+        &mut self,
+        calls: &[NodeRef],
+        expressions: &[NodeRef],
+        node: Ref<PlanState>,
+    ) -> Result<Aggregates, OrochiError> {
+        let (shape, mut aggregates) = (self.shape, Aggregates::default());
+        for (number, (call, &[start, filter])) in calls.iter().zip(&shape.calls).enumerate() {
+            let call = call.cast::<Aggref>().ok_or_else(invalid)?;
+            // SAFETY: queries run inside a transaction.
+            unsafe { compat::check_execute(call.aggfnoid, pg_sys::ObjectType::OBJECT_AGGREGATE) };
+            let method = Method::of(call, shape.first_elements.contains(&number));
+            let mut plan = CallPlan { call, method, arguments: Vec::new(), filter: None, direct: &[], distinct: None };
+            if shape.mode != Mode::Final {
+                let (arguments, rest) = expressions[start.unwrap_or(0)..].split_at(functions::arguments(call).len());
+                plan.direct = &rest[..children!(call.aggdirectargs).len()];
+                plan.filter =
+                    filter.map(|filter| self.input(expressions[filter], None, None)).transpose()?.map(|input| input.0);
+                let mut approximate = Approximate::of(call);
+                for argument in if approximate.is_some() { &arguments[..1] } else { arguments } {
+                    plan.arguments.push(self.input(*argument, plan.filter, approximate.take())?);
+                }
+                if !call.aggdistinct.is_null() && !plan.method.is_holistic() {
+                    let key = *plan.distinct.insert(key_type(arguments[0]).ok_or_else(invalid)?);
+                    if !shape.is_partitioned {
+                        self.deduplicate(number, plan.arguments[0].0, plan.filter, key);
+                    }
+                }
+            }
+            aggregates.compile(plan, shape.mode, shape.is_partitioned, node);
+        }
+        Ok(aggregates)
     }
 }
 
-/// Type of what a call aggregates.
-///
 /// # Safety
-/// `call` must be valid.
-unsafe fn aggregated_type(call: &Aggref) -> Option<Oid> {
-    // SAFETY: the caller's promise.
-    unsafe { pointers::<TargetEntry>(call.args).first().map(|entry| exprType((**entry).expr.cast())) }
-}
-
-/// A table for the different arguments of a call with DISTINCT, by group.
-///
-/// # Safety
-/// As for [`aggregated_type`].
-unsafe fn distinct_of(call: &Aggref, key_types: &[(Kind, Equality)]) -> Option<State> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let entry = pointers::<TargetEntry>(call.args).first().copied().filter(|_| !call.aggdistinct.is_null())?;
-        let argument = (*entry).expr.cast();
-        let own = (kind_of(exprType(argument))?, equality_of(argument)?);
-        Some(State::of_keys(key_types.iter().copied().chain(Some(own)).collect()))
+/// `node` must be in its begin callback, and `scan` must be its plan.
+pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Result<State, OrochiError> {
+    // SAFETY: the node and its plan outlive the state.
+    let (parent, scan, shape) = unsafe {
+        (Ref::of(node.cast::<PlanState>()), Ref::of(scan), Shape::decode((*scan).custom_private).ok_or_else(invalid)?)
+    };
+    let entries: Vec<NodeRef> = items!(scan.custom_scan_tlist, TargetEntry).map(Ref::value).collect();
+    let kinds: Vec<Option<Kind>> = entries.iter().map(|entry| kind_of(entry.result_type())).collect();
+    let mut keys: Vec<KeyType> =
+        shape.keys.iter().map(|key| key_type(entries[*key])).collect::<Option<_>>().ok_or_else(invalid)?;
+    if !shape.sets.is_empty() {
+        keys.push((NUMBER, Equality::Whole));
     }
-}
-
-/// The comparison that an aggregate needs.
-///
-/// # Safety
-/// As for [`Server::comparison`].
-unsafe fn comparison(function: Function, argument: Option<Oid>, collation: Oid) -> Option<(Box<FmgrInfo>, Oid)> {
-    match function {
-        // SAFETY: the caller's promise.
-        Function::Extreme { order: Order::Server, .. } => unsafe { Server::comparison(argument?, collation) },
-        _ => None,
-    }
+    let processes = if shape.mode == Mode::Partial || scan.scan.plan.parallel_aware { PROCESSES } else { 1 };
+    // SAFETY: the scan slot starts with the child's columns.
+    let compiler = unsafe {
+        Compiler::new(pg_sys::INDEX_VAR, kinds[..shape.columns].to_vec(), parent.raw(), (*node).ss.ss_ScanTupleSlot)
+    };
+    let mut builder =
+        Builder { shape: &shape, keys, processes, compiler, expressions: Vec::new(), distincts: Vec::new() };
+    let aggregates = builder.aggregates(&entries[shape.columns..], &children!(scan.custom_exprs), parent)?;
+    let Builder { keys, compiler, expressions, distincts, .. } = builder;
+    let layout = Layout { keys, inputs: expressions.iter().map(|input| (input.kind, input.filter)).collect() };
+    let states = shape.calls.iter().filter(|_| shape.mode == Mode::Final).map(|[state, _]| *state);
+    Ok(State {
+        mode: shape.mode,
+        batches: shape.batches,
+        kinds,
+        child_columns: shape.columns,
+        states: states.collect::<Option<_>>().ok_or_else(invalid)?,
+        keys: shape.keys,
+        sets: shape.sets,
+        questions: shape.questions,
+        inputs: Inputs { program: compiler.finish(), expressions },
+        table: Table::new(0, layout, aggregates, shape.is_partitioned, processes),
+        resources: Resources::new(Contexts(parent), distincts.len() + 1, shape.partition_bits),
+        distincts,
+        filled: false,
+        next: 0,
+        given: Vec::new(),
+        exchange: None,
+        // SAFETY: the node is in its begin callback.
+        output: unsafe { Output::new(node) }?.map(Box::new),
+        row_output: RowOutput::default(),
+    })
 }

@@ -1,129 +1,61 @@
-//! DISTINCT aggregates. A separate hash table, which can spill, deduplicates (keys, argument) pairs. At the end of
-//! input, each pair is aggregated once.
+//! DISTINCT for mergeable aggregates. A separate table deduplicates (keys, argument) pairs, and each pair is aggregated once at the end of
+//! the input. The table is partitioned by the whole pair, so even a single group is divided among processes and fits in memory.
 
-use super::plan::Mode;
-use super::server::Server;
-use super::spill::Spill;
-use super::state::{State, short, trouble};
-use crate::execution::expression::Program;
+use super::aggregates::filtered;
+use super::grouping_sets::keys_of_set;
+use super::partitions::Content;
+use super::resources::Resources;
+use super::table::Table;
 use crate::pg::error::OrochiError;
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
-use orochi_kernels::aggregate::{Equality, Groups, Members};
-use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
+use orochi_kernels::batch::Column;
+use std::rc::Rc;
 
-impl State {
-    /// A table of nothing but keys.
-    pub fn of_keys(key_types: Vec<(Kind, Equality)>) -> Self {
-        Self {
-            mode: Mode::Whole,
-            batches: false,
-            program: Program::default(),
-            inputs: Vec::new(),
-            keys: (0..key_types.len()).collect(),
-            groups: Groups::new(key_types.iter().copied()),
-            key_types,
-            sets: Vec::new(),
-            questions: Vec::new(),
-            calls: Vec::new(),
-            aggregates: Vec::new(),
-            server: Server::default(),
-            filled: false,
-            next: 0,
-            peak: 0,
-            spill: Spill::default(),
-            processes: 1,
-            shared: None,
-            given: Vec::new(),
-            tables: 1,
-            output: None,
-        }
-    }
+pub struct Distinct {
+    pub table: Table,
+    /// The number of its grouping set, if the query has any.
+    pub set: Option<usize>,
+    /// Input columns.
+    pub keys: Vec<usize>,
+    pub argument: usize,
+    pub filter: Option<usize>,
+    /// The aggregates with this argument and filter.
+    pub calls: Vec<usize>,
+}
 
-    /// Divides the memory among the table of groups and those of different arguments.
-    pub fn share_memory(&mut self) {
-        let tables = 1 + self.calls.iter().filter(|call| call.distinct.is_some()).count();
-        self.tables = tables;
-        for distinct in self.calls.iter_mut().filter_map(|call| call.distinct.as_deref_mut()) {
-            distinct.tables = tables;
-        }
-    }
-
-    /// Notes keys and arguments of rows, but for those whose argument is NULL.
-    pub fn note<'a>(
+impl Distinct {
+    pub fn add(
         &mut self,
-        columns: impl Iterator<Item = &'a Column>,
+        columns: &[Rc<Column>],
         rows: &Selection,
-        argument: &Column,
+        resources: &mut Resources,
     ) -> Result<(), OrochiError> {
-        let columns: Vec<&Column> = columns.collect();
-        let rows = rows.and_not(&argument.null_rows());
-        let mut groups = [0; MAX_ROWS];
-        self.groups.assign(&columns, &rows, &mut groups).map_err(short)
+        let rows = filtered(columns, rows, self.filter).and_not(&columns[self.argument].null_rows());
+        let pair: Vec<_> = self.keys.iter().chain([&self.argument]).map(|column| columns[*column].clone()).collect();
+        self.table.add(Content::Rows, &pair, &rows, resources)
     }
 
-    /// Adds the different arguments to their aggregates, when all rows have been seen.
-    ///
-    /// # Safety
-    /// `memory` must be a context that lives as long as the query.
-    pub unsafe fn add_distinct(&mut self, memory: pg_sys::MemoryContext) -> Result<(), OrochiError> {
-        for call in 0..self.calls.len() {
-            let Some(mut distinct) = self.calls.get_mut(call).and_then(|call| call.distinct.take()) else { continue };
-            // SAFETY: the caller's promise.
-            unsafe {
-                distinct.finish_spill(memory);
-                loop {
-                    self.add_groups_of(&distinct, call, memory)?;
-                    if !distinct.next_file(memory)? {
-                        break;
+    /// Aggregates the pairs in memory and in private partitions.
+    pub fn drain(&mut self, target: &mut Table, resources: &mut Resources) -> Result<(), OrochiError> {
+        loop {
+            for pairs in self.table.batches() {
+                resources.contexts.in_batch(|| {
+                    let rows = Selection::first(pairs.len());
+                    let mut columns = self.table.key_columns(pairs, &rows)?;
+                    let argument = columns[self.keys.len()].clone();
+                    if let Some(set) = self.set {
+                        columns = keys_of_set(&target.layout, set, self.keys.iter().copied().zip(columns));
                     }
-                }
+                    let (aggregates, assignment) = target.assign(&columns, &rows)?;
+                    self.calls.iter().try_for_each(|call| aggregates.add_to(*call, &[&argument], &rows, assignment))
+                })?;
+                target.enforce_limit(resources)?;
             }
-            self.peak = self.peak.max(distinct.peak);
-            self.spill.partitions += distinct.spill.partitions;
-            self.spill.bytes += distinct.spill.bytes;
-            distinct.clear();
-            if let Some(call) = self.calls.get_mut(call) {
-                call.distinct = Some(distinct);
+            self.table.reset();
+            resources.release_table(self.table.number);
+            if !self.table.next_partition(resources)? {
+                return Ok(());
             }
         }
-        Ok(())
-    }
-
-    /// # Safety
-    /// As for [`Self::add_distinct`].
-    unsafe fn add_groups_of(
-        &mut self,
-        distinct: &State,
-        call: usize,
-        memory: pg_sys::MemoryContext,
-    ) -> Result<(), OrochiError> {
-        let all = distinct.groups.len();
-        let mut scratch = Box::new([0; MAX_ROWS]);
-        for start in (0..all).step_by(MAX_ROWS) {
-            check_for_interrupts();
-            let end = (start + MAX_ROWS).min(all);
-            let columns = distinct.key_columns(start..end)?;
-            let rows = Selection::first(end - start);
-            let Some((argument, keys)) = columns.split_last() else { continue };
-            let keys: Vec<&Column> = keys.iter().collect();
-            self.groups.assign(&keys, &rows, &mut scratch).map_err(short)?;
-            let members = if keys.is_empty() { Members::One(0) } else { Members::Each(&scratch[..]) };
-            if let Some(aggregate) = self.aggregates.get_mut(call) {
-                aggregate.grow(self.groups.len()).map_err(short)?;
-                aggregate.add(Some(argument), &rows, members, &mut self.server).map_err(trouble)?;
-            }
-            // SAFETY: the caller's promise.
-            unsafe { self.spill_if_large(memory)? };
-        }
-        Ok(())
-    }
-
-    /// The keys of groups as columns.
-    fn key_columns(&self, groups: std::ops::Range<usize>) -> Result<Vec<Column>, OrochiError> {
-        let column = |(key, (kind, _)): (usize, &(Kind, Equality))| {
-            self.key_column(key, *kind, groups.clone(), &Selection::first(groups.len()))
-        };
-        self.key_types.iter().enumerate().map(column).collect()
     }
 }

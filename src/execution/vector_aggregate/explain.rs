@@ -39,13 +39,18 @@ pub unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, ancestors: *
             }
         }
         explain_fallback::explain(node, ancestors, out, true);
-        if (*out).analyze && state.peak > 0 {
-            let kilobytes = state.peak.div_ceil(1024) as i64;
+        if (*out).analyze && state.resources.peak > 0 {
+            let kilobytes = state.resources.peak.div_ceil(1024) as i64;
             ExplainPropertyInteger(c"Peak Memory Usage".as_ptr(), c"kB".as_ptr(), kilobytes, out);
         }
-        if (*out).analyze && state.spill.partitions > 0 {
-            ExplainPropertyInteger(c"Batches".as_ptr(), std::ptr::null(), state.spill.partitions as i64 + 1, out);
-            let kilobytes = state.spill.bytes.div_ceil(1024) as i64;
+        if (*out).analyze && state.resources.spilled_partitions > 0 {
+            ExplainPropertyInteger(
+                c"Batches".as_ptr(),
+                std::ptr::null(),
+                state.resources.spilled_partitions as i64 + 1,
+                out,
+            );
+            let kilobytes = state.resources.spilled_bytes.div_ceil(1024) as i64;
             ExplainPropertyInteger(c"Disk Usage".as_ptr(), c"kB".as_ptr(), kilobytes, out);
         }
     }

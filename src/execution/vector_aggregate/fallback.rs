@@ -1,13 +1,13 @@
 //! Explains why a plan uses PostgreSQL's aggregation instead of VectorAggregate.
 
-use super::functions::{equality_of, function_of};
+use super::functions::check_supported;
 use super::grouping_sets::CONSTANT_KEY;
+use super::key_types::equality_of;
 use super::plan::VOLATILE_KEY;
 use crate::execution::explain_fallback::DEARER;
 use crate::pg::compat::pointers;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::*;
-use pgrx::pg_guard;
-use std::ffi::c_void;
 
 /// Why it is there; `None` if it does something else.
 ///
@@ -41,11 +41,10 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         {
             return CONSTANT_KEY;
         }
-        let mut search = Unknown { sets, found: None };
-        for list in [(*above).plan.targetlist, (*above).plan.qual] {
-            find_unknown(list.cast(), (&raw mut search).cast());
+        let mut found = None;
+        for list in [(*above).plan.targetlist, (*above).plan.qual].into_iter().filter_map(|list| NodeRef::new(list)) {
+            list.walk(|node| found = found.or_else(|| check_supported(node.cast()?).err()));
         }
-        let found = search.found;
         let below = (*above).plan.lefttree;
         if found.is_none() && (*below).type_ == NodeTag::T_Append && !has_aggregates(above) && keys.len() == child.len()
         {
@@ -62,33 +61,4 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
 unsafe fn has_aggregates(above: *mut Agg) -> bool {
     // SAFETY: the caller's promise.
     unsafe { contain_agg_clause((*above).plan.targetlist.cast()) || !(*above).plan.qual.is_null() }
-}
-
-/// A search for an aggregate that is not vectorised.
-struct Unknown {
-    /// There are grouping sets.
-    sets: bool,
-    /// Why it is not.
-    found: Option<&'static str>,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn find_unknown(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `of_aggregate`, and by PostgreSQL's walker with the same context.
-    unsafe {
-        let Some(search) = context.cast::<Unknown>().as_mut().filter(|_| !node.is_null()) else { return false };
-        if (*node).type_ != NodeTag::T_Aggref {
-            return expression_tree_walker(node, Some(find_unknown), context);
-        }
-        let call = &*node.cast::<Aggref>();
-        search.found = match function_of(call) {
-            Err(reason) => Some(reason),
-            Ok(_) if search.sets && !call.aggdistinct.is_null() => Some("DISTINCT with grouping sets"),
-            Ok(_) if contain_volatile_functions(node) || contain_subplans(node) => {
-                Some("a volatile function or a subquery in an aggregate")
-            }
-            Ok(_) => return false,
-        };
-        true
-    }
 }

@@ -1,48 +1,132 @@
-//! Which aggregate functions of PostgreSQL are vectorised, and how.
+//! Chooses the implementation of an aggregate call.
 
+use super::aggregates::{Fold, OrderedSet};
 use super::approximate::Approximate;
+use super::key_types::{is_key_equality, key_type, type_entry};
 use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
-use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
-use crate::pg::compat::pointers;
-use crate::pg::node::Ref;
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, collation::sorted_by_bytes};
+use crate::pg::node::build::orochi_function_name;
+use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Aggref, Oid};
-use orochi_kernels::aggregate::{Equality, Function, Order};
+use orochi_encoding::Physical;
+use orochi_kernels::aggregate::{Function, Order};
 use orochi_kernels::batch::Kind;
-use std::ffi::CStr;
 
 /// `AGGKIND_NORMAL` of catalog/pg_aggregate.h.
 const NORMAL: u8 = b'n';
 
-/// The function of an aggregate call, unless PostgreSQL has to do it; then why.
-///
-/// # Safety
-/// `call` must be an Aggref of the query that is being planned.
-pub unsafe fn function_of(call: &Aggref) -> Result<Function, &'static str> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        // A DISTINCT without ORDER BY puts none there.
-        if !call.aggorder.is_null() || call.aggkind as u8 != NORMAL || call.aggvariadic {
-            return Err("an ordered aggregate");
-        }
-        if call.agglevelsup != 0 {
-            return Err("an aggregate of another query level");
-        }
-        if let Some(approximate) = Approximate::of(Ref::of(std::ptr::from_ref(call).cast_mut())) {
-            return Ok(Function::Sketch(approximate.call.kind));
-        }
-        let arguments = pointers::<pg_sys::TargetEntry>(call.args);
-        let argument = match arguments.as_slice() {
-            [] => None,
-            [argument] => Some(pg_sys::exprType((**argument).expr.cast())),
-            _ => return Err("an aggregate with multiple arguments"),
-        };
-        let own = arguments.first().map(|argument| (**argument).expr.cast());
-        if !call.aggdistinct.is_null() && own.and_then(|own| equality_of(own)).is_none() {
-            return Err("DISTINCT of a type or collation that is not vectorized");
-        }
-        simple(call.aggfnoid).or_else(|| extreme(call, argument?)).ok_or("an aggregate function that is not vectorized")
+pub enum Method {
+    Kernel(Function),
+    Fold(Fold),
+    /// The first argument of the row whose last argument sorts first by this operator: `first`, `last`, and some `min` and `max`.
+    FirstBy(Oid),
+    /// `array_agg` of which only the first element is used.
+    FirstElement,
+    /// The transition function, with states that can be serialized and combined.
+    Combinable,
+    /// Needs all rows of a group in one place.
+    Holistic(Holistic),
+}
+
+pub enum Holistic {
+    OrderedSet(OrderedSet),
+    StringAgg,
+    ArrayAgg,
+    /// The transition function, for one group after another.
+    Transition,
+}
+
+impl Method {
+    pub fn is_holistic(&self) -> bool {
+        matches!(self, Self::Holistic(_))
     }
+
+    /// Except for holistic methods, DISTINCT requires a hash table that removes duplicates from the input.
+    pub fn of(call: Ref<Aggref>, only_first_element: bool) -> Self {
+        if is_ordered_set(call) {
+            return Self::Holistic(OrderedSet::of(call).map_or(Holistic::Transition, Holistic::OrderedSet));
+        }
+        let arguments = arguments(call);
+        let can_hash = |clause: Ref<pg_sys::SortGroupClause>| matches!(arguments[..], [only] if key_type(only).is_some() && is_key_equality(clause.eqop, only));
+        let is_plain = call.aggdistinct.is_null();
+        let mergeable = match call.aggfnoid.to_u32() {
+            pg_sys::F_ARRAY_AGG_ANYNONARRAY if only_first_element && is_plain && !call.aggorder.is_null() => {
+                Some(Self::FirstElement)
+            }
+            pg_sys::F_ARRAY_AGG_ANYNONARRAY => return Self::Holistic(Holistic::ArrayAgg),
+            pg_sys::F_STRING_AGG_TEXT_TEXT | pg_sys::F_STRING_AGG_BYTEA_BYTEA => {
+                return Self::Holistic(Holistic::StringAgg);
+            }
+            pg_sys::F_ARRAY_AGG_ANYARRAY => None,
+            _ if !call.aggorder.is_null() || !items!(call.aggdistinct, SortGroupClause).all(can_hash) => None,
+            _ => native(call, &arguments).or_else(|| {
+                (is_plain && AggregateSupport::get(call.aggfnoid).is_combinable(call.aggtranstype))
+                    .then_some(Self::Combinable)
+            }),
+        };
+        mergeable.unwrap_or(Self::Holistic(Holistic::Transition))
+    }
+}
+
+pub fn is_ordered_set(call: Ref<Aggref>) -> bool {
+    call.aggkind as u8 != NORMAL
+}
+
+/// The aggregated arguments, followed by the expressions that only ORDER BY uses.
+pub fn arguments(call: Ref<Aggref>) -> Vec<NodeRef> {
+    items!(call.args, TargetEntry).map(Ref::value).collect()
+}
+
+/// Says why PostgreSQL has to run a call, if it has to.
+pub fn check_supported(call: Ref<Aggref>) -> Result<(), &'static str> {
+    // SAFETY: only reads the tree.
+    if call.node().is_volatile() || unsafe { pg_sys::contain_subplans(call.raw().cast()) } {
+        return Err("a volatile function or a subquery in an aggregate");
+    }
+    if call.agglevelsup != 0 {
+        return Err("an aggregate of another query level");
+    }
+    if children!(call.aggdirectargs).into_iter().any(NodeRef::has_columns) {
+        return Err("a column in a direct argument of an ordered-set aggregate");
+    }
+    let mut types =
+        arguments(call).into_iter().chain(child!(call.aggfilter)).map(NodeRef::result_type).chain([call.aggtype]);
+    if types.any(|type_oid| kind_of(type_oid).is_none()) {
+        return Err("an aggregate of a pseudo-type");
+    }
+    Ok(())
+}
+
+fn native(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Method> {
+    if let Some(function) = simple(call.aggfnoid).or_else(|| Some(Function::Sketch(Approximate::of(call)?.call.kind))) {
+        return Some(Method::Kernel(function));
+    }
+    if let Some(fold) = Fold::of(call.aggfnoid) {
+        return Some(Method::Fold(fold));
+    }
+    let is_builtin = catalog::is_builtin(call.aggfnoid);
+    let name = if is_builtin {
+        catalog::Function::get(call.aggfnoid).name
+    } else {
+        let support = AggregateSupport::get(call.aggfnoid);
+        orochi_function_name(support.finalize?).filter(|name| name == "first_last_result")?;
+        orochi_function_name(support.transition)?
+    };
+    let greatest = match name.as_str() {
+        "max" | "last_add" => true,
+        "min" | "first_add" => false,
+        _ => return None,
+    };
+    let key = catalog::base_type(arguments.last()?.result_type());
+    if is_builtin && let Some(order) = extreme_order(key, call.inputcollid) {
+        return Some(Method::Kernel(Function::Extreme { greatest, order }));
+    }
+    let entry = type_entry(key, pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR);
+    let has_collation = call.inputcollid != pg_sys::InvalidOid || catalog::type_collation(key) == pg_sys::InvalidOid;
+    let operator = if greatest { entry.gt_opr } else { entry.lt_opr };
+    (has_collation && operator != pg_sys::InvalidOid).then_some(Method::FirstBy(operator))
 }
 
 fn simple(function: Oid) -> Option<Function> {
@@ -95,70 +179,23 @@ fn simple(function: Oid) -> Option<Function> {
     }
 }
 
-/// PostgreSQL's own `min` and `max`, which go by the default order of their type.
-///
-/// # Safety
-/// As for [`function_of`].
-unsafe fn extreme(call: &Aggref, argument: Oid) -> Option<Function> {
-    // SAFETY: catalog look-ups, inside a transaction.
-    unsafe {
-        if call.aggfnoid.to_u32() >= pg_sys::FirstNormalObjectId {
-            return None;
+/// How the kernel of `min` and `max` compares the values of a type, if it does.
+fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
+    // SAFETY: queries are planned and run inside a transaction.
+    let is_bytewise =
+        || columns::order(type_oid) == orochi_encoding::Order::Bytes && unsafe { sorted_by_bytes(collation, type_oid) };
+    Some(match kind_of(type_oid)? {
+        Kind::Word(_) if columns::order(type_oid) == orochi_encoding::Order::Signed => Order::Words,
+        Kind::Float4 => Order::Float4,
+        Kind::Float8 => Order::Float8,
+        Kind::Numeric => Order::Numeric,
+        Kind::Bytes(Physical::Varlena { .. }) if is_bytewise() => Order::Memory,
+        Kind::Bytes(Physical::Fixed { .. }) if is_bytewise() => Order::Fixed,
+        Kind::Bytes(Physical::Varlena { .. })
+            if type_entry(type_oid, pg_sys::TYPECACHE_CMP_PROC).cmp_proc != pg_sys::InvalidOid =>
+        {
+            Order::Server
         }
-        let name = pg_sys::get_func_name(call.aggfnoid);
-        if name.is_null() {
-            return None;
-        }
-        let greatest = match CStr::from_ptr(name).to_bytes() {
-            b"max" => true,
-            b"min" => false,
-            _ => return None,
-        };
-        let order = match (columns::order(argument), kind_of(argument)?) {
-            (orochi_encoding::Order::Signed, Kind::Word(_)) => Order::Words,
-            (_, Kind::Float4) => Order::Float4,
-            (_, Kind::Float8) => Order::Float8,
-            (_, Kind::Numeric) => Order::Numeric,
-            (orochi_encoding::Order::Bytes, Kind::Bytes(physical)) => {
-                let by_bytes = sorted_by_bytes(call.inputcollid, argument);
-                match physical {
-                    orochi_encoding::Physical::Varlena { .. } if by_bytes => Order::Memory,
-                    orochi_encoding::Physical::Fixed { .. } if by_bytes => Order::Fixed,
-                    _ => Order::Server,
-                }
-            }
-            (_, Kind::Bytes(_)) => Order::Server,
-            _ => return None,
-        };
-        Some(Function::Extreme { greatest, order })
-    }
-}
-
-/// How the values of a grouping expression are told apart, if that is by their bytes or numbers.
-///
-/// # Safety
-/// `expression` must be one of the query that is being planned.
-pub unsafe fn equality_of(expression: *mut pg_sys::Node) -> Option<Equality> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let type_oid = pg_sys::exprType(expression);
-        if !equal_by_bytes(pg_sys::exprCollation(expression), type_oid) {
-            return None;
-        }
-        match (kind_of(type_oid)?, columns::order(type_oid)) {
-            (Kind::Truth, _) => Some(Equality::Whole),
-            (Kind::Word(_), order) if order != orochi_encoding::Order::None => Some(Equality::Whole),
-            (Kind::Float4, _) => Some(Equality::Float4),
-            (Kind::Float8, _) => Some(Equality::Float8),
-            (Kind::Numeric, _) => Some(Equality::Numeric),
-            (Kind::Bytes(orochi_encoding::Physical::Varlena { .. }), orochi_encoding::Order::Bytes) => {
-                Some(Equality::Content)
-            }
-            (Kind::Bytes(orochi_encoding::Physical::Varlena { .. }), orochi_encoding::Order::Padded) => {
-                Some(Equality::Padded)
-            }
-            (Kind::Bytes(_), orochi_encoding::Order::Bytes) => Some(Equality::Whole),
-            _ => None,
-        }
-    }
+        _ => return None,
+    })
 }

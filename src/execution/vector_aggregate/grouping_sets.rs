@@ -1,18 +1,19 @@
 //! GROUPING SETS, ROLLUP and CUBE.
 //!
 //! Rows are first grouped by all keys, and those states are then combined for each set. The set number is an extra key,
-//! which distinguishes an omitted key from a NULL in the data.
+//! which distinguishes an omitted key from a NULL in the data. With DISTINCT or holistic aggregates, each row is added once per set instead.
 
+use super::partitions::Layout;
 use super::plan::Grouping;
-use super::spill::merge_states;
-use super::state::{State, short};
-use crate::execution::records::{self, Records};
+use super::state::State;
+use crate::pg::node::NodeRef;
+use std::rc::Rc;
+
 use crate::pg::compat::{self, int_list, pointers};
-use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, List, Node, NodeTag, PlannerInfo, SortGroupClause};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::KeyValue;
-use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
+use orochi_kernels::batch::{Column, Kind, Values};
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
@@ -132,53 +133,38 @@ unsafe extern "C-unwind" fn name(node: *mut Node, context: *mut c_void) -> bool 
 }
 
 impl State {
-    /// Makes the groups of sets without keys, which there are also if there are no rows.
-    pub fn add_empty_sets(&mut self) -> Result<(), OrochiError> {
-        let nulls: Vec<Column> = self.key_types.iter().map(|(kind, _)| Column::null(*kind)).collect();
-        let mut groups = Box::new([0; MAX_ROWS]);
-        for (number, _) in self.sets.iter().enumerate().filter(|(_, keys)| keys.is_empty()) {
-            let number = number_column(number);
-            let columns: Vec<&Column> = nulls.iter().take(self.keys.len()).chain(Some(&number)).collect();
-            self.groups.assign(&columns, &Selection::first(1), &mut groups).map_err(short)?;
-        }
-        for aggregate in &mut self.aggregates {
-            aggregate.grow(self.groups.len()).map_err(short)?;
-        }
-        Ok(())
-    }
-
-    /// Adds records of keys and states to the groups of each set.
-    pub fn merge_sets(&mut self, records: &Records) -> Result<(), OrochiError> {
-        let mut readers = records.readers()?;
-        let kinds: Vec<Kind> = self.key_types.iter().take(self.keys.len()).map(|(kind, _)| *kind).collect();
-        let mut columns =
-            kinds.iter().map(|kind| records::gather(&mut readers, *kind)).collect::<Result<Vec<_>, _>>()?;
-        // As dictionary entries, the values are interned once for all sets.
-        for column in &mut columns {
-            if let Values::Bytes(bytes) = &mut column.values {
-                bytes.codes.get_or_insert_with(|| (0..bytes.starts.len() as u16).collect());
-            }
-        }
-        let nulls: Vec<Column> = kinds.iter().map(|kind| Column::null(*kind)).collect();
-        for (number, keys) in self.sets.iter().enumerate() {
-            let number = number_column(number);
-            let known = columns.iter().zip(&nulls).enumerate();
-            let known = known.map(|(key, (column, null))| if keys.contains(&key) { column } else { null });
-            let columns: Vec<&Column> = known.chain(Some(&number)).collect();
-            merge_states(&mut self.groups, &mut self.aggregates, &mut self.server, &columns, readers.clone())?;
-        }
-        Ok(())
-    }
-
     /// What a call of GROUPING gives for a group: a bit for each expression, 1 if its set leaves it out.
     pub fn answer(&self, group: usize, question: &[usize]) -> i64 {
-        let KeyValue::Word(number) = self.groups.key(group, self.keys.len()) else { return 0 };
+        let KeyValue::Word(number) = self.table.groups.key(group, self.keys.len()) else { return 0 };
         let Some(set) = self.sets.get(number as usize) else { return 0 };
         question.iter().fold(0, |bits, key| bits << 1 | i64::from(!set.contains(key)))
     }
 }
 
 /// The number of a set in all rows.
-fn number_column(number: usize) -> Column {
-    Column { values: Values::Words(vec![number as i64].into()), nulls: Selection::none(), same: true }
+pub fn number_column(number: usize) -> Rc<Column> {
+    Rc::new(Column { values: Values::Words(vec![number as i64].into()), nulls: Selection::none(), same: true })
+}
+
+/// All key columns for one set: those that it has, NULL for the others, and its number.
+pub fn keys_of_set(
+    layout: &Layout,
+    number: usize,
+    present: impl IntoIterator<Item = (usize, Rc<Column>)>,
+) -> Vec<Rc<Column>> {
+    let mut keys = vec![None; layout.keys.len() - 1];
+    present.into_iter().for_each(|(key, column)| keys[key] = Some(column));
+    let keys = keys
+        .into_iter()
+        .zip(&layout.keys)
+        .map(|(column, (kind, _))| column.unwrap_or_else(|| Rc::new(Column::null(*kind))));
+    keys.chain([number_column(number)]).collect()
+}
+
+/// An aggregate's argument with the child's `columns` replaced by their [`names_above`], under which setrefs.c finds them.
+pub fn renamed(expression: NodeRef, columns: &[NodeRef], names: &[NodeRef]) -> NodeRef {
+    match columns.iter().position(|column| column.equals(expression)) {
+        Some(column) => names[column],
+        None => expression.map_children(&mut |child| renamed(child, columns, names)),
+    }
 }

@@ -1,7 +1,8 @@
 //! Computes whole-table `count`, `min` and `max` from stripe metadata.
 
+use super::aggregates::Aggregates;
 use super::shape::Shape;
-use super::state::{State, short, trouble};
+use super::state::{State, trouble};
 use crate::execution::columnar_scan::lineage::ScanColumn;
 use crate::execution::columnar_scan::node;
 use crate::execution::columnar_scan::summary::{Known, Summary};
@@ -12,7 +13,7 @@ use crate::pg::pg_sys::{self, CustomScanState, PlanState, Var};
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{Order, Selection};
 use orochi_kernels::aggregate::{self, Function, Members, Reader};
-use orochi_kernels::batch::{Column, Kind, Values};
+use orochi_kernels::batch::{Column, Values};
 
 /// What was asked of the stripes: for each aggregate the column, if it has one.
 pub struct Asked {
@@ -31,7 +32,8 @@ pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &Sta
         if !node::state(scan).runtime_filters.is_empty()
             || !state.keys.is_empty()
             || !(*(*child).plan).qual.is_null()
-            || state.calls.is_empty()
+            || state.table.aggregates.len() == 0
+            || !state.table.aggregates.are_plain_kernels()
         {
             return None;
         }
@@ -39,13 +41,9 @@ pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &Sta
         let expressions = pointers::<pg_sys::Node>((*own).custom_exprs);
         let Shape { calls, .. } = Shape::decode((*own).custom_private)?;
         let mut columns = Vec::new();
-        for (call, [argument, _]) in state.calls.iter().zip(calls) {
-            let bounds = matches!(call.function, Function::Extreme { order: aggregate::Order::Words, .. })
-                && matches!(call.kind, Some(Kind::Word(_)));
-            if call.condition.is_some() || call.distinct.is_some() {
-                return None;
-            }
-            columns.push(match (call.function, argument) {
+        for (call, [argument, _]) in state.table.aggregates.kernels.iter().zip(calls) {
+            let bounds = matches!(call.function(), Function::Extreme { order: aggregate::Order::Words, .. });
+            columns.push(match (call.function(), argument) {
                 (Function::Rows, None) => None,
                 (function, Some(argument)) if bounds || function == Function::Count => {
                     let var = expressions.get(argument)?.cast::<Var>();
@@ -71,11 +69,10 @@ impl Asked {
     pub fn add_to(self, state: &mut State) -> Result<(), OrochiError> {
         let Some(summary) = self.filter.0.borrow_mut().summarize(None) else { return Ok(()) };
         let mut known = summary.columns.iter();
-        let State { calls, aggregates, server, .. } = state;
-        for ((call, aggregate), column) in calls.iter().zip(aggregates).zip(self.columns) {
-            aggregate.grow(1).map_err(short)?;
+        let Aggregates { kernels, server, .. } = &mut state.table.aggregates;
+        for (aggregate, column) in kernels.iter_mut().zip(self.columns) {
             let known = column.and_then(|_| known.next());
-            if let Function::Extreme { .. } = call.function {
+            if let Function::Extreme { .. } = aggregate.function() {
                 let Some(bounds) = known.and_then(Known::bounds) else { continue };
                 let column =
                     Column { values: Values::Words(bounds.to_vec().into()), nulls: Selection::none(), same: false };

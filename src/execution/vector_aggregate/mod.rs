@@ -4,8 +4,10 @@
 //! arrays indexed by group. The node's slots have the child's columns, with only the keys filled in, followed by the
 //! aggregates. PostgreSQL evaluates HAVING and the target list.
 
+mod aggregates;
 mod approximate;
 mod batches;
+mod block_store;
 mod compile;
 mod dependence;
 mod distinct;
@@ -14,19 +16,25 @@ mod fallback;
 mod functions;
 mod group_count;
 mod grouping_sets;
+mod inputs;
+mod key_types;
 mod metadata;
 mod node;
 mod output;
+mod partitions;
 mod plan;
 pub mod planning;
+mod resources;
 mod server;
 mod shape;
 mod spill;
 mod spread;
 mod state;
+mod strategy;
+mod table;
 mod together;
 
 pub use dependence::all_depend;
-pub use functions::equality_of;
+pub use key_types::equality_of;
 pub use node::register;
 pub use server::Server;

@@ -2,22 +2,22 @@
 
 use super::batches::Output;
 use super::compile::compile;
+use super::output::RowOutput;
 use super::plan::Mode;
-use super::state::{State, short};
-use super::together::phase;
-use super::{fallback, metadata, output, planning};
+use super::state::State;
+use super::together::Phases;
+use super::{fallback, metadata, planning};
 use crate::execution::batch_node::{Batch, BatchNode, Keys};
 use crate::execution::batch_source::Source;
 use crate::execution::custom_node::{self, Methods};
-use crate::execution::shared_state::{self, SharedState};
+use crate::execution::shared_state::{self};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::check_for_interrupts;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::*;
 use orochi_encoding::Selection;
-use orochi_kernels::batch::MAX_ROWS;
 use pgrx::pg_guard;
+use std::ops::Range;
 use std::result::Result;
 
 custom_node::computing_node!(c"VectorAggregate", State, &BATCH_NODE);
@@ -30,7 +30,7 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ReScanCustomScan: Some(rescan),
     EstimateDSMCustomScan: Some(shared_state::estimate),
     InitializeDSMCustomScan: Some(shared_state::initialize::<State>),
-    ReInitializeDSMCustomScan: Some(shared_state::reinitialize::<State>),
+    ReInitializeDSMCustomScan: Some(reinitialize),
     InitializeWorkerCustomScan: Some(shared_state::initialize_worker::<State>),
     ShutdownCustomScan: Some(shared_state::shutdown::<State>),
     ExplainCustomScan: Some(super::explain::explain),
@@ -89,13 +89,11 @@ unsafe fn next_batch(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool)
         let search = || {
             let state = state(node);
             loop {
-                if !find_group(node, state)? {
-                    return Ok(None);
-                }
+                let Some((groups, rows)) = next_groups(node, state)? else { return Ok(None) };
                 MemoryContextReset((*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
-                let batch = with_output(node, |output, state| output.next(state, wanted))?;
+                let batch = with_output(node, |output, state| output.next(state, groups, rows, wanted))?;
                 if let Some(instrument) = (*node).ss.ps.instrument.as_mut() {
-                    instrument.nfiltered1 += (batch.len - batch.rows.count()) as f64;
+                    instrument.nfiltered1 += (rows.count() - batch.rows.count()) as f64;
                 }
                 if !batch.rows.is_empty() {
                     return Ok(Some(batch));
@@ -141,99 +139,89 @@ unsafe fn with_output<T>(
     }
 }
 
-/// Reads the child if that has not been done, and goes on to the next file if all groups at hand have come out; false if there are no more.
+/// Reads the child if that has not been done, and returns [`State::next_groups`].
 ///
 /// # Safety
 /// `node` must have begun, and `state` be its state.
-unsafe fn find_group(node: *mut CustomScanState, state: &mut State) -> Result<bool, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !state.filled {
-            read_child(node, state)?;
-        }
-        let (query, area) = ((*(*node).ss.ps.state).es_query_cxt, (*(*node).ss.ps.state).es_query_dsa);
-        while !state.find_group() {
-            if !state.next_file(query)? && !state.next_common(query, area)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+unsafe fn next_groups(
+    node: *mut CustomScanState,
+    state: &mut State,
+) -> Result<Option<(Range<usize>, Selection)>, OrochiError> {
+    if !state.filled {
+        // SAFETY: the node has begun.
+        unsafe { read_child(node, state)? };
     }
+    state.next_groups()
 }
 
 /// The next group.
 #[pg_guard]
 unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
-    // SAFETY: called by ExecScan with the node that `execute` passed.
-    crate::pg::error::error_fields::keep(|| unsafe {
-        let node = scan.cast::<CustomScanState>();
-        let slot = (*scan).ss_ScanTupleSlot;
+    // SAFETY: the executor passes a node of this kind that has begun.
+    unsafe {
+        let (node, slot) = (scan.cast::<CustomScanState>(), (*scan).ss_ScanTupleSlot);
         let state = state(node);
-        if !find_group(node, state).or_raise() {
-            return ExecClearTuple(slot);
+        if state.row_output.store(slot) {
+            return slot;
         }
-        let old = MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
-        output::fill(state, state.next, slot);
-        MemoryContextSwitchTo(old);
-        state.next += 1;
-        slot
-    })
+        crate::pg::error::error_fields::keep(|| {
+            state.row_output = RowOutput::default();
+            let Some((groups, rows)) = next_groups(node, state).or_raise() else { return ExecClearTuple(slot) };
+            state.row_output = state.resources.contexts.in_batch(|| RowOutput::new(state, groups, &rows)).or_raise();
+            state.row_output.store(slot);
+            slot
+        })
+    }
 }
 
-/// Aggregates all that the child has.
+/// Aggregates all rows of the child.
 ///
 /// # Safety
 /// `node` must have begun, and `state` be its state.
 unsafe fn read_child(node: *mut CustomScanState, state: &mut State) -> Result<(), OrochiError> {
-    // SAFETY: the caller's promise.
+    counters::add(Counter::VectorAggregations, 1);
+    let phases = state.resources.shared.map(Phases::attach);
+    // The other processes may have read everything.
+    if phases.as_ref().is_none_or(Phases::is_current) {
+        state.add_empty_groups()?;
+        // SAFETY: `begin` has initialized the child, which only this function reads.
+        unsafe {
+            let child = pointers::<PlanState>((*node).custom_ps)[0];
+            let mut source = Source::new(child, state.kinds[..state.child_columns].to_vec(), state.batches);
+            let asked = if state.mode == Mode::Final { None } else { metadata::ask(node, child, state) };
+            while let Some(batch) = source.next()? {
+                state.resources.contexts.in_batch(|| state.add(&batch))?;
+            }
+            asked.map_or(Ok(()), |asked| asked.add_to(state))?;
+        }
+    }
+    state.filled = true;
+    match phases {
+        Some(phases) => state.share_groups(phases),
+        None => state.finish_input(),
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn reinitialize(
+    node: *mut CustomScanState,
+    context: *mut ParallelContext,
+    shared: *mut std::ffi::c_void,
+) {
+    // SAFETY: the leader calls this after all workers have ended.
     unsafe {
-        let Some(child) = pointers::<PlanState>((*node).custom_ps).first().copied() else { return Ok(()) };
-        let memory = (*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory;
-        let query = (*(*node).ss.ps.state).es_query_cxt;
-        counters::add(Counter::VectorAggregations, 1);
-        if state.mode == Mode::Final {
-            state.read_states(child, query, memory)?;
-        }
-        // The others may have read all there was.
-        let at = state.shared.map_or(phase::READ, SharedState::attach);
-        let mut scratch = Box::new([0; MAX_ROWS]);
-        let mut source = Source::new(child, state.inputs.clone(), state.batches);
-        let asked = if state.mode == Mode::Final { None } else { metadata::ask(node, child, state) };
-        while state.mode != Mode::Final
-            && at == phase::READ
-            && let Some(batch) = source.next()?
-        {
-            check_for_interrupts();
-            MemoryContextReset(memory);
-            let old = MemoryContextSwitchTo(memory);
-            let added = state.add(&batch, &mut scratch);
-            MemoryContextSwitchTo(old);
-            added?;
-            state.spill_if_large(query)?;
-        }
-        if let Some(asked) = asked {
-            asked.add_to(state)?;
-        }
-        state.add_distinct(query)?;
-        match state.shared {
-            Some(shared) => state.share_groups(shared, at, query, (*(*node).ss.ps.state).es_query_dsa)?,
-            None => state.finish_spill(query),
-        }
-        for aggregate in &mut state.aggregates {
-            aggregate.grow(state.groups.len()).map_err(short)?;
-        }
-        state.filled = true;
-        Ok(())
+        state(node).free_shared_blocks().or_raise();
+        ffi::pg_guard_ffi_boundary(|| shared_state::reinitialize::<State>(node, context, shared));
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
+    // SAFETY: the executor passes a node of this kind that has begun.
     unsafe {
         let state = state(node);
         state.clear();
-        state.program.restart();
+        state.inputs.program.restart();
         if let Some(output) = &mut state.output {
             output.restart();
         }
@@ -246,6 +234,6 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::end::<State>(node, State::forget_files) }
+    // SAFETY: the executor calls this once, with a node of this kind.
+    unsafe { custom_node::end::<State>(node, State::clear) }
 }

@@ -4,12 +4,10 @@
 //! to these places. `custom_exprs` holds the arguments of the aggregates and the conditions of their FILTER clauses, which setrefs.c turns into
 //! references to the child's output; `custom_private` holds a [`Shape`](super::shape::Shape).
 
-use super::functions::{equality_of, function_of};
-use crate::execution::expression::kind_of;
-use crate::pg::compat::pointers;
-use crate::pg::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag, TargetEntry};
-use orochi_kernels::aggregate::Equality;
-use orochi_kernels::batch::Kind;
+use super::functions::check_supported;
+use super::key_types::equality_of;
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag};
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
@@ -81,34 +79,9 @@ impl Grouping {
             if search.keys.len() > 60 {
                 return Err("more than 60 grouping expressions");
             }
-            for call in &search.calls {
-                function_of(&**call)?;
-                let parts =
-                    pointers::<TargetEntry>((**call).args).into_iter().map(|entry| (*entry).expr.cast::<Node>());
-                for part in parts.chain(Some((**call).aggfilter.cast::<Node>())).filter(|part| !part.is_null()) {
-                    if pg_sys::contain_volatile_functions(part) || pg_sys::contain_subplans(part) {
-                        return Err("a volatile function or a subquery in an aggregate");
-                    }
-                    if kind_of(pg_sys::exprType(part)).is_none() {
-                        return Err("an aggregate of a pseudo-type");
-                    }
-                }
-            }
+            search.calls.iter().try_for_each(|call| check_supported(Ref::of(*call)))?;
             Ok(Grouping { keys: search.keys, calls: search.calls, questions: search.questions })
         }
-    }
-
-    /// Kind and equality of each key.
-    ///
-    /// # Safety
-    /// As for [`Self::find`], with the same child.
-    pub unsafe fn key_types(&self, child: &[*mut Node]) -> Vec<(Kind, Equality)> {
-        // SAFETY: the caller's promise.
-        let types = self.keys.iter().filter_map(|key| unsafe {
-            let expression = *child.get(*key)?;
-            Some((kind_of(pg_sys::exprType(expression))?, equality_of(expression)?))
-        });
-        types.collect()
     }
 }
 

@@ -1,11 +1,14 @@
 //! Planner paths for VectorAggregate.
 
 use super::dependence::all_depend;
+use super::functions::arguments;
 use super::group_count::group_count;
-use super::grouping_sets::{Sets, as_below, names_above};
+use super::grouping_sets::{Sets, as_below, names_above, renamed};
+use super::key_types::is_key_equality;
 use super::node;
 use super::plan::{self, Grouping, Mode};
 use super::shape::Shape;
+use super::strategy::{Strategy, partition_bits};
 use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{BatchPath, any_source, can_project, gives_batches};
 use crate::execution::custom_node::Methods;
@@ -14,6 +17,7 @@ use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::OrochiError;
+use crate::pg::node::{NodeRef, Ref, child, children};
 use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
 use std::result::Result;
@@ -47,6 +51,8 @@ struct AggregatePath {
     mode: Mode,
     /// All that is put out is a key, as for SELECT DISTINCT.
     keys_only: bool,
+    /// The estimated number of groups before HAVING.
+    groups: f64,
 }
 
 /// What a query's aggregation consists of.
@@ -77,7 +83,8 @@ pub unsafe fn add_paths(
     // SAFETY: the caller's promise.
     unsafe {
         let query = (*root).parse;
-        if !settings::enable_vectorized_execution() || extra.is_null() {
+        if !settings::enable_vectorized_execution() || extra.is_null() || !uses_key_equality(root, (*query).groupClause)
+        {
             return;
         }
         let having = (*extra).havingQual.cast::<List>();
@@ -99,7 +106,11 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
     unsafe {
         // Above groups there is nothing yet that tells aggregates from columns.
         let groups = (*input).reloptkind == RelOptKind::RELOPT_UPPER_REL;
-        if !settings::enable_vectorized_execution() || (*(*root).parse).hasDistinctOn || groups {
+        if !settings::enable_vectorized_execution()
+            || (*(*root).parse).hasDistinctOn
+            || groups
+            || !uses_key_equality(root, (*(*root).parse).distinctClause)
+        {
             return;
         }
         let Some((child, _)) = any_source((*input).pathlist) else { return };
@@ -132,9 +143,10 @@ impl Aggregation {
             if let Some((child, cost)) = any_source((*input).pathlist)
                 && let Ok(grouping) = self.grouping(child)
             {
-                let path = match self.sets {
-                    0 => self.path(child, cost, &grouping, Mode::Whole, self.target),
-                    _ => self.path_of_sets(child, cost, &grouping),
+                let path = if self.sets > 0 && Strategy::new(self.root, &grouping.calls).has_partial_states() {
+                    self.path_of_sets(child, cost, &grouping)
+                } else {
+                    self.path(child, cost, &grouping, Mode::Whole, self.target)
                 };
                 let path = path.cast::<Path>();
                 self.drop_dearer_sorted(path);
@@ -143,11 +155,12 @@ impl Aggregation {
             if (*self.output).consider_parallel
                 && let Some((child, cost)) = any_source((*input).partial_pathlist)
                 && let Ok(grouping) = self.grouping(child)
-                // What is the same in two workers would count twice.
-                && grouping.calls.iter().all(|call| (**call).aggdistinct.is_null())
             {
-                self.add_parallel_path(child, cost, &grouping);
-                if !grouping.keys.is_empty() && self.sets == 0 {
+                let has_partial_states = Strategy::new(self.root, &grouping.calls).has_partial_states();
+                if has_partial_states {
+                    self.add_parallel_path(child, cost, &grouping);
+                }
+                if !has_partial_states || !grouping.keys.is_empty() && self.sets == 0 {
                     self.add_common_paths(child, cost, &grouping);
                 }
             }
@@ -203,11 +216,6 @@ impl Aggregation {
             // SAFETY: only walks expressions of this query.
             if self.wanted.iter().any(|node| !self.is_group(*node) && unsafe { contain_subplans(*node) }) {
                 return Err("a subquery with grouping sets");
-            }
-            // What is the same in two sets would count twice.
-            // SAFETY: the calls are the query's.
-            if found.calls.iter().any(|call| unsafe { !(**call).aggdistinct.is_null() }) {
-                return Err("DISTINCT with grouping sets");
             }
         } else if !found.questions.is_empty() {
             return Err("GROUPING without grouping sets");
@@ -275,8 +283,12 @@ impl Aggregation {
             (*base).path.parallel_safe = (*self.output).consider_parallel && (*child).parallel_safe;
             (*base).path.parallel_workers = if mode == Mode::Partial { (*child).parallel_workers } else { 0 };
             (*base).path.rows = known.filter(|_| mode != Mode::Partial).unwrap_or(groups);
-            let sets = if mode == Mode::Final { self.sets.max(1) as f64 } else { 1.0 };
-            (*base).path.startup_cost = cost + (*child).rows * sets * values * VALUE_COST * cpu_operator_cost;
+            let sets = if mode != Mode::Partial { self.sets.max(1) as f64 } else { 1.0 };
+            (*base).path.startup_cost = cost
+                + (*child).rows
+                    * sets
+                    * (values * VALUE_COST + Strategy::new(self.root, &grouping.calls).row_cost)
+                    * cpu_operator_cost;
             if mode != Mode::Final {
                 let arguments: Cost = grouping.calls.iter().map(|call| string_cost((**call).args)).sum();
                 (*base).path.startup_cost += (*child).rows * (arguments + string_cost((*(*child).pathtarget).exprs));
@@ -293,10 +305,11 @@ impl Aggregation {
             (*base).methods = &raw const PATH_METHODS.0;
             (*path).base.batch_cost =
                 (*base).path.startup_cost + groups * calls as f64 * OUTPUT_COST * cpu_operator_cost;
-            (*path).base.batches = mode != Mode::Partial && can_project(having);
+            (*path).base.batches = can_project(having);
             (*path).base.target = if can_project((*target).exprs) { target } else { std::ptr::null_mut() };
             (*path).having = having;
             (*path).mode = mode;
+            (*path).groups = groups;
             (*path).keys_only = self.keys_only;
             path
         }
@@ -338,7 +351,10 @@ impl Aggregation {
             let path = &raw mut (*self.path(child, cost, grouping, Mode::Whole, self.target)).base.base.path;
             let all = (*(*child).parent).rows;
             let share = if all > 0.0 { ((*child).rows / all).min(1.0) } else { 1.0 };
-            let common = 1.0 - self.clustering(child);
+            // Partitioned input needs no further exchange.
+            let is_partitioned =
+                Strategy::new(self.root, &grouping.calls).is_partitioned(self.group_count((*child).rows), self.sets);
+            let common = if is_partitioned { 0.0 } else { 1.0 - self.clustering(child) };
             let each = (GROUP_COST + common * EXCHANGE_COST) * cpu_operator_cost;
             let exchange = MEETING_COST * cpu_tuple_cost + self.group_count((*child).rows) * each;
             let mut rows = (*path).rows;
@@ -422,7 +438,7 @@ unsafe extern "C-unwind" fn plan_path(
 ) -> *mut Plan {
     // SAFETY: core's arguments; the node is zeroed, then its fields are set.
     unsafe {
-        let AggregatePath { having, mode, keys_only, .. } = *path.cast::<AggregatePath>();
+        let AggregatePath { having, mode, keys_only, groups: group_count, .. } = *path.cast::<AggregatePath>();
         let Some(child) = pointers::<Plan>(plans).first().copied() else {
             OrochiError::Internal("VectorAggregate has no child plan".into()).raise();
         };
@@ -430,6 +446,10 @@ unsafe extern "C-unwind" fn plan_path(
             pointers::<TargetEntry>((*child).targetlist).iter().map(|entry| (**entry).expr.cast()).collect();
         let mut wanted: Vec<*mut Node> =
             pointers::<TargetEntry>(targets).iter().map(|entry| (**entry).expr.cast()).collect();
+        if targets.is_null() {
+            // A projection above will supply the target list.
+            wanted = pointers((*(*path).path.pathtarget).exprs);
+        }
         wanted.extend(pointers::<Node>(having));
         let below: Vec<*mut Node> = wanted.iter().map(|expression| as_below(root, *expression)).collect();
         // What a partial aggregation puts out is keys and states.
@@ -437,7 +457,9 @@ unsafe extern "C-unwind" fn plan_path(
         let unplanned = |reason| OrochiError::Internal(format!("could not create VectorAggregate plan: {reason}"));
         let mut grouping = Grouping::find(&columns, &groups, &below).map_err(unplanned).or_raise();
         let sets = match mode {
-            Mode::Final => Sets::find(root, &grouping, &columns, &groups).map_err(unplanned).or_raise(),
+            Mode::Final | Mode::Whole if !keys_only => {
+                Sets::find(root, &grouping, &columns, &groups).map_err(unplanned).or_raise()
+            }
             _ => Sets::default(),
         };
         let known = columns.iter().copied().chain(grouping.questions.iter().map(|question| question.cast()));
@@ -451,8 +473,22 @@ unsafe extern "C-unwind" fn plan_path(
         (*scan).methods = &raw const node::SCAN_METHODS.0;
         (*scan).custom_plans = plans;
         let batches = pointers::<Path>((*path).custom_paths).first().is_some_and(|child| gives_batches(*child));
-        let shape = Shape { mode, batches, sets: sets.sets, questions: sets.questions, ..Shape::default() };
+        let strategy = Strategy::new(root, &grouping.calls);
+        let shape = Shape {
+            mode,
+            batches,
+            is_partitioned: strategy.is_partitioned(group_count, sets.sets.len()),
+            partition_bits: partition_bits((*child).plan_rows),
+            first_elements: strategy.first_elements,
+            sets: sets.sets,
+            questions: sets.questions,
+            ..Shape::default()
+        };
         fill(scan, &names, &grouping, shape);
+        if let Some(arguments) = NodeRef::new((*scan).custom_exprs).filter(|_| names != columns) {
+            let [columns, names] = [columns, names].map(|nodes| NodeRef::members(crate::pg::compat::list(nodes)));
+            (*scan).custom_exprs = renamed(arguments, &columns, &names).copy().raw();
+        }
         scan.cast()
     }
 }
@@ -480,19 +516,34 @@ unsafe fn fill(scan: *mut CustomScan, columns: &[*mut Node], grouping: &Grouping
                 shape.calls.push([plan::state_column(columns, *call), None]);
                 continue;
             }
-            let mut place = |expression: *mut Node| {
-                (!expression.is_null()).then(|| {
-                    expressions.push(expression);
-                    expressions.len() - 1
-                })
+            let mut append = |nodes: &[NodeRef]| {
+                expressions.extend(nodes.iter().map(|node| node.raw::<Node>()));
+                (!nodes.is_empty()).then(|| expressions.len() - nodes.len())
             };
-            let argument = pointers::<TargetEntry>((**call).args).first().map(|entry| (**entry).expr.cast());
-            shape.calls.push([argument.and_then(&mut place), place((**call).aggfilter.cast())]);
+            let call = Ref::of(*call);
+            shape.calls.push([
+                append(&[arguments(call), children!(call.aggdirectargs)].concat()),
+                append(child!(call.aggfilter).as_slice()),
+            ]);
         }
         for expression in expressions {
             (*scan).custom_exprs = lappend((*scan).custom_exprs, copyObjectImpl(expression.cast()));
         }
         (shape.columns, shape.keys) = (columns.len(), grouping.keys.clone());
         (*scan).custom_private = shape.encode();
+    }
+}
+
+/// Whether GROUP BY or DISTINCT compares all keys with their default equality.
+///
+/// # Safety
+/// The clauses must belong to the query that `root` plans.
+unsafe fn uses_key_equality(root: *mut PlannerInfo, clauses: *mut List) -> bool {
+    // SAFETY: each clause refers to an entry of the target list.
+    unsafe {
+        pointers::<SortGroupClause>(clauses).into_iter().all(|clause| {
+            NodeRef::new(get_sortgroupclause_expr(clause, (*root).processed_tlist))
+                .is_some_and(|key| is_key_equality((*clause).eqop, key))
+        })
     }
 }

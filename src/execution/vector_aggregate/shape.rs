@@ -19,7 +19,13 @@ pub struct Shape {
     /// Which of the keys each call of GROUPING asks about.
     pub questions: Vec<Vec<usize>>,
     /// Of each aggregate where its argument is in `custom_exprs`, or its state among the child's columns, and where its condition is.
+    /// Further arguments follow the first, and the direct arguments follow those.
     pub calls: Vec<[Option<usize>; 2]>,
+    /// The calls of `array_agg` of which only the first element is used.
+    pub first_elements: Vec<usize>,
+    /// All rows are partitioned before they are aggregated.
+    pub is_partitioned: bool,
+    pub partition_bits: u32,
 }
 
 impl Shape {
@@ -30,13 +36,26 @@ impl Shape {
     pub unsafe fn encode(&self) -> *mut List {
         // SAFETY: the caller's promise.
         unsafe {
-            let head = integers([self.mode as usize, usize::from(self.batches), self.columns]);
+            let head = integers([
+                self.mode as usize,
+                usize::from(self.batches),
+                self.columns,
+                self.is_partitioned.into(),
+                self.partition_bits as usize,
+            ]);
             // Zero is nothing.
             let calls = integers(self.calls.iter().flatten().map(|place| place.map_or(0, |place| place + 1)));
             let lists =
                 |lists: &[Vec<usize>]| crate::pg::compat::list(lists.iter().map(|list| integers(list.iter().copied())));
             let keys = integers(self.keys.iter().copied());
-            crate::pg::compat::list([head, keys, calls, lists(&self.sets), lists(&self.questions)])
+            crate::pg::compat::list([
+                head,
+                keys,
+                calls,
+                lists(&self.sets),
+                lists(&self.questions),
+                integers(self.first_elements.iter().copied()),
+            ])
         }
     }
 
@@ -52,8 +71,10 @@ impl Shape {
         // SAFETY: as above.
         let lists = |list: *mut List| unsafe { pointers::<List>(list) }.into_iter().map(numbers).collect();
         // SAFETY: as above.
-        let &[head, keys, calls, sets, questions] = unsafe { pointers::<List>(list) }.as_slice() else { return None };
-        let &[mode, batches, columns] = numbers(head).as_slice() else { return None };
+        let &[head, keys, calls, sets, questions, first_elements] = unsafe { pointers::<List>(list) }.as_slice() else {
+            return None;
+        };
+        let &[mode, batches, columns, is_partitioned, partition_bits] = numbers(head).as_slice() else { return None };
         let mode = *[Mode::Whole, Mode::Partial, Mode::Final].get(mode)?;
         let places = numbers(calls);
         let calls = places.as_chunks::<2>().0.iter().map(|call| call.map(|place| place.checked_sub(1)));
@@ -65,6 +86,9 @@ impl Shape {
             sets: lists(sets),
             questions: lists(questions),
             calls: calls.collect(),
+            first_elements: numbers(first_elements),
+            is_partitioned: is_partitioned == 1,
+            partition_bits: partition_bits as u32,
         })
     }
 }

@@ -1,221 +1,159 @@
-//! Executor state of VectorAggregate: groups and transition states.
+//! Executor state of VectorAggregate.
 
-use super::approximate::Approximate;
 use super::batches::Output;
+use super::distinct::Distinct;
+use super::grouping_sets::{keys_of_set, number_column};
+use super::inputs::Inputs;
+use super::output::RowOutput;
+use super::partitions::{Content, Partitions};
 use super::plan::Mode;
-use super::server::Server;
-use super::spill::Spill;
+use super::resources::Resources;
+use super::table::Table;
 use crate::execution::batch_node::Batch;
-use crate::execution::expression::{Input, Program, Root};
-use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::Oid;
 use orochi_encoding::Selection;
-use orochi_kernels::aggregate::{
-    Aggregate, Equality, Function, Groups, Members, OutOfMemory, Trouble, Waiting, add_all,
-};
-use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
+use orochi_kernels::aggregate::{OutOfMemory, Trouble};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
+use std::ops::Range;
 use std::rc::Rc;
 
-/// An aggregate of the query.
-pub struct Call {
-    /// Which of the aggregates it is.
-    pub number: usize,
-    /// Its column in the slot.
-    pub place: usize,
-    /// Type of the result.
-    pub type_oid: Oid,
-    pub argument: Option<Root>,
-    pub condition: Option<Root>,
-    pub function: Function,
-    pub approximate: Option<Approximate>,
-    /// Kind of the argument.
-    pub kind: Option<Kind>,
-    /// The child's column that has its states, if it has such.
-    pub state: Option<usize>,
-    /// With DISTINCT, the keys and arguments that there were.
-    pub distinct: Option<Box<State>>,
-}
-
-/// What the node knows besides core's part.
 pub struct State {
     pub mode: Mode,
-    /// The child gives batches.
+    /// The child produces batches.
     pub batches: bool,
-    pub program: Program,
-    /// Kinds of the child's columns.
-    pub inputs: Vec<Option<Kind>>,
-    /// The child's columns that are keys.
+    /// The kinds of the scan slot's columns: the child's, the aggregates, and the calls of GROUPING.
+    pub kinds: Vec<Option<Kind>>,
+    pub child_columns: usize,
+    /// The child's columns that are keys. With grouping sets, the table has the set's number as a further key.
     pub keys: Vec<usize>,
-    /// Those of the keys; with grouping sets, that of the set's number behind them.
-    pub key_types: Vec<(Kind, Equality)>,
-    /// Which of the keys each grouping set has, if there are such sets.
+    /// The child's columns that hold partial states.
+    pub states: Vec<usize>,
+    /// The keys of each grouping set, if the query has any.
     pub sets: Vec<Vec<usize>>,
-    /// Calls of GROUPING: their columns in the slot, and which of the keys they ask about.
-    pub questions: Vec<(usize, Vec<usize>)>,
-    pub calls: Vec<Call>,
-    pub groups: Groups,
-    pub aggregates: Vec<Aggregate>,
-    pub server: Server,
+    /// The keys that each call of GROUPING asks about.
+    pub questions: Vec<Vec<usize>>,
+    pub inputs: Inputs,
+    pub table: Table,
+    pub distincts: Vec<Distinct>,
+    pub resources: Resources,
     /// The child has been read.
     pub filled: bool,
-    /// The group that comes next.
+    /// The next group to emit.
     pub next: usize,
-    /// Most bytes that the hash table had.
-    pub peak: usize,
-    pub spill: Spill,
-    /// How many processes are likely to divide the rows.
-    pub processes: usize,
-    /// Others that group with this process, if the plan runs in parallel.
-    pub shared: Option<SharedState>,
-    /// Groups that were given to them.
-    pub given: Vec<bool>,
-    /// How many such tables share the memory.
-    pub tables: usize,
-    /// How groups are given in batches, if they can be.
+    /// By batch, the groups in memory that were passed to the exchange.
+    pub given: Vec<Selection>,
+    /// The partitions that the processes of a parallel plan claim.
+    pub exchange: Option<Partitions>,
+    /// `None` if the output cannot be computed in batches.
     pub output: Option<Box<Output>>,
+    pub row_output: RowOutput,
 }
 
 impl State {
-    /// Forgets all rows.
+    /// Forgets all rows, and removes the temporary files.
     pub fn clear(&mut self) {
-        self.start_over();
-        self.filled = false;
-        self.forget_files();
-        for distinct in self.calls.iter_mut().filter_map(|call| call.distinct.as_deref_mut()) {
-            distinct.clear();
+        self.table.clear();
+        self.distincts.iter_mut().for_each(|distinct| distinct.table.clear());
+        self.exchange.take().into_iter().for_each(|partitions| partitions.store.close());
+        self.resources.release();
+        self.row_output.discard();
+        (self.filled, self.next, self.given) = (false, 0, Vec::new());
+    }
+
+    /// Creates the groups without keys, which exist even for empty input.
+    pub fn add_empty_groups(&mut self) -> Result<(), OrochiError> {
+        let row = Selection::first(1);
+        if self.keys.is_empty() {
+            return self.table.add(Content::Keys, &[], &row, &mut self.resources);
         }
-    }
-
-    /// Removes all temporary files.
-    pub fn forget_files(&mut self) {
-        self.spill.forget();
-        for distinct in self.calls.iter_mut().filter_map(|call| call.distinct.as_deref_mut()) {
-            distinct.forget_files();
+        for (number, _) in self.sets.iter().enumerate().filter(|(_, keys)| keys.is_empty()) {
+            let keys = keys_of_set(&self.table.layout, number, []);
+            self.table.add(Content::Keys, &keys, &row, &mut self.resources)?;
         }
+        Ok(())
     }
 
-    /// Forgets all groups.
-    pub fn start_over(&mut self) {
-        self.groups = Groups::new(self.key_types.iter().copied()).one_of(self.processes);
-        self.aggregates = self.calls.iter().map(|call| Aggregate::new(call.function, call.kind, call.number)).collect();
-        self.next = 0;
-        self.given = Vec::new();
-    }
-
-    /// Goes on to the next group that has not been given to others; false if there is none at hand.
-    pub fn find_group(&mut self) -> bool {
-        while self.given.get(self.next) == Some(&true) {
-            self.next += 1;
+    /// Adds a batch of the child.
+    pub fn add(&mut self, batch: &Batch) -> Result<(), OrochiError> {
+        let mut columns: Vec<Rc<Column>> = self.keys.iter().map(|key| batch.columns[*key].clone()).collect();
+        if !self.sets.is_empty() {
+            // As dictionary entries, the values are interned once for all sets.
+            for column in columns.iter_mut().filter(|column| column.bytes().is_some() && !column.same) {
+                if let Values::Bytes(bytes) = &mut Rc::make_mut(column).values {
+                    bytes.codes.get_or_insert_with(|| (0..bytes.starts.len() as u16).collect());
+                }
+            }
+            columns.push(number_column(0));
         }
-        self.next < self.groups.len()
-    }
-
-    /// Bytes that groups and aggregates hold.
-    pub fn memory(&self) -> usize {
-        self.groups.memory() + self.aggregates.iter().map(Aggregate::memory).sum::<usize>()
-    }
-
-    /// Adds the rows of a batch.
-    pub fn add(&mut self, batch: &Batch, scratch: &mut [u32; MAX_ROWS]) -> Result<(), OrochiError> {
-        if !self.keys.is_empty() {
-            let keys: Vec<&Column> =
-                self.keys.iter().filter_map(|key| batch.columns.get(*key)).map(|key| &**key).collect();
-            self.groups.assign(&keys, &batch.rows, scratch).map_err(short)?;
+        columns.extend(self.states.iter().map(|state| batch.columns[*state].clone()));
+        self.inputs.evaluate(batch, &mut columns)?;
+        self.distincts.iter_mut().try_for_each(|distinct| distinct.add(&columns, &batch.rows, &mut self.resources))?;
+        let content = if self.mode == Mode::Final { Content::States } else { Content::Rows };
+        if self.sets.is_empty() {
+            return self.table.add(content, &columns, &batch.rows, &mut self.resources);
         }
-        // Sums of floats for long runs of a group wait for one another.
-        let mut waiting = Vec::new();
-        let in_runs = self.keys.is_empty() || !self.groups.runs().is_empty();
-        for number in 0..self.calls.len() {
-            let Some((rows, argument)) = self.argument(number, batch)? else { continue };
-            let (Some(call), Some(aggregate)) = (self.calls.get_mut(number), self.aggregates.get_mut(number)) else {
+        for (number, set) in self.sets.iter().enumerate() {
+            let mut expanded =
+                keys_of_set(&self.table.layout, number, set.iter().map(|key| (*key, columns[*key].clone())));
+            expanded.extend_from_slice(&columns[expanded.len()..]);
+            self.resources
+                .contexts
+                .in_batch(|| self.table.add(content, &expanded, &batch.rows, &mut self.resources))?;
+        }
+        Ok(())
+    }
+
+    /// Ends input that no other process shares.
+    pub fn finish_input(&mut self) -> Result<(), OrochiError> {
+        for distinct in &mut self.distincts {
+            distinct.table.finish(&mut self.resources)?;
+            distinct.drain(&mut self.table, &mut self.resources)?;
+        }
+        self.table.finish(&mut self.resources)
+    }
+
+    /// The next batch of complete groups, and those of them that this process emits.
+    pub fn next_groups(&mut self) -> Result<Option<(Range<usize>, Selection)>, OrochiError> {
+        loop {
+            let groups = self.next..self.table.len().min(self.next + MAX_ROWS);
+            if groups.is_empty() {
+                (self.next, self.given) = (0, Vec::new());
+                if !self.table.next_partition(&mut self.resources)? && !self.claim_partition()? {
+                    self.clear();
+                    self.filled = true;
+                    return Ok(None);
+                }
                 continue;
-            };
-            match (&mut call.distinct, argument) {
-                (Some(distinct), Some(argument)) => {
-                    let keys = self.keys.iter().filter_map(|key| batch.columns.get(*key));
-                    distinct.note(keys.chain(Some(&argument)).map(|column| &**column), &rows, &argument)?;
-                }
-                (_, Some(column)) if in_runs && aggregate.adds_floats() => {
-                    waiting.push(Waiting { aggregate: number, column, rows });
-                }
-                (_, argument) => self.add_to(number, argument.as_deref(), &rows, scratch)?,
+            }
+            self.next = groups.end;
+            let rows = Selection::first(groups.len())
+                .and_not(self.given.get(groups.start / MAX_ROWS).unwrap_or(&Selection::none()));
+            if !rows.is_empty() {
+                return Ok(Some((groups, rows)));
             }
         }
-        self.add_floats(&waiting, &batch.rows)?;
-        self.program.forget_batch();
-        Ok(())
     }
 
-    /// The rows that an aggregate takes, and its argument; `None` if there are no such rows.
-    fn argument(&mut self, number: usize, batch: &Batch) -> Result<Option<Taken>, OrochiError> {
-        let (Some(call), Some(aggregate)) = (self.calls.get(number), self.aggregates.get_mut(number)) else {
-            return Ok(None);
-        };
-        aggregate.grow(self.groups.len()).map_err(short)?;
-        let (mut rows, mut input) = (batch.rows, ChildInput(batch));
-        if let Some(condition) = call.condition {
-            self.program.filter(condition, &mut rows, &mut input)?;
+    /// A column of the scan slot, for the selected groups of a range. Of the child's columns only keys exist.
+    pub fn column(&mut self, number: usize, groups: Range<usize>, rows: &Selection) -> Result<Column, OrochiError> {
+        if let Some(key) = self.keys.iter().position(|key| *key == number) {
+            return self.table.key_column(key, groups, rows);
         }
-        // What has no rows is not looked at, and raises nothing.
-        if rows.is_empty() {
-            return Ok(None);
-        }
-        let argument = match call.argument {
-            Some(argument) => Some(self.program.evaluate(argument, &rows, &mut input)?),
-            None => None,
-        };
-        let argument = argument.map(|argument| match &call.approximate {
-            // SAFETY: the column is that of this call's first argument.
-            Some(approximate) => unsafe { approximate.input(argument, &rows, batch.len) },
-            None => argument,
-        });
-        Ok(Some((rows, argument)))
-    }
-
-    /// Adds rows to an aggregate's groups, which are those in `scratch` if there are keys.
-    fn add_to(
-        &mut self,
-        number: usize,
-        argument: Option<&Column>,
-        rows: &Selection,
-        scratch: &[u32; MAX_ROWS],
-    ) -> Result<(), OrochiError> {
-        let (Some(aggregate), server) = (self.aggregates.get_mut(number), &mut self.server) else { return Ok(()) };
-        if self.groups.runs().is_empty() {
-            let members = match self.groups.short_runs() {
-                _ if self.keys.is_empty() => Members::One(0),
-                [] => Members::Each(scratch),
-                runs => Members::Runs(scratch, runs),
-            };
-            return aggregate.add(argument, rows, members, server).map_err(trouble);
-        }
-        // Long runs of a group are added as if there were no other.
-        for (run, group) in self.groups.runs() {
-            let part = rows.and(run);
-            if !part.is_empty() {
-                aggregate.add(argument, &part, Members::One(*group), server).map_err(trouble)?;
+        let missing = || OrochiError::Internal(format!("VectorAggregate output has no column {number}"));
+        let (call, kind) = number
+            .checked_sub(self.child_columns)
+            .zip(self.kinds.get(number).copied().flatten())
+            .ok_or_else(missing)?;
+        match call.checked_sub(self.table.aggregates.len()) {
+            Some(question) => {
+                let answers = groups.map(|group| self.answer(group, &self.questions[question])).collect();
+                Ok(Column { values: Values::Words(answers), nulls: Selection::none(), same: false })
             }
+            None if self.mode == Mode::Partial => self.table.aggregates.states(call..call + 1, groups, rows),
+            None => self.table.aggregates.results(call, kind, groups, rows),
         }
-        Ok(())
-    }
-
-    /// Adds columns of floats, of which `rows` are looked at, to the groups that have runs of them.
-    fn add_floats(&mut self, waiting: &[Waiting], rows: &Selection) -> Result<(), OrochiError> {
-        if waiting.is_empty() {
-            return Ok(());
-        }
-        let everything = [(*rows, 0)];
-        let runs: &[(Selection, u32)] = if self.keys.is_empty() { &everything } else { self.groups.runs() };
-        for (run, group) in runs {
-            add_all(&mut self.aggregates, waiting, run, *group, &mut self.server).map_err(trouble)?;
-        }
-        Ok(())
     }
 }
-
-/// Rows of a batch, and the argument for them.
-type Taken = (Selection, Option<Rc<Column>>);
 
 /// Memory is short.
 pub fn short(_: OutOfMemory) -> OrochiError {
@@ -227,19 +165,5 @@ pub fn trouble(trouble: Trouble) -> OrochiError {
     match trouble {
         Trouble::OutOfMemory => short(OutOfMemory),
         Trouble::Overflow => OrochiError::FloatOverflow,
-    }
-}
-
-/// The columns of a batch.
-struct ChildInput<'a>(&'a Batch);
-
-impl Input for ChildInput<'_> {
-    fn len(&self) -> usize {
-        self.0.len
-    }
-
-    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        let missing = || OrochiError::Internal(format!("VectorAggregate input has no column {number}"));
-        self.0.columns.get(number).cloned().ok_or_else(missing)
     }
 }

@@ -28,17 +28,24 @@ pub trait Server {
 }
 
 impl Sum {
-    fn image(&self) -> Vec<u8> {
+    /// The total at the scale `shown`.
+    fn displayed(&self) -> i128 {
         if self.scale == self.shown {
-            return wide_numeric(self.total, self.shown);
+            return self.total;
         }
-        let hidden = 10i128.checked_pow(self.scale.saturating_sub(self.shown).into()).unwrap_or(1);
-        wide_numeric(self.total / hidden, self.shown)
+        self.total / wide_decimal::shifted(1, self.scale.saturating_sub(self.shown)).unwrap_or(1)
+    }
+
+    fn image(&self) -> Vec<u8> {
+        wide_numeric(self.displayed(), self.shown)
     }
 }
 
 /// Groups that are few.
 const FEW: usize = 64;
+/// The formats of a serialized sum.
+const NARROW: u8 = 0;
+const WIDE: u8 = 1;
 
 /// Sums by group.
 #[derive(Debug, Default)]
@@ -74,7 +81,17 @@ impl Sums {
             }
             (Values::Decimals(decimals), _) if decimals.shown.is_some() => {
                 let (integers, shown) = (&decimals.integers[..], decimals.shown.as_deref().unwrap_or_default());
-                for row in rows.iter() {
+                if let (Members::One(group), false) = (members, column.same || rows.is_empty()) {
+                    let shown = rows.iter().fold(0, |most, row| shown[row].max(most));
+                    let total = total(Operand::Each(integers), rows);
+                    return self.put(group, total, decimals.scale, shown, rows.count() as u64, server);
+                }
+                let sums = self.sums.widened()?;
+                let overflowed = rows.filter(|row| {
+                    let place = column.place(row);
+                    !sums[members.of(row) as usize].add(integers[place].into(), decimals.scale, shown[place], 1)
+                });
+                for row in overflowed.iter() {
                     let (group, value, shown) =
                         (members.of(row), integers[column.place(row)], shown[column.place(row)]);
                     self.put(group, value.into(), decimals.scale, shown, 1, server)?;
@@ -213,6 +230,14 @@ impl Sums {
     /// Appends the sum of a group, for [`Self::merge`].
     pub fn save(&self, group: usize, out: &mut Vec<u8>) {
         let sum = self.sums.get(group);
+        if let (Ok(total), Ok(count), true) =
+            (i64::try_from(sum.total), u32::try_from(sum.count), self.others.is_empty())
+        {
+            out.extend_from_slice(&[NARROW, sum.scale, sum.shown]);
+            out.extend_from_slice(&total.to_le_bytes());
+            return out.extend_from_slice(&count.to_le_bytes());
+        }
+        out.push(WIDE);
         out.extend_from_slice(&sum.total.to_le_bytes());
         out.extend_from_slice(&sum.count.to_le_bytes());
         out.extend_from_slice(&[sum.scale, sum.shown]);
@@ -226,9 +251,15 @@ impl Sums {
         from: &mut Reader<'_>,
         server: &mut dyn Server,
     ) -> Result<Option<()>, OutOfMemory> {
-        let mut read = || Some((from.array()?, from.array()?, from.array()?, from.value()?));
+        let mut read = || {
+            Some(if from.byte()? == NARROW {
+                let scales = from.array()?;
+                (from.word()?.into(), u32::from_le_bytes(from.array()?).into(), scales, None)
+            } else {
+                (i128::from_le_bytes(from.array()?), u64::from_le_bytes(from.array()?), from.array()?, from.value()?)
+            })
+        };
         let Some((total, count, [scale, shown], other)) = read() else { return Ok(None) };
-        let (total, count) = (i128::from_le_bytes(total), u64::from_le_bytes(count));
         if count > 0 {
             self.put(group, total, scale, shown, count, server)?;
         }
@@ -245,21 +276,27 @@ impl Sums {
         Some(Column { values, nulls: empty(sums), same: false })
     }
 
-    /// The sums of groups as decimals, if all of them can be such, with the same places.
+    /// The sums of groups as decimals, if all of them fit.
     pub fn decimals(&self, groups: Range<usize>) -> Option<Column> {
         let sums = self.sums.range(groups).filter(|_| self.others.is_empty())?;
-        let scale = sums.clone().find(|sum| sum.count > 0).map_or(0, |sum| sum.scale);
+        let scale = sums.clone().map(|sum| sum.scale).max().unwrap_or(0);
         let mut integers = Vec::with_capacity(sums.len());
         for sum in sums.clone() {
-            let value = i64::try_from(sum.total).ok()?;
-            let alike = sum.count == 0 || (sum.scale == scale && sum.shown == scale);
-            if !alike || !(Decimal { value, scale }).is_small() {
-                return None;
-            }
-            integers.push(value);
+            let value = i64::try_from(wide_decimal::shifted(sum.total, scale - sum.scale)?).ok()?;
+            integers.push((Decimal { value, scale }).is_small().then_some(value)?);
         }
-        let values = Values::Decimals(Decimals::new(integers, scale));
+        let mut decimals = Decimals::new(integers, scale);
+        if sums.clone().any(|sum| sum.count > 0 && sum.shown != scale) {
+            decimals.shown = Some(sums.clone().map(|sum| sum.shown).collect());
+        }
+        let values = Values::Decimals(decimals);
         Some(Column { values, nulls: empty(sums), same: false })
+    }
+
+    /// The average of a group that has values, as a numeric, if 128-bit arithmetic suffices.
+    pub fn average(&self, group: usize) -> Option<Vec<u8>> {
+        let sum = Some(self.sums.get(group)).filter(|_| !self.others.contains_key(&(group as u32)))?;
+        wide_decimal::quotient(sum.displayed(), sum.shown, sum.count).map(|(value, scale)| wide_numeric(value, scale))
     }
 
     /// How many values the sum of a group has.

@@ -2,10 +2,13 @@
 
 use super::exact::{Server, wide_numeric};
 use super::members::{Members, each_run, prefetch_states, side_by_side};
-use super::wire::{Reader, put};
+use super::rank_filter::RankFilter;
+use super::value::Value;
+use super::wide_decimal::compare_scaled;
+use super::wire::Reader;
 use super::{OutOfMemory, grow};
-use crate::batch::{Column, MAX_ROWS, Operand, Values, content, double, double_order, float4};
-use orochi_encoding::{Selection, canonical_numeric};
+use crate::batch::{Column, Kind, MAX_ROWS, Operand, Values, content, double, double_order, float4};
+use orochi_encoding::{Decimal, Selection, canonical_numeric};
 use orochi_simd::kernel;
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -52,18 +55,22 @@ pub struct Extremes {
     order: Order,
     kept: Vec<Kept>,
     bytes: usize,
+    /// `Some(None)` once it has given up.
+    ranks: Option<Option<Box<RankFilter>>>,
 }
 
 impl Extremes {
     /// The greatest values, or the least.
     pub fn new(greatest: bool, order: Order) -> Self {
         let wanted = if greatest { Ordering::Greater } else { Ordering::Less };
-        Self { wanted, order, kept: Vec::new(), bytes: 0 }
+        Self { wanted, order, kept: Vec::new(), bytes: 0, ranks: None }
     }
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.kept.capacity() * size_of::<Kept>() + self.bytes
+        self.kept.capacity() * size_of::<Kept>()
+            + self.bytes
+            + self.ranks.iter().flatten().map(|ranks| ranks.memory()).sum::<usize>()
     }
 
     /// Makes room for so many groups.
@@ -89,6 +96,7 @@ impl Extremes {
                 empty => *empty = Kept::Word(words[row]),
             });
         }
+        let rows = &self.candidates(column, rows, members, aggregate, server).unwrap_or(*rows);
         if let Some((decimals, integers)) = column.decimals().filter(|(decimals, _)| decimals.shown.is_none()) {
             return self.add_words(integers, Order::Words, rows, members, |extremes, group, integer| {
                 extremes.consider(group, Candidate::Decimal(integer, decimals.scale), aggregate, server);
@@ -134,6 +142,34 @@ impl Extremes {
             };
             self.consider(members.of(row), candidate, aggregate, server);
         }
+    }
+
+    /// The rows that a cheap test cannot rule out.
+    fn candidates(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        aggregate: usize,
+        server: &mut dyn Server,
+    ) -> Option<Selection> {
+        let (order, wanted) = (self.order, self.wanted);
+        if let Some((decimals, integers)) = column.decimals() {
+            let is_beaten = |row: usize| {
+                matches!(self.kept[members.of(row) as usize],
+    Kept::Decimal(best, scale) if compare_scaled((best, scale), (integers.get(row), decimals.scale)) == wanted)
+            };
+            let is_rowwise = decimals.shown.is_some() || matches!(members, Members::Each(_));
+            return is_rowwise.then(|| rows.filter(|row| !is_beaten(row)));
+        }
+        let bytes = column.bytes().filter(|bytes| bytes.codes.is_some() || column.same)?;
+        let ranks = self.ranks.get_or_insert_with(|| Some(Box::new(RankFilter::new(Kind::Bytes(bytes.physical)))));
+        let candidates = ranks.as_mut()?.candidates(column, rows, members, self.kept.len(), &mut |a, b| {
+            let ordering = compare(order, Candidate::Bytes(a), Candidate::Bytes(b), aggregate, server);
+            if wanted.is_gt() { ordering.reverse() } else { ordering }
+        });
+        ranks.take_if(|_| candidates.is_none());
+        candidates
     }
 
     /// Hands out the best word of each run of rows that belong to one group.
@@ -245,17 +281,13 @@ impl Extremes {
 
     /// Appends the value of a group, for [`Self::merge`].
     pub fn save(&self, group: usize, out: &mut Vec<u8>) {
-        match self.value(group) {
-            None => out.push(0),
-            Some(Ok(word)) => {
-                out.push(1);
-                out.extend_from_slice(&word.to_le_bytes());
-            }
-            Some(Err(bytes)) => {
-                out.push(2);
-                put(out, Some(&bytes));
-            }
-        }
+        let value = match self.kept.get(group) {
+            None | Some(Kept::Nothing) => Value::Null,
+            Some(&Kept::Word(word)) => Value::Word(word),
+            Some(&Kept::Decimal(value, scale)) => Value::Decimal(Decimal { value, scale }),
+            Some(Kept::Bytes(bytes)) => Value::Bytes(bytes),
+        };
+        value.save(out);
     }
 
     /// Considers what [`Self::save`] wrote.
@@ -266,10 +298,11 @@ impl Extremes {
         aggregate: usize,
         server: &mut dyn Server,
     ) -> Option<()> {
-        let candidate = match from.byte()? {
-            0 => return Some(()),
-            1 => Candidate::Word(from.word()?),
-            _ => Candidate::Bytes(from.value()??),
+        let candidate = match Value::load(from)? {
+            Value::Null => return Some(()),
+            Value::Word(word) => Candidate::Word(word),
+            Value::Decimal(Decimal { value, scale }) => Candidate::Decimal(value, scale),
+            Value::Bytes(bytes) => Candidate::Bytes(bytes),
         };
         self.consider(group, candidate, aggregate, server);
         Some(())
@@ -315,7 +348,7 @@ kernel! {
 fn compare(order: Order, a: Candidate<'_>, b: Candidate<'_>, aggregate: usize, server: &mut dyn Server) -> Ordering {
     match (order, a, b) {
         (_, Candidate::Word(a), Candidate::Word(b)) => order_words(order, a, b),
-        (_, Candidate::Decimal(a, scale), Candidate::Decimal(b, other)) if scale == other => a.cmp(&b),
+        (_, Candidate::Decimal(a, scale), Candidate::Decimal(b, other)) => compare_scaled((a, scale), (b, other)),
         (Order::Memory, Candidate::Bytes(a), Candidate::Bytes(b)) => bare(a).cmp(bare(b)),
         (Order::Fixed, Candidate::Bytes(a), Candidate::Bytes(b)) => a.cmp(b),
         (Order::Server, Candidate::Bytes(a), Candidate::Bytes(b)) => server.order(aggregate, a, b),
@@ -361,9 +394,9 @@ fn compare_numerics(a: &[u8], b: &[u8]) -> Ordering {
     };
     let ((class, weight, digits), (other_class, other_weight, other_digits)) = (key(a), key(b));
     class.cmp(&other_class).then_with(|| {
-        let pairs =
-            |digits: &[u8]| digits.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)).collect::<Vec<_>>();
-        let magnitude = weight.cmp(&other_weight).then_with(|| pairs(digits).cmp(&pairs(other_digits)));
+        let [own, other] =
+            [digits, other_digits].map(|digits| digits.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)));
+        let magnitude = weight.cmp(&other_weight).then_with(|| own.cmp(other));
         if class == 1 { magnitude.reverse() } else { magnitude }
     })
 }

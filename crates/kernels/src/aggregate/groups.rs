@@ -113,6 +113,11 @@ impl Groups {
         Self { processes, ..self }
     }
 
+    /// Whether lookups hash their keys, and so miss the CPU cache in a large table.
+    pub fn is_hashed(&self) -> bool {
+        matches!(self.index, Index::Hashed(_)) || !self.keys.iter().all(Key::is_integer)
+    }
+
     /// How many groups there are.
     pub fn len(&self) -> usize {
         self.count as usize

@@ -2,9 +2,13 @@
 
 use super::OutOfMemory;
 use super::index::Hashed;
+use super::key::mix;
+use super::opaque::{Image, ImageCache, Opaque};
+use super::value::interval_span;
 use crate::batch::{Contents, MAX_ROWS, content, same_bytes, unpadded};
 use orochi_encoding::{Physical, Selection, canonical_numeric};
 use orochi_simd::prefetch_element;
+use std::cell::RefCell;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// When two values are the same group.
@@ -22,15 +26,20 @@ pub enum Equality {
     Float4,
     /// As for `real`, in eight bytes.
     Float8,
+    /// Intervals of the same length, such as `1 day` and `24 hours`.
+    Interval,
+    Opaque(Opaque),
 }
 
 const VARLENA: Physical = Physical::Varlena { align: 4 };
 
 impl Equality {
-    /// What is the same in equal values, and different in others.
-    fn identity(self, value: &[u8]) -> (u64, &[u8]) {
+    /// What is the same in equal values. It differs in others, except for intervals and opaque types.
+    fn identity<'a>(&self, value: &'a [u8]) -> (u64, &'a [u8]) {
         match self {
             Equality::Whole => (0, value),
+            Equality::Interval => (interval_span(value) as u64, &[]),
+            Equality::Opaque(opaque) => ((opaque.hash)(opaque, value).into(), &[]),
             Equality::Content => (0, content(VARLENA, value)),
             Equality::Padded => (0, unpadded(content(VARLENA, value))),
             Equality::Numeric => canonical_numeric(value).map_or((u64::MAX, value), |(kind, weight, digits)| {
@@ -45,16 +54,39 @@ impl Equality {
     }
 
     #[inline(always)]
-    fn hash(self, value: &[u8]) -> u64 {
-        let (number, bytes) =
-            if self == Equality::Content { (0, content(VARLENA, value)) } else { self.identity(value) };
-        xxh3_64(bytes) ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    fn hash(&self, value: &[u8]) -> u64 {
+        match self {
+            Equality::Whole => hash_bytes(value),
+            Equality::Content => hash_bytes(content(VARLENA, value)),
+            _ => {
+                let (number, bytes) = self.identity(value);
+                mix(hash_bytes(bytes), number)
+            }
+        }
     }
 
     #[inline(always)]
-    fn equal(self, a: &[u8], b: &[u8]) -> bool {
-        same_bytes(a, b) || self.identity(a) == self.identity(b)
+    fn equal(&self, a: &[u8], b: &[u8]) -> bool {
+        same_bytes(a, b)
+            || match self {
+                Equality::Interval => interval_span(a) == interval_span(b),
+                Equality::Opaque(opaque) => (opaque.equal)(opaque, a, b),
+                _ => self.identity(a) == self.identity(b),
+            }
     }
+}
+
+/// Most keys are short, and are hashed inline as two overlapping words.
+#[inline(always)]
+fn hash_bytes(bytes: &[u8]) -> u64 {
+    let ends = match bytes.len() {
+        4..8 => {
+            [bytes.first_chunk(), bytes.last_chunk()].map(|end| end.map_or(0, |end| u32::from_le_bytes(*end).into()))
+        }
+        8..=16 => [bytes.first_chunk(), bytes.last_chunk()].map(|end| end.map_or(0, |end| u64::from_le_bytes(*end))),
+        _ => return xxh3_64(bytes),
+    };
+    mix(mix(0, ends[0]).wrapping_add(bytes.len() as u64), ends[1])
 }
 
 fn identity_of(float: f64) -> u64 {
@@ -72,12 +104,15 @@ pub struct Interner {
     values: Vec<u8>,
     ends: Vec<usize>,
     table: Hashed,
+    /// Only for [`Equality::Opaque`].
+    cache: Option<Box<RefCell<ImageCache>>>,
 }
 
 impl Interner {
     /// Without values.
     pub fn new(equality: Equality) -> Self {
-        Self { equality, values: Vec::new(), ends: Vec::new(), table: Hashed::default() }
+        let cache = matches!(equality, Equality::Opaque(_)).then(|| Box::new(RefCell::new(ImageCache::new())));
+        Self { equality, values: Vec::new(), ends: Vec::new(), table: Hashed::default(), cache }
     }
 
     /// How many values there are.
@@ -87,7 +122,33 @@ impl Interner {
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
+        self.interned_bytes() + self.cache.as_ref().map_or(0, |cache| cache.borrow().memory())
+    }
+
+    fn interned_bytes(&self) -> usize {
         self.values.capacity() + self.ends.capacity() * 8 + self.table.memory()
+    }
+
+    /// Whether values are passed to callbacks.
+    pub fn is_opaque(&self) -> bool {
+        self.cache.is_some()
+    }
+
+    #[inline(never)]
+    fn cached(&self, cache: &RefCell<ImageCache>, value: &[u8]) -> Option<Image> {
+        let mut cache = cache.borrow_mut();
+        let image = cache.entry(value, self.interned_bytes(), || self.equality.hash(value))?;
+        image.number = image.number.or_else(|| self.find_hashed(image.hash, value));
+        Some(*image)
+    }
+
+    #[inline(always)]
+    fn look_up(&self, value: &[u8]) -> Image {
+        if let Some(image) = self.cache.as_ref().and_then(|cache| self.cached(cache, value)) {
+            return image;
+        }
+        let hash = self.equality.hash(value);
+        Image { hash, number: self.find_hashed(hash, value) }
     }
 
     /// The value of a number.
@@ -97,12 +158,12 @@ impl Interner {
 
     /// A hash that equal values have in common.
     pub fn hash(&self, value: &[u8]) -> u64 {
-        self.equality.hash(value)
+        if self.is_opaque() { self.look_up(value).hash } else { self.equality.hash(value) }
     }
 
     /// The number of a value, if it has one.
     pub fn find(&self, value: &[u8]) -> Option<u32> {
-        self.find_hashed(self.equality.hash(value), value)
+        self.look_up(value).number
     }
 
     #[inline(always)]
@@ -112,7 +173,8 @@ impl Interner {
 
     /// The number of a value, which may be a new one.
     pub fn number(&mut self, value: &[u8]) -> Result<u32, OutOfMemory> {
-        self.number_hashed(self.equality.hash(value), value)
+        let Image { hash, number } = self.look_up(value);
+        number.map_or_else(|| self.insert(hash, value), Ok)
     }
 
     /// Interns the values of several rows. Each step of the lookup is prefetched for all of them, so that cache misses overlap.
@@ -123,6 +185,9 @@ impl Interner {
         out: &mut [u64; MAX_ROWS],
     ) -> Result<(), OutOfMemory> {
         let (mut rows, value) = (*rows, |row| values.value(row));
+        if self.is_opaque() {
+            return rows.iter().try_for_each(|row| self.number(value(row)).map(|number| out[row] = number.into()));
+        }
         // Sparse text columns are mostly empty strings, which consist of a one-byte header.
         let first_empty = rows.iter().take(4).find(|row| self.equality == Equality::Content && value(*row).len() == 1);
         if let Some(first) = first_empty {

@@ -259,9 +259,8 @@ fn each<E>(
             if let Some(codes) = bytes.codes.as_deref().filter(|codes| codes.len() == rows.count())
                 && bytes.starts.len() <= FEW_ENTRIES
             {
-                // Each entry is some row's.
-                for (entry, known) in known.iter_mut().enumerate() {
-                    *known = of_bytes(bytes.value(entry))?;
+                for entry in bytes.used_entries(rows).iter() {
+                    known[entry] = of_bytes(bytes.value(entry))?;
                 }
                 let entry = |code: &u16| known.get(usize::from(*code)).copied().unwrap_or(ABSENT);
                 codes.iter().enumerate().for_each(|(row, code)| put(row, entry(code)));

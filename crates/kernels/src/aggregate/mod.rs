@@ -3,6 +3,7 @@
 mod big_moments;
 mod changes;
 mod clustered;
+mod column_codec;
 mod exact;
 mod extreme;
 mod floats;
@@ -14,14 +15,20 @@ mod lookup;
 mod members;
 #[cfg(test)]
 mod nobody;
+mod opaque;
+mod rank_filter;
+pub mod regression;
 mod side_sums;
 mod sketches;
 mod squares;
 mod state;
 mod sum_states;
+mod value;
+mod value_buffer;
 mod wide_decimal;
 mod wire;
 
+pub use column_codec::{decode_column, encode_column};
 pub use exact::{Server, wide_numeric};
 pub use groups::Groups;
 pub use interner::{Equality, Interner};
@@ -29,9 +36,13 @@ pub use key::{Key, KeyValue, mix};
 pub use members::Members;
 #[cfg(test)]
 pub use nobody::Nobody;
+pub use opaque::Opaque;
 pub use side_sums::{Waiting, add_all};
 pub use sketches::Sketch;
 pub use state::{Aggregate, Function, Order, Outcome, Spread, Trouble};
+pub use value::{Value, interval_fields, interval_span};
+pub use value_buffer::ValueBuffer;
+pub use wide_decimal::compare_scaled;
 pub use wire::{Reader, put};
 
 /// Memory that was asked for could not be had.
@@ -45,7 +56,7 @@ impl From<std::collections::TryReserveError> for OutOfMemory {
 }
 
 /// Makes a list as long as there are groups.
-fn grow<T: Clone>(list: &mut Vec<T>, groups: usize, value: T) -> Result<(), OutOfMemory> {
+pub fn grow<T: Clone>(list: &mut Vec<T>, groups: usize, value: T) -> Result<(), OutOfMemory> {
     if list.len() < groups {
         reserve(list, groups - list.len())?;
         list.resize(groups, value);

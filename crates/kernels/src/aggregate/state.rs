@@ -156,6 +156,15 @@ impl Aggregate {
         Self { function, single: kind == Some(Kind::Float4), number, state }
     }
 
+    pub fn function(&self) -> Function {
+        self.function
+    }
+
+    /// Removes all groups.
+    pub fn reset(&mut self) {
+        *self = Self::new(self.function, self.single.then_some(Kind::Float4), self.number);
+    }
+
     /// Bytes held.
     pub fn memory(&self) -> usize {
         match &self.state {
@@ -280,7 +289,9 @@ impl Aggregate {
             State::Sums(sums) => match (sums.count(group), self.function) {
                 (0, _) => Outcome::Null,
                 (_, Function::SumToBigint) => Outcome::Word(sums.integer(group)),
-                (count, Function::Average) => Outcome::Quotient(sums.numeric(group, server), count),
+                (count, Function::Average) => sums
+                    .average(group)
+                    .map_or_else(|| Outcome::Quotient(sums.numeric(group, server), count), Outcome::Bytes),
                 _ => Outcome::Bytes(sums.numeric(group, server)),
             },
             State::FloatSums(sums) => sums.0.get(group).copied().flatten().map_or(Outcome::Null, Outcome::Double),

@@ -1,6 +1,7 @@
 //! Transition states of exact sums. They take 16 bytes per group while all sums have one scale and fit in 64 bits, and 32 bytes otherwise.
 
 use super::members::prefetch_states;
+use super::wide_decimal::shifted;
 use super::{OutOfMemory, grow};
 use orochi_encoding::Selection;
 use std::cmp::Ordering;
@@ -18,17 +19,12 @@ pub struct Sum {
 
 impl Sum {
     /// Adds; false if the sum might not fit.
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, value: i128, scale: u8, shown: u8, count: u64) -> bool {
-        let power = |places: u8| 10i128.checked_pow(u32::from(places));
         let (own, other) = match scale.cmp(&self.scale) {
             Ordering::Equal => (Some(self.total), Some(value)),
-            Ordering::Less => {
-                (Some(self.total), power(self.scale - scale).and_then(|factor| value.checked_mul(factor)))
-            }
-            Ordering::Greater => {
-                (power(scale - self.scale).and_then(|factor| self.total.checked_mul(factor)), Some(value))
-            }
+            Ordering::Less => (Some(self.total), shifted(value, self.scale - scale)),
+            Ordering::Greater => (shifted(self.total, scale - self.scale), Some(value)),
         };
         let Some(total) = own.zip(other).and_then(|(own, other)| own.checked_add(other)) else { return false };
         *self = Sum { total, count: self.count + count, scale: self.scale.max(scale), shown: self.shown.max(shown) };

@@ -1,6 +1,7 @@
 //! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
 
 use orochi_encoding::NumericParts;
+use std::cmp::Ordering;
 
 /// Leaves room for sums.
 const MAX_DIGITS: u32 = 32;
@@ -21,4 +22,49 @@ pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
     let magnitude = if exponent < 0 { mantissa / power } else { mantissa.checked_mul(power)? };
     let fits = magnitude < 10u128.pow(MAX_DIGITS) && scale <= MAX_DIGITS;
     fits.then(|| (if is_negative { -(magnitude as i128) } else { magnitude as i128 }, scale as u8))
+}
+
+/// `value` times a power of ten, unless that overflows.
+#[inline(always)]
+pub fn shifted(value: i128, places: u8) -> Option<i128> {
+    const POWERS: [i64; 19] = {
+        let (mut powers, mut places) = ([1; 19], 1);
+        while places < powers.len() {
+            powers[places] = powers[places - 1] * 10;
+            places += 1;
+        }
+        powers
+    };
+    match (i64::try_from(value), POWERS.get(usize::from(places))) {
+        (Ok(value), Some(power)) => Some(i128::from(value).wrapping_mul((*power).into())),
+        _ => value.checked_mul(10i128.checked_pow(places.into())?),
+    }
+}
+
+/// Compares two integers with their scales.
+#[inline(always)]
+pub fn compare_scaled(a: (i64, u8), b: (i64, u8)) -> Ordering {
+    let aligned = |(value, scale): (i64, u8)| {
+        shifted(value.into(), a.1.max(b.1) - scale).unwrap_or_else(|| i128::from(value.signum()) * i128::MAX)
+    };
+    if a.1 == b.1 { a.0.cmp(&b.0) } else { aligned(a).cmp(&aligned(b)) }
+}
+
+/// A quotient with the scale that `numeric` division chooses: at least 16 significant digits, estimated from the leading base-10,000 digits.
+pub fn quotient(total: i128, scale: u8, count: u64) -> Option<(i128, u8)> {
+    let leading = |mut digit: u64| {
+        let mut weight = 0;
+        while digit >= 10_000 {
+            (digit, weight) = (digit / 10_000, weight + 1);
+        }
+        (digit, weight)
+    };
+    let magnitude = total.checked_abs()?;
+    let (digit, weight) = leading(shifted(magnitude, scale.next_multiple_of(4) - scale)?.try_into().ok()?);
+    let weight = if total == 0 { 0 } else { weight - i32::from(scale.div_ceil(4)) };
+    let (divisor_digit, divisor_weight) = leading(count);
+    let places = (16 - 4 * (weight - divisor_weight - i32::from(digit <= divisor_digit))).max(scale.into());
+    let places = u8::try_from(places).ok().filter(|places| u32::from(*places) <= MAX_DIGITS)?;
+    let rounded = (shifted(magnitude, places - scale)? as u128 + u128::from(count / 2)) / u128::from(count);
+    Some((rounded as i128 * total.signum(), places))
 }

@@ -1,0 +1,160 @@
+//! Stores blocks of partitioned rows in private or shared memory while the limit allows, and otherwise in one temporary file per process.
+
+use super::resources::Resources;
+use super::state::short;
+use crate::execution::records::broken;
+use crate::execution::shared_state::SharedState;
+use crate::monitor::counters::{self, Counter};
+use crate::pg::error::OrochiError;
+use crate::pg::pg_sys;
+use crate::pg::storage::temp_file::TempFile;
+use orochi_kernels::aggregate::grow;
+use orochi_kernels::page_faults::prefault;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// The space of a block in memory. Any other is the number of the process whose file has it.
+const MEMORY: u64 = u64::MAX;
+
+#[derive(Clone, Copy, Default)]
+pub struct Address {
+    pub space: u64,
+    /// An offset in a file, a pointer into shared memory, or the index of a private block.
+    pub block: u64,
+}
+
+impl Address {
+    pub fn is_on_disk(self) -> bool {
+        self.space != MEMORY
+    }
+}
+
+pub struct BlockStore {
+    /// Set if other processes read the blocks, with the name of their files.
+    shared: Option<(SharedState, String)>,
+    uses_memory: bool,
+    blocks: Vec<Vec<u8>>,
+    files: BTreeMap<u64, TempFile>,
+    written: u64,
+    buffer: Vec<u8>,
+}
+
+/// Whether `/dev/shm`, which is small in containers, has ample space. Filling it would fail the query.
+fn has_shared_memory(bytes: usize) -> bool {
+    /// Segments double in size, and other processes allocate at the same time.
+    const MARGIN: u128 = 8;
+    let mut status = std::mem::MaybeUninit::<libc::statvfs>::uninit();
+    // SAFETY: the path is terminated, and the status is initialized on success.
+    let status =
+        unsafe { (libc::statvfs(c"/dev/shm".as_ptr(), status.as_mut_ptr()) == 0).then(|| status.assume_init()) };
+    status.is_none_or(|status| u128::from(status.f_bavail) * u128::from(status.f_frsize) > bytes as u128 * MARGIN)
+}
+
+impl BlockStore {
+    /// Only the first level is shared. Deeper ones exist because memory is short.
+    pub fn new(table: usize, level: u32, resources: &Resources) -> Self {
+        let shared = resources.shared.filter(|_| level == 0).map(|shared| (shared, format!("table{table}")));
+        Self {
+            shared,
+            uses_memory: level == 0,
+            blocks: Vec::new(),
+            files: BTreeMap::new(),
+            written: 0,
+            buffer: Vec::new(),
+        }
+    }
+
+    pub fn write(&mut self, block: &[u8], resources: &mut Resources) -> Result<Address, OrochiError> {
+        let area = resources.contexts.area();
+        let has_space =
+            || self.shared.is_none() || !area.is_null() && has_shared_memory(resources.stored() + block.len());
+        if !(self.uses_memory && has_space() && resources.try_store(block.len())) {
+            return Ok(self.write_to_file(block, resources));
+        }
+        if self.shared.is_none() {
+            let mut copy = Vec::new();
+            copy.try_reserve_exact(block.len()).map_err(|error| short(error.into()))?;
+            prefault(copy.as_mut_ptr(), block.len());
+            copy.extend_from_slice(block);
+            self.blocks.push(copy);
+            return Ok(Address { space: MEMORY, block: self.blocks.len() as u64 - 1 });
+        }
+        // SAFETY: the allocation has the block's size, and no other process knows it yet.
+        let pointer = unsafe {
+            let pointer = pg_sys::dsa_allocate_extended(area, block.len().max(1), pg_sys::DSA_ALLOC_HUGE as i32);
+            let memory = pg_sys::dsa_get_address(area, pointer).cast::<u8>();
+            prefault(memory, block.len());
+            memory.copy_from_nonoverlapping(block.as_ptr(), block.len());
+            pointer
+        };
+        resources.shared_blocks.push(pointer);
+        Ok(Address { space: MEMORY, block: pointer })
+    }
+
+    fn write_to_file(&mut self, block: &[u8], resources: &mut Resources) -> Address {
+        // SAFETY: set once, when a worker starts.
+        let process = (unsafe { pg_sys::ParallelWorkerNumber } + 1) as u64;
+        resources.contexts.in_query(|| {
+            // SAFETY: the query's memory context outlives the file.
+            let create = || unsafe {
+                self.shared
+                    .as_ref()
+                    .map_or_else(|| TempFile::create(), |(shared, name)| shared.write(name, process as usize))
+            };
+            self.files.entry(process).or_insert_with(create).write(block);
+        });
+        let (start, len) = (self.written, block.len() as u64);
+        self.written += len;
+        resources.spilled_bytes += len;
+        counters::add(Counter::AggregateSpillBytes, len);
+        Address { space: process, block: start }
+    }
+
+    /// Reads part of a block that this store, or the same table of another process, has written.
+    pub fn read(
+        &mut self,
+        address: Address,
+        offset: usize,
+        len: usize,
+        resources: &Resources,
+    ) -> Result<&[u8], OrochiError> {
+        if !address.is_on_disk() {
+            return match (&self.shared, resources.contexts.area()) {
+                (None, _) => Ok(&self.blocks[address.block as usize][offset..][..len]),
+                (_, area) if area.is_null() => Err(broken()),
+                // SAFETY: the block was completed before a barrier, and is freed only when no process runs the plan.
+                (_, area) => Ok(unsafe {
+                    std::slice::from_raw_parts(
+                        pg_sys::dsa_get_address(area, address.block).cast::<u8>().add(offset),
+                        len,
+                    )
+                }),
+            };
+        }
+        let file = match self.files.entry(address.space) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(entry) => {
+                let (shared, name) = self.shared.as_ref().ok_or_else(broken)?;
+                // SAFETY: the query's memory context outlives the file.
+                entry.insert(
+                    resources
+                        .contexts
+                        .in_query(|| unsafe { shared.read(name, address.space as usize) })
+                        .ok_or_else(broken)?,
+                )
+            }
+        };
+        grow(&mut self.buffer, len, 0).map_err(short)?;
+        let buffer = &mut self.buffer[..len];
+        if file.read_from(address.block + offset as u64, buffer)? { Ok(buffer) } else { Err(broken()) }
+    }
+
+    /// Lets other processes read what was written.
+    pub fn publish(self) {
+        self.files.into_values().for_each(TempFile::publish);
+    }
+
+    pub fn close(self) {
+        self.files.into_values().for_each(TempFile::close);
+    }
+}

@@ -1,0 +1,83 @@
+//! Decides at plan time how an aggregation's calls are executed.
+
+use super::functions::{Holistic, Method};
+use crate::execution::memory;
+use crate::pg::node::{NodeRef, Ref, child, children, field};
+use crate::pg::pg_sys::{self, Aggref, PlannerInfo};
+
+/// With this many groups, DISTINCT is faster within partitions of the input than in separate tables.
+const MANY_GROUPS: f64 = 5000.0;
+const MAX_DISTINCT_TABLES: usize = 64;
+/// The rows of a partition whose groups fit in the CPU cache.
+const PARTITION_ROWS: f64 = 16_384.0;
+/// The memory per partition from which its fragments are large enough to be efficient.
+const PARTITION_MEMORY: usize = 128 << 10;
+
+#[derive(Default)]
+pub struct Strategy {
+    /// The calls of `array_agg` of which only the first element is used.
+    pub first_elements: Vec<usize>,
+    holistic: usize,
+    distinct: usize,
+    /// The work per row beyond that of simple kernels, in units of `cpu_operator_cost`.
+    pub row_cost: f64,
+}
+
+impl Strategy {
+    /// # Safety
+    /// The calls must belong to the query that `root` plans.
+    pub unsafe fn new(root: *mut PlannerInfo, calls: &[*mut Aggref]) -> Self {
+        let mut strategy = Self::default();
+        for (number, call) in calls.iter().enumerate() {
+            // SAFETY: both live as long as the planning.
+            let (root, call) = unsafe { (Ref::of(root), Ref::of(*call)) };
+            let having = field!(root.parse).and_then(|query| child!(query.havingQual));
+            let only_first = call.aggfnoid.to_u32() == pg_sys::F_ARRAY_AGG_ANYNONARRAY
+                && !child!(root.processed_tlist).into_iter().chain(having).any(|node| uses_whole_array(node, call));
+            let method = Method::of(call, only_first);
+            if let Method::FirstElement = method {
+                strategy.first_elements.push(number);
+            }
+            strategy.holistic += usize::from(method.is_holistic());
+            strategy.distinct += usize::from(!call.aggdistinct.is_null());
+            strategy.row_cost += match method {
+                Method::Holistic(Holistic::Transition) | Method::Combinable => 0.8,
+                _ if method.is_holistic() || !call.aggdistinct.is_null() => 0.6,
+                Method::Kernel(_) => 0.0,
+                _ => 0.2,
+            };
+        }
+        strategy
+    }
+
+    /// Whether states of separately aggregated rows can be combined.
+    pub fn has_partial_states(&self) -> bool {
+        self.holistic + self.distinct == 0
+    }
+
+    /// Whether all rows are partitioned before they are aggregated.
+    pub fn is_partitioned(&self, groups: f64, sets: usize) -> bool {
+        self.holistic > 0
+            || self.distinct > 0 && sets == 0 && groups >= MANY_GROUPS
+            || self.distinct * sets > MAX_DISTINCT_TABLES
+    }
+}
+
+/// The hash bits by which this many rows are partitioned.
+pub fn partition_bits(rows: f64) -> u32 {
+    ((rows / PARTITION_ROWS) as usize).clamp(64, 256).min(memory::expected_limit() / PARTITION_MEMORY).max(16).ilog2()
+}
+
+/// Whether an expression uses a call's result other than as `(call)[1]`.
+fn uses_whole_array(node: NodeRef, call: Ref<Aggref>) -> bool {
+    if let Some(other) = node.cast::<Aggref>() {
+        return other.aggno == call.aggno;
+    }
+    let is_first_element = node.cast::<pg_sys::SubscriptingRef>().is_some_and(|subscript| {
+        subscript.reflowerindexpr.is_null()
+            && subscript.refassgnexpr.is_null()
+            && matches!(children!(subscript.refupperindexpr)[..], [index] if index.constant_value() == Some(1i32))
+            && child!(subscript.refexpr).is_some_and(|array| array.tag() == pg_sys::NodeTag::T_Aggref)
+    });
+    !is_first_element && node.any_child(&mut |child| uses_whole_array(child, call))
+}
