@@ -4,7 +4,7 @@ import pytest
 
 from harness import settings
 from harness.session import ok, perform
-from harness.vectorized import PARALLEL, SMALL, check_no_files, check_rights, check_timeouts, configure, nodes
+from harness.vectorized import PARALLEL, SMALL, check_no_files, check_rights, check_timeouts, configure, nodes, together
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason="the node aggregates columnar tables only")]
 
@@ -13,7 +13,8 @@ CREATE TYPE size AS ENUM ('s', 'l', 'xl'); ALTER TYPE size ADD VALUE 'm' BEFORE 
 CREATE TYPE pair AS (a int, b numeric); CREATE DOMAIN code AS int; CREATE DOMAIN price AS numeric; CREATE DOMAIN label AS text;
 CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 CREATE COLLATION english (provider = icu, locale = 'en');
-CREATE FUNCTION count_slot(slots int[], x int) RETURNS int[] LANGUAGE plpgsql STRICT PARALLEL SAFE AS 'BEGIN slots[x % 3 + 1] := slots[x % 3 + 1] + 1; RETURN slots; END';
+CREATE FUNCTION count_slot(slots int[], x int) RETURNS int[] LANGUAGE plpgsql STRICT PARALLEL SAFE
+    AS 'BEGIN slots[x % 3 + 1] := slots[x % 3 + 1] + 1; RETURN slots; END';
 CREATE FUNCTION plus(a anyelement, b anyelement) RETURNS anyelement LANGUAGE sql STRICT PARALLEL SAFE AS 'SELECT a + b';
 CREATE AGGREGATE slots(int) (sfunc = count_slot, stype = int[], initcond = '{0,0,0}', parallel = safe);
 CREATE AGGREGATE total(anyelement) (sfunc = plus, stype = anyelement, combinefunc = plus, parallel = safe);
@@ -27,13 +28,15 @@ CREATE TABLE h_all AS SELECT i AS id, nullif(i % 5, 3) AS few, CASE WHEN i % 3 >
     (ARRAY['a', 'B', 'ä', 'Z', '', NULL, repeat('long', 40)])[1 + i % 7] COLLATE english AS word, nullif(md5((i % 2503)::text), md5('1')) COLLATE english AS t,
     ((ARRAY['x', 'X', 'y'])[1 + i % 3] || i % 701) COLLATE caseless AS ci, (enum_range(NULL::size))[1 + i % 11 % 5] AS size, nullif(i % 3, 2) = 0 AS flag,
     (i % 90)::code AS code, round(i % 91, i % 2)::price AS price, ('l' || i % 9)::label AS label, set_masklen('10.0.0.0'::inet + i % 1201, 31 + i % 2) AS ip,
-    jsonb_build_object('k', round(i % 1301, i % 2)) AS doc, ARRAY[i % 37, nullif(i % 4, 0)] AS list, int4range(i % 50, 50 + i % 3) AS span, md5((i % 77)::text)::uuid AS u,
+    jsonb_build_object('k', round(i % 1301, i % 2)) AS doc, ARRAY[i % 37, nullif(i % 4, 0)] AS list, int4range(i % 50, 50 + i % 3) AS span,
+    md5((i % 77)::text)::uuid AS u,
     (i % 3, round(i % 5, i % 2))::pair AS pair, make_interval(months => i % 2, days => nullif(i % 41, 1), hours => i % 3 * 24) AS gap,
     timestamp '2024-01-01' + nullif(i * 7919 % 9001, 4) * interval '1 min' AS at FROM generate_series(1, 9000) i;
 CREATE TABLE v_all USING columnar AS SELECT * FROM h_all WHERE id <= 8800; INSERT INTO v_all SELECT * FROM h_all WHERE id > 8800; ANALYZE h_all, v_all
 """
 SERIAL = {"max_parallel_workers_per_gather": 0, "work_mem": "'64MB'", "jit": "off"}
 MODES = (SERIAL, SMALL, {**SERIAL, **PARALLEL}, {**SMALL, **PARALLEL})
+STATISTICS = ("corr", "covar_pop", "covar_samp", "regr_avgx", "regr_avgy", "regr_intercept", "regr_slope", "regr_r2", "regr_sxx", "regr_sxy", "regr_syy")
 KEYS = ("size", "code", "price", "label", "ip", "doc", "list", "span", "pair", "gap", "ci", "ARRAY[ci]", "x::bit(12)", "at::time::timetz")
 
 
@@ -43,21 +46,33 @@ def within(function, *orders):
 
 
 AGGREGATES = {
-    "extremes": "min(size), max(size), min(code), max(label), min(word), max(word), max(t), min(ip), max(list), extract(epoch FROM min(gap)), trim_scale(max(n))",
-    "sums": "sum(n), avg(n), avg(x), avg(x * 0), avg(id * 1e9), avg(n * 0.00001), avg(wide), sum(gap), avg(gap), bit_and(x - 500), bit_or(x::int2), bit_xor(id::int8)",
+    "extremes": "min(size), max(size), min(code), max(label), min(word), max(word), max(t), min(ip), max(list), extract(epoch FROM min(gap)), "
+                "trim_scale(max(n))",
+    "sums": "sum(n), avg(n), avg(x), avg(x * 0), avg(id * 1e9), avg(n * 0.00001), avg(wide), sum(gap), avg(gap), bit_and(x - 500), bit_or(x::int2), "
+            "bit_xor(id::int8)",
     "regression": "regr_count(f, x), corr(special, x) IS NULL, " + ", ".join(
-        f"round(({name}(f, x) + pi())::numeric, 2)" for name in "corr covar_pop covar_samp regr_avgx regr_avgy regr_intercept regr_slope regr_r2 regr_sxx regr_sxy regr_syy".split()),
-    "first": "orochi.first(t, at), orochi.last(n, at), orochi.last(flag, id::text), (array_agg(word ORDER BY at DESC))[1], (array_agg(u ORDER BY special, size DESC, n, id) FILTER (WHERE flag))[1]",
+        f"round(({name}(f, x) + pi())::numeric, 2)" for name in STATISTICS),
+    "first": "orochi.first(t, at), orochi.last(n, at), orochi.last(flag, id::text), (array_agg(word ORDER BY at DESC))[1], "
+             "(array_agg(u ORDER BY special, size DESC, n, id) FILTER (WHERE flag))[1]",
     "combinable": "total(x), total(n), total(gap) FILTER (WHERE flag), mean(n), sum(x::money), range_intersect_agg(span), bit_or(x::bit(12))",
-    "distinct": "count(DISTINCT x), sum(DISTINCT x), count(DISTINCT t) FILTER (WHERE flag), count(DISTINCT ci), count(DISTINCT special), count(DISTINCT n), bit_xor(DISTINCT x), count(*)",
-    "percentiles": ", ".join((within("percentile_cont(0.37)", "f", "x DESC", "at - '2024-01-02'"), within("percentile_cont('{1,0.5,0,0.5,0.99}'::float8[])", "f"), "count(DISTINCT x), sum(n)",
-                              within("percentile_disc(0.5)", "t", "size DESC", "wide", "trim_scale(n)", "f::real"), within("percentile_disc('{0,0.3,1}'::float8[])", "word", "at"),
-                              within("mode()", "x", "word DESC", "size", "flag"), "percentile_cont(0.5) WITHIN GROUP (ORDER BY special) FILTER (WHERE x > 400) + 0")),
-    "lists": "string_agg(t, word ORDER BY at DESC), string_agg(DISTINCT word, ',' ORDER BY word DESC), length(string_agg(t::bytea, '-')), array_agg(DISTINCT size), array_agg(DISTINCT t), "
-             "array_agg(n ORDER BY special NULLS FIRST, id), array_agg(flag ORDER BY ci, id), array_agg(pair ORDER BY gap, id), array_agg(wide ORDER BY n, id) FILTER (WHERE flag), "
+    "distinct": "count(DISTINCT x), sum(DISTINCT x), count(DISTINCT t) FILTER (WHERE flag), count(DISTINCT ci), count(DISTINCT special), count(DISTINCT n), "
+                "bit_xor(DISTINCT x), count(*), "
+                "count(DISTINCT CASE WHEN flag THEN x ELSE -id * 77 END) FILTER (WHERE few > 0)",
+    "percentiles": ", ".join((within("percentile_cont(0.37)", "f", "x DESC", "at - '2024-01-02'"), within("percentile_cont('{1,0.5,0,0.5,0.99}'::float8[])",
+                              "f"), "count(DISTINCT x), sum(n)",
+                              within("percentile_disc(0.5)", "t", "size DESC", "wide", "trim_scale(n)", "f::real"),
+                              within("percentile_disc('{0,0.3,1}'::float8[])", "word", "at"),
+                              within("mode()", "x", "word DESC", "size", "flag"),
+                              "percentile_cont(0.5) WITHIN GROUP (ORDER BY special) FILTER (WHERE x > 400) + 0")),
+    "lists": "string_agg(t, word ORDER BY at DESC), string_agg(DISTINCT word, ',' ORDER BY word DESC), length(string_agg(t::bytea, '-')), "
+             "array_agg(DISTINCT size), array_agg(DISTINCT t), "
+             "array_agg(n ORDER BY special NULLS FIRST, id), array_agg(flag ORDER BY ci, id), array_agg(pair ORDER BY gap, id), "
+             "array_agg(wide ORDER BY n, id) FILTER (WHERE flag), "
              "array_agg(x::int2 ORDER BY at), (array_agg(x::int2 ORDER BY at))[1], cardinality(array_agg(u))",
-    "transition": "slots(x), appended(word ORDER BY id) FILTER (WHERE x < 99), jsonb_agg(DISTINCT size), jsonb_object_agg(id, n), json_agg((x, word) ORDER BY id), array_agg(list ORDER BY id), "
-                  "range_agg(span), sum(f ORDER BY id), count(DISTINCT (few, flag)), rank(500, 'm') WITHIN GROUP (ORDER BY x, size), dense_rank(3) WITHIN GROUP (ORDER BY few), "
+    "transition": "slots(x), appended(word ORDER BY id) FILTER (WHERE x < 99), jsonb_agg(DISTINCT size), jsonb_object_agg(id, n), "
+                  "json_agg((x, word) ORDER BY id), array_agg(list ORDER BY id), "
+                  "range_agg(span), sum(f ORDER BY id), count(DISTINCT (few, flag)), rank(500, 'm') WITHIN GROUP (ORDER BY x, size), "
+                  "dense_rank(3) WITHIN GROUP (ORDER BY few), "
                   + within("percentile_disc('[0:1]={0.5,0.1}'::float8[])", "x") + ", " + within("percentile_cont((SELECT 0.25))", "f"),
 }
 
@@ -84,7 +99,8 @@ def check(session, sql, modes=MODES, provider="VectorAggregate"):
         configure(session, mode)
         assert vectorized(session, sql.replace("{t}", "v"), provider), (mode, sql)
         found = sorted(ok(session, sql.replace("{t}", "v")), key=str)
-        differences = [(column, str(a)[:200], str(b)[:200]) for rows in zip(found, expected, strict=True) for column, (a, b) in enumerate(zip(*rows, strict=True)) if a != b][:3]
+        differences = [(column, str(a)[:200], str(b)[:200]) for rows in zip(found, expected, strict=True)
+                       for column, (a, b) in enumerate(zip(*rows, strict=True)) if a != b][:3]
         assert not differences, (mode, sql)
     check_no_files(session)
 
@@ -122,18 +138,20 @@ def test_parallel_without_combine_function(db):
     for calls in ("count(DISTINCT k), sum(n)", "percentile_disc(0.5) WITHIN GROUP (ORDER BY n), count(DISTINCT t)"):
         for groups in ("", "GROUP BY d", "GROUP BY ROLLUP (loose)"):
             check(db, f"SELECT {calls} FROM {{t}} {groups}", modes)
-            assert any(node["Parallel Aware"] and node.get("Custom Plan Provider") == "VectorAggregate" for node in nodes(db, f"SELECT {calls} FROM v {groups}"))
+            assert together("VectorAggregate", db, f"SELECT {calls} FROM v {groups}")
 
 
 def test_unreduced_input(db):
     """Rows bypass a table in which nearly each starts a group."""
-    check(db, "SELECT count(*), sum(hashtext(t || k || c || s || m)) FROM (SELECT t, k, count(*) AS c, sum(n) AS s, max(d) AS m FROM (TABLE {t} UNION ALL TABLE {t}) u GROUP BY 1, 2) g")
+    check(db, "SELECT count(*), sum(hashtext(t || k || c || s || m)) FROM (SELECT t, k, count(*) AS c, sum(n) AS s, max(d) AS m "
+              "FROM (TABLE {t} UNION ALL TABLE {t}) u GROUP BY 1, 2) g")
     check(db, "SELECT count(*), sum(c * k) FROM (SELECT k, count(DISTINCT t) AS c FROM {t} GROUP BY 1) g")
 
 
 def test_serial_semantics(db):
     """Spilling keeps the input order, and uses no combine function that PostgreSQL would not use."""
-    check(db, "SELECT skewed, array_agg(id), string_agg(t, ','), from_ten(x), corr(f, x), covar_pop(special, f) FROM (SELECT * FROM {t}_all ORDER BY at) s GROUP BY 1", MODES[:2])
+    check(db, "SELECT skewed, array_agg(id), string_agg(t, ','), from_ten(x), corr(f, x), covar_pop(special, f) FROM (SELECT * "
+              "FROM {t}_all ORDER BY at) s GROUP BY 1", MODES[:2])
     check(db, "SELECT from_ten(x), jsonb_object_agg(id, x) FROM {t}_all", MODES[:2])
 
 
@@ -142,7 +160,8 @@ def test_rescans_and_cursors(db):
     check(db, "SELECT p, (SELECT percentile_cont(p) WITHIN GROUP (ORDER BY f) + count(DISTINCT x) FROM {t}_all) FROM (VALUES (0.1), (NULL), (0.9)) p(p)")
     configure(db, {"enable_material": "off", "enable_memoize": "off"})
     for call in ("count(DISTINCT k)", "mode() WITHIN GROUP (ORDER BY k)"):
-        check(db, f"SELECT * FROM (VALUES (1), (2), (900)) x(x) LEFT JOIN (SELECT loose, {call} AS c FROM {{t}} GROUP BY 1 OFFSET 0) s ON c > x + 0 * random()", MODES[2:])
+        check(db, f"SELECT * FROM (VALUES (1), (2), (900)) x(x) LEFT JOIN (SELECT loose, {call} AS c "
+                  f"FROM {{t}} GROUP BY 1 OFFSET 0) s ON c > x + 0 * random()", MODES[2:])
     ok(db, f"BEGIN; DECLARE c SCROLL CURSOR FOR SELECT few, {AGGREGATES['transition']} FROM v_all GROUP BY 1")
     assert ok(db, "FETCH 2 FROM c")[:1] == ok(db, "FETCH BACKWARD 1 FROM c")
     ok(db, "COMMIT")
@@ -150,7 +169,8 @@ def test_rescans_and_cursors(db):
     assert not [notice for notice in db.notices if "WARNING" in str(notice)]
 
 
-@pytest.mark.parametrize("call", ("percentile_cont(1.5) WITHIN GROUP (ORDER BY f)", "corr(f * 1e300, x)", "sum(gap * 1e6)", "total(id * 9000)", "jsonb_object_agg(word, 1)",
+@pytest.mark.parametrize("call", ("percentile_cont(1.5) WITHIN GROUP (ORDER BY f)", "corr(f * 1e300, x)", "sum(gap * 1e6)", "total(id * 9000)",
+                                  "jsonb_object_agg(word, 1)",
                                   "array_agg(list[1:few])", "string_agg((1 / few)::text, '')"))
 def test_errors(db, call):
     """Errors are PostgreSQL's."""
@@ -177,4 +197,5 @@ def test_privileges(server, db):
     ok(db, """CREATE FUNCTION secret(int, int) RETURNS int LANGUAGE sql AS 'SELECT $2'; CREATE AGGREGATE private(int) (sfunc = secret, stype = int);
               CREATE AGGREGATE foreign_owner(int) (sfunc = secret, stype = int); ALTER AGGREGATE foreign_owner(int) OWNER TO pg_monitor;
               REVOKE EXECUTE ON FUNCTION secret, private FROM PUBLIC""")
-    check_rights(server, db, ("SELECT private(k) FROM {}", "SELECT foreign_owner(k) FROM {}"), vectorized)
+    check_rights(server, db, ("SELECT private(k) FROM {}",), vectorized)
+    assert perform(db, "SELECT foreign_owner(k) FROM v").error == perform(db, "SELECT foreign_owner(k) FROM h").error is not None

@@ -13,14 +13,14 @@ pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the nodes read co
 ONE_BY_ONE = "a subquery, a volatile function, a whole row or a system column"
 #: Queries, and the only reason that their plans give; none where nothing joins or aggregates, or all is vectorised.
 REASONS = {
-    "SELECT string_agg(t, ',' ORDER BY t) FROM v": "an ordered aggregate",
-    "SELECT string_agg(t, ',') FROM v": "an aggregate with multiple arguments",
-    "SELECT array_agg(k) FROM v": "an aggregate function that is not vectorized",
+    "SELECT string_agg(t, ',' ORDER BY t) FROM v": None,
+    "SELECT string_agg(t, ',') FROM v": None,
+    "SELECT array_agg(k) FROM v": None,
     "SELECT sum(random()) FROM v": "a volatile function or a subquery in an aggregate",
-    "SELECT d, count(DISTINCT k) FROM v GROUP BY ROLLUP (d)": "DISTINCT with grouping sets",
-    "SELECT to_jsonb(d), count(*) FROM v GROUP BY 1": "a grouping expression of a type or collation that is not vectorized",
+    "SELECT d, count(DISTINCT k) FROM v GROUP BY ROLLUP (d)": None,
+    "SELECT t::tsvector, count(*) FROM v GROUP BY 1": "a grouping expression of a type or collation that is not vectorized",
     "SELECT count(*) FROM v WHERE k > random()": ONE_BY_ONE,
-    "SELECT array_agg(c) FROM (SELECT d, count(*) AS c FROM v GROUP BY d) s": "an aggregate function that is not vectorized",
+    "SELECT sum(c * random()) FROM (SELECT d, count(*) AS c FROM v GROUP BY d) s": "a volatile function or a subquery in an aggregate",
     "SELECT v.k FROM v JOIN h ON v.k < h.k": "a join without a vectorizable equality condition",
     "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a volatile function or a subquery in a join condition",
     "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "the statement locks or modifies rows",
@@ -44,7 +44,7 @@ def test_reasons(session):
     """Each is the one that keeps the query from being vectorised, and only VERBOSE says it."""
     for sql, reason in REASONS.items():
         assert reasons(session, sql) == ({reason} if reason else set()), sql
-    assert "Not Vectorized" not in str(ok(session, "EXPLAIN SELECT string_agg(t, ',') FROM v"))
+    assert "Not Vectorized" not in str(ok(session, "EXPLAIN SELECT sum(random()) FROM v"))
 
 
 def test_settings(session):

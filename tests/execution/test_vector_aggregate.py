@@ -35,9 +35,8 @@ def test_planned(session):
 
 def test_not_planned(session):
     """What is not vectorised is PostgreSQL's business, and so is everything if the setting says so."""
-    for sql in ("SELECT DISTINCT ON (d) d, k FROM v ORDER BY d, k", "SELECT string_agg(t, ',') FROM v", "SELECT d, count(DISTINCT k) FROM v GROUP BY ROLLUP (d)",
-                "SELECT sum(random()) FROM v", "SELECT count(*) FROM h", "SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY f) FROM v",
-                "SELECT corr(f, k) FROM v"):
+    for sql in ("SELECT DISTINCT ON (d) d, k FROM v ORDER BY d, k", "SELECT sum(random()) FROM v", "SELECT count(*) FROM h",
+                "SELECT rank(k) WITHIN GROUP (ORDER BY id) FROM v GROUP BY k"):
         assert not aggregations(session, sql), sql
     configure(session, {"orochi.enable_vectorized_execution": "off"})
     assert not aggregations(session, "SELECT count(*) FROM v")
@@ -53,12 +52,12 @@ def test_explain(session):
 
 
 def test_spill_once(session):
-    """With memory for more files, groups are spread over as many, and values of one length take little more than their bits."""
+    """Partitions stay in memory while they fit, and integers take only the bytes that their range needs."""
     ok(session, "CREATE TEMP TABLE many USING columnar AS SELECT i::int8 AS k FROM generate_series(1, 400000) i; ANALYZE many")
-    configure(session, {"work_mem": 4096, "hash_mem_multiplier": "2"})
+    configure(session, {"work_mem": 4096, "hash_mem_multiplier": "2", "max_parallel_workers_per_gather": 0})
     sql = "SELECT sum(DISTINCT k * 7919) FROM many"
     found, = aggregations(session, sql, analyze=True)
-    assert found["Batches"] == 1 + 64 and found["Disk Usage"] * 1024 < 400000 * 6
+    assert "Batches" not in found and found["Peak Memory Usage"] < 8192
     assert ok(session, sql) == [(str(7919 * 400000 * 400001 // 2),)]
 
 

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from .querygen_condition import COMPARISONS, normal
 
+DIRECTIONS = ("", "", " DESC", " NULLS FIRST", " DESC NULLS LAST")
 #: Families whose values have a least one.
 MINIMAL = ("int", "float", "numeric", "text", "date", "timestamp", "timestamptz", "interval")
 
@@ -39,8 +40,8 @@ class Aggregates:
     def item(self):
         """One aggregate, now and then of the rows that a condition is true of."""
         filtered = f" FILTER (WHERE {self.scope.condition(1)})" if self.random.random() < 0.2 else ""
-        made = self.random.choices((self._count, self._sum, self._float, self._least, self._spread, self._truth, self._list, self._distinct),
-                                   (4, 6, 3, 5, 2, 1, 1, 2))[0](filtered)
+        made = self.random.choices((self._count, self._sum, self._float, self._least, self._spread, self._truth, self._list, self._distinct,
+                                    self._ordered_set, self._regression, self._transition), (4, 6, 3, 5, 2, 1, 2, 3, 2, 1, 1))[0](filtered)
         return made or Item(f"count(*){filtered}")
 
     def _count(self, filtered):
@@ -82,15 +83,39 @@ class Aggregates:
 
     def _truth(self, filtered):
         if self.random.random() < 0.4:
-            return Item(f"{self.random.choice(('bit_and', 'bit_or'))}({self.scope.of('int', 1).sql}){filtered}")
+            return Item(f"{self.random.choice(('bit_and', 'bit_or', 'bit_xor'))}({self.scope.of('int', 1).sql}){filtered}")
         return Item(f"{self.random.choice(('bool_and', 'bool_or', 'every'))}({self.scope.condition(1)}){filtered}")
 
     def _list(self, filtered):
         if not self.ordered:
             return None
-        order = ", ".join([self.scope.any(0).sql, *self.scope.identity])
+        order = ", ".join([self.scope.any(0).sql + self.random.choice(DIRECTIONS), *self.scope.identity])
         return Item(self.random.choice((f"md5(string_agg(left({self.scope.any(1).sql}::text, 20), ',' ORDER BY {order}){filtered})",
-                                        f"(array_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})[1:3]")))
+                                        f"(array_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})[1:3]",
+                                        f"(array_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})[1]",
+                                        f"md5((json_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})::text)")))
+
+    def _ordered_set(self, filtered):
+        r = self.random
+        fraction = r.choice((0, 0.25, 0.5, 0.9, 1))
+        if r.random() < 0.4:
+            within = f"WITHIN GROUP (ORDER BY {self.scope.of('int', 1).sql}{r.choice(DIRECTIONS)}){filtered}"
+            return Item(r.choice((f"percentile_cont({fraction})", f"percentile_cont(ARRAY[{fraction}, 0.1])", "percentile_disc(ARRAY[0.7, NULL])", "rank(3)")) + f" {within}")
+        expr = self.scope.any(1)
+        if expr.family not in MINIMAL:
+            return None
+        return Item(normal(expr, f"({r.choice(('mode()', f'percentile_disc({fraction})'))} WITHIN GROUP (ORDER BY {expr.sql}{r.choice(DIRECTIONS)}){filtered})"))
+
+    def _regression(self, filtered):
+        y, x = self.scope.of("int", 1), self.scope.of("int", 1)
+        function = self.random.choice(("covar_pop", "covar_samp", "regr_avgx", "regr_count"))
+        return Item(f"{function}({y.sql}, {x.sql}){filtered}", 1e-11 * (y.bound + 1) * (x.bound + 1))
+
+    def _transition(self, filtered):
+        number = self.scope.of("int", 1).sql
+        call = self.random.choice((f"bit_or(({number})::int8::bit(20))", f"range_agg(numrange({number}, NULL))", f"jsonb_agg(DISTINCT {number})",
+                                   f"array_agg(DISTINCT {number})", f"string_agg(DISTINCT ({number})::text, ',')"))
+        return Item(f"md5(({call}{filtered})::text)")
 
     def _distinct(self, filtered):
         r = self.random

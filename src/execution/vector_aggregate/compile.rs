@@ -62,10 +62,12 @@ impl Builder<'_> {
 
     /// Gives a DISTINCT call a table for each grouping set.
     fn deduplicate(&mut self, call: usize, argument: usize, filter: Option<usize>, key: KeyType) {
+        let has_bitmaps = self.shape.bitmap_counts.contains(&call);
         for number in 0..self.shape.sets.len().max(1) {
             let set = (!self.shape.sets.is_empty()).then_some(number);
             let is_same = |known: &&mut Distinct| {
                 (known.set, known.argument, known.table.layout.keys.last()) == (set, argument, Some(&key))
+                    && known.has_bitmaps == has_bitmaps
             };
             if let Some(known) = self.distincts.iter_mut().find(is_same) {
                 known.calls.push(call);
@@ -73,10 +75,14 @@ impl Builder<'_> {
             }
             let keys: Vec<usize> =
                 set.map_or_else(|| (0..self.keys.len()).collect(), |set| self.shape.sets[set].clone());
-            let layout =
-                Layout { keys: keys.iter().map(|key| self.keys[*key]).chain([key]).collect(), inputs: Vec::new() };
-            let table = Table::new(self.distincts.len() + 1, layout, Aggregates::default(), false, self.processes);
-            self.distincts.push(Distinct { table, set, keys, argument, filter, calls: vec![call] });
+            let (inputs, aggregates) = if has_bitmaps {
+                (vec![(key.0, None)], Aggregates::bitmaps(keys.len() + 1))
+            } else {
+                Default::default()
+            };
+            let layout = Layout { keys: keys.iter().map(|key| self.keys[*key]).chain([key]).collect(), inputs };
+            let table = Table::new(self.distincts.len() + 1, layout, aggregates, false, self.processes);
+            self.distincts.push(Distinct { table, set, keys, argument, filter, calls: vec![call], has_bitmaps });
         }
     }
 

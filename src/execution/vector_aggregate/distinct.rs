@@ -1,14 +1,14 @@
 //! DISTINCT for mergeable aggregates. A separate table deduplicates (keys, argument) pairs, and each pair is aggregated once at the end of
 //! the input. The table is partitioned by the whole pair, so even a single group is divided among processes and fits in memory.
 
-use super::aggregates::filtered;
+use super::aggregates::{BITMAP_SHIFT, filtered};
 use super::grouping_sets::keys_of_set;
 use super::partitions::Content;
 use super::resources::Resources;
 use super::table::Table;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
-use orochi_kernels::batch::Column;
+use orochi_kernels::batch::{Column, Kind, Values};
 use std::rc::Rc;
 
 pub struct Distinct {
@@ -21,6 +21,8 @@ pub struct Distinct {
     pub filter: Option<usize>,
     /// The aggregates with this argument and filter.
     pub calls: Vec<usize>,
+    /// The table has the high bits of the argument as its last key, and counts the low bits.
+    pub has_bitmaps: bool,
 }
 
 impl Distinct {
@@ -31,7 +33,13 @@ impl Distinct {
         resources: &mut Resources,
     ) -> Result<(), OrochiError> {
         let rows = filtered(columns, rows, self.filter).and_not(&columns[self.argument].null_rows());
-        let pair: Vec<_> = self.keys.iter().chain([&self.argument]).map(|column| columns[*column].clone()).collect();
+        let argument = &columns[self.argument];
+        let mut pair: Vec<_> = self.keys.iter().map(|column| columns[*column].clone()).collect();
+        if let (true, Values::Words(words)) = (self.has_bitmaps, &argument.values) {
+            let values = Values::Words(words.iter().map(|word| word >> BITMAP_SHIFT).collect());
+            pair.push(Rc::new(Column { values, nulls: Selection::none(), same: argument.same }));
+        }
+        pair.push(argument.clone());
         self.table.add(Content::Rows, &pair, &rows, resources)
     }
 
@@ -41,12 +49,19 @@ impl Distinct {
             for pairs in self.table.batches() {
                 resources.contexts.in_batch(|| {
                     let rows = Selection::first(pairs.len());
-                    let mut columns = self.table.key_columns(pairs, &rows)?;
+                    let mut columns = self.table.key_columns(pairs.clone(), &rows)?;
                     let argument = columns[self.keys.len()].clone();
                     if let Some(set) = self.set {
                         columns = keys_of_set(&target.layout, set, self.keys.iter().copied().zip(columns));
                     }
                     let (aggregates, assignment) = target.assign(&columns, &rows)?;
+                    if self.has_bitmaps {
+                        let counts = self.table.aggregates.results(0, Kind::Word(8), pairs, &rows)?;
+                        return self
+                            .calls
+                            .iter()
+                            .try_for_each(|call| aggregates.add_counts(*call, &counts, &rows, assignment.members));
+                    }
                     self.calls.iter().try_for_each(|call| aggregates.add_to(*call, &[&argument], &rows, assignment))
                 })?;
                 target.enforce_limit(resources)?;

@@ -35,12 +35,19 @@ const VALUE_COST: f64 = 0.15;
 /// Looking whether another process has a group, too, likewise.
 const GROUP_COST: f64 = 2.0;
 /// Giving a group to others, and putting it together with theirs, likewise.
-const EXCHANGE_COST: f64 = 8.0;
+const EXCHANGE_COST: f64 = 4.0;
+/// With more groups than this, rows bypass the table in serial plans too, so their exchange costs little more.
+const MAX_EXCHANGED_GROUPS: f64 = 250_000.0;
+/// Beyond this many groups, cache misses multiply [`VALUE_COST`] by up to [`CACHE_MISS_FACTOR`].
+const CACHED_GROUPS: f64 = 4000.0;
+const CACHE_MISS_FACTOR: f64 = 3.0;
 /// Waiting for each other, in units of `cpu_tuple_cost`.
 const MEETING_COST: f64 = 1000.0;
 
 /// Giving a value of a group in a batch, likewise.
 const OUTPUT_COST: f64 = 0.3;
+/// With this many input rows in batches, aggregating them row by row is never faster.
+const MANY_ROWS: f64 = 10_000.0;
 
 /// Our path: what all have that give batches, then ours.
 #[repr(C)]
@@ -150,6 +157,7 @@ impl Aggregation {
                 };
                 let path = path.cast::<Path>();
                 self.drop_dearer_sorted(path);
+                self.drop_row_aggregations(child);
                 add_path(self.output, path);
             }
             if (*self.output).consider_parallel
@@ -185,6 +193,26 @@ impl Aggregation {
                     && !(*path).pathkeys.is_null()
                     && (self.sets > 0 || (*path).startup_cost >= (*ours).startup_cost * 0.99)
                 {
+                    (*self.output).pathlist = list_delete_ptr((*self.output).pathlist, path.cast());
+                }
+            }
+        }
+    }
+
+    /// Removes PostgreSQL's aggregations that have no cheaper input than ours. They could otherwise win only because
+    /// PostgreSQL charges less for string functions, or because a costly input hides the difference.
+    ///
+    /// # Safety
+    /// As for [`add_paths`]. A path above `child` must be added next.
+    unsafe fn drop_row_aggregations(&self, child: *mut Path) {
+        // SAFETY: no other path refers to those of the output relation yet.
+        unsafe {
+            if (*child).rows < MANY_ROWS || !gives_batches(child) {
+                return;
+            }
+            let input = (*child).total_cost + if (*child).parallel_workers > 0 { parallel_setup_cost } else { 0.0 };
+            for path in pointers::<Path>((*self.output).pathlist) {
+                if (*path).pathtype == NodeTag::T_Agg && (*path).startup_cost >= input {
                     (*self.output).pathlist = list_delete_ptr((*self.output).pathlist, path.cast());
                 }
             }
@@ -273,7 +301,9 @@ impl Aggregation {
             // PostgreSQL has estimated what HAVING leaves, and groups by the values of each expression alone.
             let known = pointers::<Path>((*self.output).pathlist).first().map(|path| (**path).rows);
             let known = known.map(|known| if self.sets == 0 { known.min(groups) } else { known });
-            let values = (grouping.keys.len() * 2 + calls) as f64;
+            let misses = (groups / CACHED_GROUPS).clamp(1.0, CACHE_MISS_FACTOR) - 1.0;
+            let misses = if misses > 0.0 { misses * (1.0 - self.clustering(child)) } else { 0.0 };
+            let values = (grouping.keys.len() * 2 + calls) as f64 * (1.0 + misses);
             let path = palloc0(size_of::<AggregatePath>()).cast::<AggregatePath>();
             let base = &raw mut (*path).base.base;
             (*base).path.type_ = NodeTag::T_CustomPath;
@@ -335,6 +365,7 @@ impl Aggregation {
             let gather = create_gather_path(self.root, self.output, partial, target, std::ptr::null_mut(), &mut rows);
             let gather = gather.cast::<Path>();
             let path = self.path(gather, (*gather).total_cost, grouping, Mode::Final, self.target);
+            self.drop_row_aggregations(child);
             add_path(self.output, path.cast());
         }
     }
@@ -356,7 +387,8 @@ impl Aggregation {
                 Strategy::new(self.root, &grouping.calls).is_partitioned(self.group_count((*child).rows), self.sets);
             let common = if is_partitioned { 0.0 } else { 1.0 - self.clustering(child) };
             let each = (GROUP_COST + common * EXCHANGE_COST) * cpu_operator_cost;
-            let exchange = MEETING_COST * cpu_tuple_cost + self.group_count((*child).rows) * each;
+            let exchange =
+                MEETING_COST * cpu_tuple_cost + self.group_count((*child).rows).min(MAX_EXCHANGED_GROUPS) * each;
             let mut rows = (*path).rows;
             (*path).rows = clamp_row_est(rows * share);
             (*path).parallel_aware = true;
@@ -366,6 +398,7 @@ impl Aggregation {
             (*path.cast::<BatchPath>()).batch_cost += exchange;
             add_partial_path(self.output, path);
             let gather = create_gather_path(self.root, self.output, path, self.target, std::ptr::null_mut(), &mut rows);
+            self.drop_row_aggregations(child);
             add_path(self.output, gather.cast());
         }
     }
@@ -479,6 +512,7 @@ unsafe extern "C-unwind" fn plan_path(
             batches,
             is_partitioned: strategy.is_partitioned(group_count, sets.sets.len()),
             partition_bits: partition_bits((*child).plan_rows),
+            bitmap_counts: strategy.bitmap_counts(group_count, (*child).plan_rows),
             first_elements: strategy.first_elements,
             sets: sets.sets,
             questions: sets.questions,

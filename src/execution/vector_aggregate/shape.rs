@@ -23,6 +23,8 @@ pub struct Shape {
     pub calls: Vec<[Option<usize>; 2]>,
     /// The calls of `array_agg` of which only the first element is used.
     pub first_elements: Vec<usize>,
+    /// The calls of `count(DISTINCT ...)` that use bitmaps.
+    pub bitmap_counts: Vec<usize>,
     /// All rows are partitioned before they are aggregated.
     pub is_partitioned: bool,
     pub partition_bits: u32,
@@ -55,6 +57,7 @@ impl Shape {
                 lists(&self.sets),
                 lists(&self.questions),
                 integers(self.first_elements.iter().copied()),
+                integers(self.bitmap_counts.iter().copied()),
             ])
         }
     }
@@ -71,7 +74,9 @@ impl Shape {
         // SAFETY: as above.
         let lists = |list: *mut List| unsafe { pointers::<List>(list) }.into_iter().map(numbers).collect();
         // SAFETY: as above.
-        let &[head, keys, calls, sets, questions, first_elements] = unsafe { pointers::<List>(list) }.as_slice() else {
+        let &[head, keys, calls, sets, questions, first_elements, bitmap_counts] =
+            unsafe { pointers::<List>(list) }.as_slice()
+        else {
             return None;
         };
         let &[mode, batches, columns, is_partitioned, partition_bits] = numbers(head).as_slice() else { return None };
@@ -87,6 +92,7 @@ impl Shape {
             questions: lists(questions),
             calls: calls.collect(),
             first_elements: numbers(first_elements),
+            bitmap_counts: numbers(bitmap_counts),
             is_partitioned: is_partitioned == 1,
             partition_bits: partition_bits as u32,
         })

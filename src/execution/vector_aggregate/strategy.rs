@@ -1,9 +1,12 @@
 //! Decides at plan time how an aggregation's calls are executed.
 
-use super::functions::{Holistic, Method};
+use super::aggregates::BITMAP_SHIFT;
+use super::functions::{Holistic, Method, arguments};
 use crate::execution::memory;
-use crate::pg::node::{NodeRef, Ref, child, children, field};
+use crate::execution::ranks::span;
+use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::pg_sys::{self, Aggref, PlannerInfo};
+use orochi_kernels::aggregate::{Function, Order};
 
 /// With this many groups, DISTINCT is faster within partitions of the input than in separate tables.
 const MANY_GROUPS: f64 = 5000.0;
@@ -19,6 +22,8 @@ pub struct Strategy {
     pub first_elements: Vec<usize>,
     holistic: usize,
     distinct: usize,
+    /// The calls of `count(DISTINCT ...)` on integers, with the bitmaps that their range of values takes per group.
+    bitmaps: Vec<(usize, f64)>,
     /// The work per row beyond that of simple kernels, in units of `cpu_operator_cost`.
     pub row_cost: f64,
 }
@@ -38,10 +43,15 @@ impl Strategy {
             if let Method::FirstElement = method {
                 strategy.first_elements.push(number);
             }
+            if call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && !call.aggdistinct.is_null() {
+                strategy.bitmaps.extend(bitmaps_per_group(root, arguments(call)[0]).map(|bitmaps| (number, bitmaps)));
+            }
             strategy.holistic += usize::from(method.is_holistic());
             strategy.distinct += usize::from(!call.aggdistinct.is_null());
             strategy.row_cost += match method {
-                Method::Holistic(Holistic::Transition) | Method::Combinable => 0.8,
+                Method::Holistic(Holistic::Transition)
+                | Method::Combinable
+                | Method::Kernel(Function::Extreme { order: Order::Server, .. }) => 0.8,
                 _ if method.is_holistic() || !call.aggdistinct.is_null() => 0.6,
                 Method::Kernel(_) => 0.0,
                 _ => 0.2,
@@ -53,6 +63,11 @@ impl Strategy {
     /// Whether states of separately aggregated rows can be combined.
     pub fn has_partial_states(&self) -> bool {
         self.holistic + self.distinct == 0
+    }
+
+    /// The calls whose bitmaps are expected to be fewer than the rows.
+    pub fn bitmap_counts(&self, groups: f64, rows: f64) -> Vec<usize> {
+        self.bitmaps.iter().filter(|(_, bitmaps)| groups * bitmaps < rows).map(|(call, _)| *call).collect()
     }
 
     /// Whether all rows are partitioned before they are aggregated.
@@ -80,4 +95,13 @@ fn uses_whole_array(node: NodeRef, call: Ref<Aggref>) -> bool {
             && child!(subscript.refexpr).is_some_and(|array| array.tag() == pg_sys::NodeTag::T_Aggref)
     });
     !is_first_element && node.any_child(&mut |child| uses_whole_array(child, call))
+}
+
+/// Known for integer columns with statistics, also as the result of a CASE.
+fn bitmaps_per_group(root: Ref<PlannerInfo>, argument: NodeRef) -> Option<f64> {
+    let branch = argument.cast::<pg_sys::CaseExpr>().and_then(|case| items!(case.args, CaseWhen).next());
+    let column = branch.and_then(|branch| child!(branch.result)).unwrap_or(argument).cast::<pg_sys::Var>()?;
+    // SAFETY: the column belongs to the query that is being planned.
+    let values = unsafe { span(root.raw(), column.raw()) }?;
+    Some((values.end().abs_diff(*values.start()) >> BITMAP_SHIFT) as f64 + 1.0)
 }

@@ -48,8 +48,11 @@ enum Index {
 /// Groups by the words of their keys, these taken for the digits of a number.
 #[derive(Debug, Default)]
 struct Dense {
-    /// How many words each key has, and one for NULL.
-    sizes: Vec<usize>,
+    /// For each key, its first word and its number of digits. The last digit stands for NULL.
+    ranges: Vec<(i64, usize)>,
+    /// The least and the greatest word of each key so far.
+    bounds: Vec<(i64, i64)>,
+    is_exceeded: bool,
     /// [`UNKNOWN`] where no row has asked yet.
     groups: Vec<u32>,
 }
@@ -58,27 +61,50 @@ struct Dense {
 const MAX_RUNS: usize = 16;
 
 /// Most numbers that [`Dense`] has.
-const MAX_DENSE: usize = 1 << 14;
+const MAX_DENSE: usize = 1 << 15;
 
 impl Dense {
-    /// Gets ready for keys of so many words each; false if there are too many.
-    fn prepare(&mut self, sizes: impl Iterator<Item = Option<usize>>) -> bool {
-        // Rounded up, because each change empties the array.
-        let sizes: Option<Vec<usize>> = sizes
-            .map(|size| size.map(|size| if size < 16 { size + 1 } else { (size + 1).next_power_of_two() }))
-            .collect();
-        let Some(sizes) = sizes else { return false };
-        let Some(all) =
-            sizes.iter().try_fold(1usize, |all, size| all.checked_mul(*size)).filter(|all| *all <= MAX_DENSE)
-        else {
-            return false;
-        };
-        if sizes != self.sizes {
-            self.groups.clear();
-            self.groups.resize(all, UNKNOWN);
-            self.sizes = sizes;
+    /// Extends the array to the words of some rows; false if it would be too large.
+    fn prepare(&mut self, keys: &[Key], batch: &[[u64; MAX_ROWS]], rows: &Selection, any_null: bool) -> bool {
+        self.is_exceeded = self.is_exceeded || self.extend(keys, batch, rows, any_null).is_none();
+        !self.is_exceeded
+    }
+
+    fn extend(&mut self, keys: &[Key], batch: &[[u64; MAX_ROWS]], rows: &Selection, any_null: bool) -> Option<()> {
+        self.ranges.resize(keys.len(), (0, 1));
+        self.bounds.resize(keys.len(), (i64::MAX, i64::MIN));
+        let mut is_changed = self.groups.is_empty();
+        for (number, (key, words)) in keys.iter().zip(batch).enumerate() {
+            let found = match key.words_used() {
+                Some(used) => Some((0, used.max(1) as i64 - 1)),
+                None if !any_null && rows.count() == MAX_ROWS => {
+                    Some(crate::batch::bounds(bytemuck::cast_slice(words)))
+                }
+                None => bounds(rows.iter().map(|row| (words[row], batch[keys.len()][row] >> number & 1))),
+            };
+            let (Some(found), known, (first, size)) = (found, self.bounds[number], self.ranges[number]) else {
+                continue;
+            };
+            let (low, high) = (known.0.min(found.0), known.1.max(found.1));
+            self.bounds[number] = (low, high);
+            if low < first || high.abs_diff(first) >= size as u64 - 1 {
+                // Rounded up, because each change empties the array.
+                let needed = usize::from(u16::try_from(high.abs_diff(low)).ok()?) + 2;
+                let size = if needed <= 16 { needed } else { needed.next_power_of_two() };
+                let margin = if key.is_integer() { (size - needed) / 2 } else { 0 };
+                (self.ranges[number], is_changed) = ((low.saturating_sub(margin as i64), size), true);
+            }
         }
-        true
+        if is_changed {
+            self.groups = Vec::new();
+            let all = self
+                .ranges
+                .iter()
+                .try_fold(1usize, |all, (_, size)| all.checked_mul(*size))
+                .filter(|all| *all <= MAX_DENSE)?;
+            super::grow(&mut self.groups, all, UNKNOWN).ok()?;
+        }
+        Some(())
     }
 }
 
@@ -289,7 +315,7 @@ impl Groups {
                 };
             }
         }
-        if self.keys.len() > 1 && self.dense.prepare(self.keys.iter().map(Key::words_used)) {
+        if self.keys.len() > 1 && self.dense.prepare(&self.keys, &self.scratch, rows, self.any_null) {
             return self.assign_dense(rows, groups);
         }
         self.assign_by_index(rows, groups)
@@ -300,11 +326,12 @@ impl Groups {
         let Some((nulls, words)) = self.scratch.split_last() else { return Ok(()) };
         let mut numbers = [0u32; MAX_ROWS];
         let any_null = self.any_null;
-        for (key, (column, size)) in words.iter().zip(&self.dense.sizes).enumerate() {
-            let (size, null) = (*size as u32, *size as u32 - 1);
+        for (key, (column, (first, size))) in words.iter().zip(&self.dense.ranges).enumerate() {
+            let (first, size, null) = (*first as u32, *size as u32, *size as u32 - 1);
             let add = move |number: &mut u32, word: u64, nulls: u64| {
                 // Rows that do not count have words of other batches.
-                let word = if any_null && nulls >> key & 1 == 1 { null } else { (word as u32).min(null) };
+                let word =
+                    if any_null && nulls >> key & 1 == 1 { null } else { (word as u32).wrapping_sub(first).min(null) };
                 *number = number.wrapping_mul(size) + word;
             };
             if rows.count() <= MAX_ROWS / 16 {

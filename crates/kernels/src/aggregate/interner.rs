@@ -79,14 +79,14 @@ impl Equality {
 /// Most keys are short, and are hashed inline as two overlapping words.
 #[inline(always)]
 fn hash_bytes(bytes: &[u8]) -> u64 {
-    let ends = match bytes.len() {
-        4..8 => {
-            [bytes.first_chunk(), bytes.last_chunk()].map(|end| end.map_or(0, |end| u32::from_le_bytes(*end).into()))
-        }
-        8..=16 => [bytes.first_chunk(), bytes.last_chunk()].map(|end| end.map_or(0, |end| u64::from_le_bytes(*end))),
+    let half = |end: Option<&[u8; 4]>| end.map_or(0, |end| u32::from_le_bytes(*end).into());
+    let word = |end: Option<&[u8; 8]>| end.map_or(0, |end| u64::from_le_bytes(*end));
+    let (first, last) = match bytes.len() {
+        4..8 => (half(bytes.first_chunk()), half(bytes.last_chunk())),
+        8..=16 => (word(bytes.first_chunk()), word(bytes.last_chunk())),
         _ => return xxh3_64(bytes),
     };
-    mix(mix(0, ends[0]).wrapping_add(bytes.len() as u64), ends[1])
+    mix(mix(0, first).wrapping_add(bytes.len() as u64), last)
 }
 
 fn identity_of(float: f64) -> u64 {

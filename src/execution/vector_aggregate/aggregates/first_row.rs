@@ -10,6 +10,7 @@ use crate::pg::error::OrochiError;
 use orochi_encoding::{Decimal, Selection};
 use orochi_kernels::aggregate::{Members, OutOfMemory, Reader, Value, grow};
 use orochi_kernels::batch::Column;
+use orochi_simd::prefetch_element;
 
 #[derive(Clone)]
 enum Cell {
@@ -127,6 +128,10 @@ impl Accumulator for FirstRows {
         }
         if self.array.is_some() {
             candidates = candidates.or(&nulls);
+        }
+        for cell in candidates.iter().map(|row| members.of(row) as usize * self.width) {
+            prefetch_element(&self.cells, cell);
+            prefetch_element(&self.cells, cell + self.width);
         }
         for row in candidates.iter() {
             self.consider(members.of(row) as usize, |argument| Value::of(arguments[argument], row)).map_err(short)?;

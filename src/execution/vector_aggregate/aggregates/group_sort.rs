@@ -25,31 +25,38 @@ enum Keys {
 
 impl Keys {
     fn new(comparator: &mut Comparator, column: &ValueBuffer, ranks_all: bool) -> Result<Self, OrochiError> {
-        if column.numbers().is_some() {
-            return Ok(if comparator.orders_numbers() { Self::Numbers } else { Self::None });
+        if column.numbers().is_some() && comparator.orders_numbers() {
+            return Ok(Self::Numbers);
         }
         if !ranks_all && !column.has_dictionary() && comparator.class != Class::Interval {
             return Ok(Self::None);
         }
         let mut keys = Vec::new();
         grow(&mut keys, column.len(), 0).map_err(short)?;
-        let images = (0..column.len())
-            .filter_map(|row| if let Value::Bytes(image) = column.get(row) { Some((row, image)) } else { None });
+
         let distinct = if let Some((entries, codes)) = column.dictionary() {
             keys.copy_from_slice(codes);
             entries
         } else if comparator.class == Class::Interval {
-            for (row, image) in images {
+            for (row, key) in keys.iter_mut().enumerate() {
+                let Value::Bytes(image) = column.get(row) else { continue };
                 let Ok(span) = i64::try_from(interval_span(image)) else { return Ok(Self::None) };
-                keys[row] = comparator.key(span);
+                *key = comparator.key(span);
             }
             return Ok(Self::Ranks(keys));
         } else {
             let (mut interner, mut distinct) = (Interner::new(Equality::Whole), Vec::new());
-            for (row, image) in images {
+            for (row, key) in keys.iter_mut().enumerate() {
                 check_for_interrupts();
-                keys[row] = interner.number(image).map_err(short)?.into();
-                grow(&mut distinct, interner.len(), Value::Bytes(image)).map_err(short)?;
+                let value = column.get(row);
+                let image = match &value {
+                    Value::Null => continue,
+                    Value::Decimal(_) => return Ok(Self::None),
+                    Value::Word(word) => bytemuck::bytes_of(word),
+                    Value::Bytes(image) => image,
+                };
+                *key = interner.number(image).map_err(short)?.into();
+                grow(&mut distinct, interner.len(), value).map_err(short)?;
             }
             distinct
         };

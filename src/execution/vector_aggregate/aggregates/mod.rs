@@ -1,5 +1,6 @@
 //! The aggregate calls of a node, with their states for the groups in memory.
 
+mod bitmaps;
 mod collection;
 mod comparator;
 mod compile;
@@ -13,6 +14,7 @@ mod outcome;
 mod transition;
 mod values;
 
+pub use bitmaps::BITMAP_SHIFT;
 pub use compile::CallPlan;
 pub use folds::Fold;
 pub use ordered_set::OrderedSet;
