@@ -15,6 +15,8 @@ from racers import PARALLEL, SERIAL, Failed, Postgres, TimedOut  # noqa: E402
 
 FIGURES = Path(__file__).parents[1] / ".build" / "bench"
 FULL = settings.SIZE == "full"
+#: Seconds between runs, so that exiting workers do not slow down the other side.
+PAUSE = 0.02
 CONFIG = {"shared_buffers": "4GB", "max_wal_size": "16GB", "fsync": "off", "autovacuum": "off", "orochi.mover_enabled": "off", "jit": "off",
           "work_mem": "256MB", "maintenance_work_mem": "512MB", "unix_socket_directories": "",
           "dynamic_shared_memory_type": "posix"}
@@ -152,6 +154,7 @@ class Race:
             for side in self.sides if number % 2 == 0 else self.sides[::-1]:
                 if number > 0 and (side.once or math.inf in times[side.name]):
                     continue
+                time.sleep(PAUSE)
                 try:
                     seconds, result = side.run(query, self.options.timeout)
                 except TimedOut:

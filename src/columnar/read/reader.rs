@@ -258,13 +258,16 @@ impl RowReader {
         vector: u32,
     ) -> Result<Rc<Vector>, OrochiError> {
         self.check_type(store, column, attribute)?;
-        let found = match self.narrowed.take(column) {
-            Some(found) => found,
-            None => {
-                let recycled = self.recycled.take(column);
-                self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
-            }
-        };
+        // Decimals cannot be finished while an expression still refers to their vector.
+        let found =
+            match self.narrowed.take(column).filter(|found| found.decimals().is_none() || Rc::strong_count(found) == 1)
+            {
+                Some(found) => found,
+                None => {
+                    let recycled = self.recycled.take(column);
+                    self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
+                }
+            };
         self.stripe.finish(store, column, found, &self.selected)
     }
 

@@ -266,7 +266,7 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
 ///
 /// # Safety
 /// `node` must have begun.
-unsafe fn count_filtered(node: *mut CustomScanState, rows: usize) {
+pub(super) unsafe fn count_filtered(node: *mut CustomScanState, rows: usize) {
     // SAFETY: the caller's promise.
     unsafe {
         if let Some(instrument) = (*node).ss.ps.instrument.as_mut() {

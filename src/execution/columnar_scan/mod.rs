@@ -18,6 +18,7 @@ pub mod node;
 mod parallel;
 pub mod planning;
 mod predicate;
+mod prefilter;
 pub mod runtime_filter;
 pub mod summary;
 pub mod zone_filter;

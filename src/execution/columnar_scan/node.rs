@@ -6,6 +6,7 @@
 use super::batches::{self, Batches};
 use super::chunk_prefetch::Sibling;
 use super::predicate::{Finder, Predicate};
+use super::prefilter::Prefilter;
 use super::runtime_filter::RuntimeFilter;
 use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
@@ -83,6 +84,10 @@ pub struct State {
     pub filtered_out: usize,
     /// Set below an Append, until the scan begins.
     pub sibling: Option<Sibling>,
+    /// The plan allows a prefilter, which is compiled when the first row is requested.
+    needs_prefilter: bool,
+    /// In the leader, while a parallel scan runs.
+    pub workers: Option<crate::pg::parallel::worker_exit::Workers>,
 }
 
 #[pg_guard]
@@ -98,6 +103,8 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
         runtime_filters: Vec::new(),
         filtered_out: 0,
         sibling: None,
+        needs_prefilter: false,
+        workers: None,
     };
     // SAFETY: core makes nodes in the memory of the query.
     unsafe {
@@ -124,6 +131,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
         state.filter = SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(columns.into()))));
         let finder = Finder { relation: relation as i32, desc, parent: &raw mut (*node).ss.ps };
         state.predicates = finder.find((*plan).qual);
+        state.needs_prefilter = !(*plan.cast::<CustomScan>()).custom_private.is_null();
         if state.predicates.len() == list_length((*plan).qual) as usize {
             state.places = result_places(node, relation as i32, (*desc).natts);
         }
@@ -216,6 +224,9 @@ unsafe extern "C-unwind" fn search(scan: *mut ScanState) -> *mut TupleTableSlot 
         let state = state(node);
         if state.finished {
             return ExecClearTuple(slot);
+        }
+        if std::mem::take(&mut state.needs_prefilter) {
+            state.filter.0.borrow_mut().prefilter = Prefilter::new(node, &state.predicates).or_raise();
         }
         prepare(node, state);
         scan::next((*scan).ss_currentScanDesc, is_forward(&*(*scan).ps.state), slot);

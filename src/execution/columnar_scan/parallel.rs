@@ -5,6 +5,7 @@ use super::zone_filter::Counts;
 use crate::columnar::read::scan;
 use crate::execution::shared_state::Piece;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::parallel::worker_exit::Workers;
 use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
 use std::ffi::c_void;
@@ -32,7 +33,7 @@ pub unsafe extern "C-unwind" fn estimate(node: *mut CustomScanState, _context: *
 #[pg_guard]
 pub unsafe extern "C-unwind" fn initialize(
     node: *mut CustomScanState,
-    _context: *mut ParallelContext,
+    context: *mut ParallelContext,
     shared: *mut c_void,
 ) {
     // SAFETY: core's arguments; the memory is as large as `estimate` said.
@@ -42,6 +43,7 @@ pub unsafe extern "C-unwind" fn initialize(
         table_parallelscan_initialize((*node).ss.ss_currentRelation, scan_part(shared), snapshot);
         attach(node, shared);
         tell_tombstones(node, shared).or_raise();
+        node::state(node).workers = Some(Workers::new(context));
     }
 }
 
@@ -96,6 +98,10 @@ unsafe fn learn_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> s
 pub unsafe extern "C-unwind" fn shutdown(node: *mut CustomScanState) {
     // SAFETY: core's arguments.
     unsafe {
+        // Gather destroys the context after it has shut down its children.
+        if let Some(workers) = node::state(node).workers.take() {
+            workers.release_finished();
+        }
         let desc = (*node).ss.ss_currentScanDesc;
         if !desc.is_null() && !(*desc).rs_parallel.is_null() {
             let state = node::state(node);

@@ -12,6 +12,7 @@ use crate::pg::OpenRel;
 use crate::pg::access::heap;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
+use crate::pg::node::Ref;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
@@ -334,7 +335,7 @@ unsafe fn path(
 
 #[pg_guard]
 unsafe extern "C-unwind" fn plan(
-    _root: *mut PlannerInfo,
+    root: *mut PlannerInfo,
     rel: *mut RelOptInfo,
     path: *mut CustomPath,
     targets: *mut List,
@@ -349,6 +350,9 @@ unsafe extern "C-unwind" fn plan(
         (*scan).scan.plan.qual = extract_actual_clauses(clauses, false);
         (*scan).scan.scanrelid = (*rel).relid;
         (*scan).flags = (*path).flags;
+        if !clauses.is_null() && super::prefilter::is_suitable(Ref::of(root), Ref::of(rel)) {
+            (*scan).custom_private = crate::pg::compat::list_of_ints([1]);
+        }
         (*scan).methods = &raw const node::SCAN_METHODS.0;
         scan.cast()
     }

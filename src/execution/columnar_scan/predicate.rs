@@ -204,7 +204,7 @@ impl Finder {
 /// # Safety
 /// `node` must be an expression or null.
 #[pgrx::pg_guard]
-unsafe extern "C-unwind" fn calls_user_functions(node: *mut Node, context: *mut c_void) -> bool {
+pub unsafe extern "C-unwind" fn calls_user_functions(node: *mut Node, context: *mut c_void) -> bool {
     unsafe extern "C-unwind" fn is_user_function(function: Oid, _context: *mut c_void) -> bool {
         function.to_u32() >= FirstNormalObjectId
     }

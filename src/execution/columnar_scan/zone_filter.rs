@@ -1,5 +1,6 @@
 //! Prunes stripes and vectors by their metadata.
 
+use super::prefilter::Prefilter;
 use super::summary::Summary;
 use crate::columnar::read::cursor::Filter;
 use crate::columnar::read::reader::RowReader;
@@ -55,6 +56,23 @@ impl Condition {
             }
         }
         Ok(())
+    }
+
+    /// Whether the zone map proves the clause for all rows of the reader's vector, so that the column need not be decoded.
+    fn holds_throughout(&self, store: &Store, reader: &RowReader) -> Result<bool, OrochiError> {
+        let (stripe, Some(vector)) = (reader.stripe(), reader.vector()) else { return Ok(false) };
+        if !self.exact || self.comparable(stripe).is_none() {
+            return Ok(false);
+        }
+        let directory = stripe.directory(store, self.column)?;
+        let Some(entry) = directory.entries().get(vector as usize).filter(|entry| entry.null_count == 0) else {
+            return Ok(false);
+        };
+        Ok(match self.test {
+            Test::Between(low, high) => entry.zone.is_some_and(|zone| low <= zone.min && zone.max <= high),
+            Test::NotNull => true,
+            _ => false,
+        })
     }
 
     fn is_hopeless(&self) -> bool {
@@ -216,6 +234,7 @@ pub struct ZoneFilter {
     /// Reads of cold stripes that are not in the counts yet.
     usage: Rc<Usage>,
     counter: Counter,
+    pub prefilter: Option<Prefilter>,
 }
 
 impl ZoneFilter {
@@ -233,6 +252,7 @@ impl ZoneFilter {
             own: Counts::default(),
             usage: Rc::default(),
             counter: Counter::Own,
+            prefilter: None,
         }
     }
 
@@ -249,6 +269,7 @@ impl ZoneFilter {
     /// Sets the conditions, of which rows that matter meet all.
     pub fn set_conditions(&mut self, conditions: Vec<Condition>) {
         self.conditions = conditions;
+        self.prefilter.iter_mut().for_each(Prefilter::restart);
     }
 
     /// Leaves conditions on the values of numbers and times to whoever reads batches, if it compares them natively. Stripes and vectors are still skipped by
@@ -443,12 +464,21 @@ impl Filter for SharedFilter {
         let before = rows.count();
         for (number, condition) in filter.conditions.iter().enumerate() {
             let left = filter.is_left(Some(number));
-            decided.push(!left && condition.narrow(store, reader, rows)? && condition.exact);
+            decided.push(
+                condition.holds_throughout(store, reader)?
+                    || (!left && condition.narrow(store, reader, rows)? && condition.exact),
+            );
         }
         for bound in filter.bounds() {
             bound.narrow(store, reader, rows)?;
         }
-        counts.rows_skipped.fetch_add((before - rows.count()) as u64, Ordering::Relaxed);
+        // The counter is shared with the other processes.
+        if let skipped @ 1.. = before - rows.count() {
+            counts.rows_skipped.fetch_add(skipped as u64, Ordering::Relaxed);
+        }
+        if let Some(prefilter) = &mut filter.prefilter {
+            prefilter.narrow(store, reader, &decided, rows)?;
+        }
         let all = decided.iter().all(|decided| *decided);
         filter.decided = decided;
         Ok(all)

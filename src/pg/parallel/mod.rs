@@ -1,6 +1,7 @@
 //! Parallel workers of a command: PostgreSQL's parallel contexts, with shared memory and message queues.
 
 pub mod barrier;
+pub mod worker_exit;
 
 use crate::pg::pg_sys::shm_mq_result::{SHM_MQ_SUCCESS, SHM_MQ_WOULD_BLOCK};
 use crate::pg::server::process;
