@@ -4,7 +4,7 @@
 //! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
 //! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
-//! - [`shared_state`], [`records`], [`spread`]: parallel coordination and spill files.
+//! - [`shared_state`], [`records`]: parallel coordination and spill files.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod appended;
@@ -20,11 +20,9 @@ mod expression;
 pub mod jit;
 pub mod memory;
 pub mod ranks;
-mod record_block;
 mod records;
 pub mod settings;
 mod shared_state;
-mod spread;
 mod subquery_scan;
 mod toast_cost;
 pub mod vector_aggregate;
