@@ -113,3 +113,19 @@ def test_large_values(session):
     sql = "SELECT count(*), max(md5(body || k)) FROM $t JOIN articles b ON b.id = k % 2 WHERE b.id < 3 AND $t.id < 2000"
     assert joins(session, sql)
     check_same(session, sql)
+
+
+@MODES
+def test_hashable_key_types(session, mode):
+    create(session, mode)
+    ok(session, "CREATE TYPE size AS ENUM ('s', 'm', 'l'); CREATE DOMAIN code AS text")
+    keys = ["(enum_range(NULL::size))[k]", "s::code", "inet '10.0.0.0' + i", "to_jsonb(n)", "ARRAY[k, i]", "k * interval '1 day' + i * interval '1 hour'"]
+    if ok(session, "SELECT FROM pg_collation WHERE collprovider = 'i' LIMIT 1"):
+        ok(session, "CREATE COLLATION folded (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
+        keys.append("CASE WHEN k > 1 THEN upper(s) ELSE s END COLLATE folded")
+    for key in keys:
+        a, b = (f"(SELECT id, {key} AS x FROM $t_{name} OFFSET 0) {name}" for name in "ab")
+        for operator in ("=", "IS NOT DISTINCT FROM"):
+            sql = f"SELECT count(*), sum(a.id # b.id) FROM {a} JOIN {b} ON a.x {operator} b.x"
+            assert any("Hash Cond" in node for node in joins(session, sql)), sql
+            check_same(session, sql)

@@ -9,7 +9,6 @@ use crate::execution::batch_bytes::{MAX_BYTES, prefix, wide_columns};
 use crate::execution::batch_node::Batch;
 
 use crate::execution::shared_state::SharedState;
-use crate::execution::spread::{BITS, FILES};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
@@ -20,6 +19,9 @@ use std::rc::Rc;
 
 /// So often rows are spread: beyond that they have the same keys, and are joined in chunks.
 const MAX_LEVEL: u32 = 6;
+/// The hash bits that choose a partition at each level.
+const BITS: u32 = 4;
+const FILES: usize = 1 << BITS;
 
 /// Parts of the work that the processes share: files that are joined.
 const JOINED: usize = 1;
@@ -229,9 +231,10 @@ impl State {
     /// The node must be running, in these contexts; here and below.
     pub unsafe fn spill_build_if_large(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
         let used = self.note_size();
-        let is_allowed = self.reservation.allows(used);
+
         if let Some(shared) = self.shared.filter(|_| self.spill.shared.is_none()) {
             let before = std::mem::replace(&mut self.noted, used);
+            let is_allowed = self.reservation.allows_shared(used);
             if !shared.fits_work_mem(before, used) && !is_allowed {
                 shared.spill();
             }
@@ -241,7 +244,7 @@ impl State {
             // SAFETY: the caller's promise.
             return unsafe { self.spill_with(shared, contexts) };
         }
-        if is_allowed || self.spill.level >= MAX_LEVEL {
+        if self.reservation.allows(used) || self.spill.level >= MAX_LEVEL {
             return Ok(());
         }
         self.spill.open();

@@ -186,6 +186,9 @@ impl Level<'_> {
         // SAFETY: the conditions are well-formed expressions.
         let strict =
             conditions.iter().filter(|condition| !unsafe { pg_sys::contain_nonstrict_functions(condition.raw()) });
+        // `NULL <> ALL (empty array)` is true.
+        let strict =
+            strict.filter(|condition| !condition.contains(&mut |node| node.tag() == NodeTag::T_ScalarArrayOpExpr));
         let mut outer = Vec::new();
         for column in strict.flat_map(|condition| columns_of_level(*condition, 1)) {
             column.copy().node().intern(&mut outer);
@@ -296,7 +299,7 @@ impl Level<'_> {
                 node.intern(&mut calls);
             }
         });
-        if calls.iter().any(|call| call.cast::<pg_sys::Aggref>().is_none_or(|call| call.agglevelsup > 0)) {
+        if !calls.iter().all(|call| call.cast().is_some_and(has_known_default)) {
             return None;
         }
         set!(query.targetList = null_mut());
@@ -307,6 +310,16 @@ impl Level<'_> {
         let (join, columns) = self.left_join(left, query, &|index| keyed.conditions(index));
         Some((join, subquery.outputs().map(|output| from_columns(output.value(), &calls, &columns)).collect()))
     }
+}
+
+/// Whether it is `count`, or returns NULL for no rows, and belongs to its own query.
+fn has_known_default(call: Ref<pg_sys::Aggref>) -> bool {
+    const HYPOTHETICAL_SET: u8 = b'h';
+    let function = call.aggfnoid.to_u32();
+    call.agglevelsup == 0
+        && function < pg_sys::FirstGenbkiObjectId
+        && function != pg_sys::F_REGR_COUNT
+        && call.aggkind as u8 != HYPOTHETICAL_SET
 }
 
 fn as_text(value: NodeRef) -> NodeRef {

@@ -1,6 +1,6 @@
 //! Decorrelates LATERAL subqueries that aggregate or have a LIMIT.
 
-use super::keyed::is_total;
+use super::keyed::{is_total, limits};
 use super::level::{Level, add_output, all_of, columns_of_level, from, select, set};
 use crate::pg::compat::{self, list};
 use crate::pg::memory::stack;
@@ -63,6 +63,15 @@ fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
     true
 }
 
+/// Whether a node may build a value from rows in their order of arrival, as `array_agg` without ORDER BY does.
+fn collects_in_order(node: NodeRef) -> bool {
+    let is_number =
+        |call: Ref<pg_sys::Aggref>| [pg_sys::FLOAT4OID, pg_sys::FLOAT8OID, pg_sys::INT8OID].contains(&call.aggtype);
+    node.cast::<pg_sys::Aggref>()
+        .is_some_and(|call| call.aggorder.is_null() && !is_number(call) && !super::is_exact(call))
+        || node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK)
+}
+
 /// Whether an item of FROM contains a range table entry.
 fn provides(item: NodeRef, index: i32) -> bool {
     let own = item.cast::<RangeTblRef>().map(|table| table.rtindex).or_else(|| Some(item.cast::<JoinExpr>()?.rtindex));
@@ -98,7 +107,10 @@ impl Lateral {
     fn uncorrelate(self, level: &mut Level<'_>) -> Option<Vec<NodeRef>> {
         let Self { index, entry, query } = self;
         let applies = if query.is_grouped() { !query.groupClause.is_null() } else { query.has_limit() };
+        let is_ordered = !query.sortClause.is_null() && limits(query).is_none_or(|(_, count)| count > 1);
+        let statement = std::iter::successors(Some(level.query), |inner| level.nesting.ancestor(*inner, 1)).last()?;
         if !applies
+            || (is_ordered && statement.node().contains(&mut collects_in_order))
             || columns_of_level(level.query.node(), -1)
                 .iter()
                 .any(|column| column.varno == index && column.varattno == 0)

@@ -50,7 +50,10 @@ impl Numbers {
         let (before, scale) = (self.integers.len(), self.scale.max(decimals.scale));
         let rescaled = |from: u8, (low, high): (i64, i64)| {
             let factor = 10i64.checked_pow((scale - from).into())?;
-            Some((factor, low.checked_mul(factor)?, high.checked_mul(factor)?))
+            let fit = |value: i64| {
+                value.checked_mul(factor).filter(|&value| factor == 1 || Decimal { value, scale }.is_small())
+            };
+            Some((factor, fit(low)?, fit(high)?))
         };
         let (Some(old), Some(new)) =
             (rescaled(self.scale, (self.low, self.high)), rescaled(decimals.scale, decimals.bounds()))
