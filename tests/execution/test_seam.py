@@ -21,7 +21,7 @@ REASONS = {
     "SELECT t::tsvector, count(*) FROM v GROUP BY 1": "a grouping expression of a type or collation that is not vectorized",
     "SELECT count(*) FROM v WHERE k > random()": ONE_BY_ONE,
     "SELECT sum(c * random()) FROM (SELECT d, count(*) AS c FROM v GROUP BY d) s": "a volatile function or a subquery in an aggregate",
-    "SELECT v.k FROM v JOIN h ON v.k < h.k": "a join without a vectorizable equality condition",
+    "SELECT v.k FROM v JOIN h ON v.f = h.f::real": "a join without a vectorizable equality condition",
     "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a volatile function or a subquery in a join condition",
     "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "the statement locks or modifies rows",
     "SELECT count(*) FROM (SELECT d FROM v UNION SELECT d FROM v) s": "duplicate elimination for UNION",

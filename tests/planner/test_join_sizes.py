@@ -88,6 +88,7 @@ def test_common_table_expressions(session):
 
 def test_subqueries_are_hashed_where_many_rows_ask(session):
     """EXISTS below OR runs once for many rows; of a few rows core chooses."""
+    ok(session, "SET orochi.enable_joined_subqueries = off")
     sql = """SELECT count(*) FROM items i WHERE {} (EXISTS (SELECT FROM sales s WHERE s.item = i.id AND s.price > 200)
              OR EXISTS (SELECT FROM sales s WHERE s.customer = i.id AND s.price < 2))"""
     plan = "\n".join(line for line, in ok(session, "EXPLAIN " + sql.format("")))
