@@ -8,6 +8,7 @@
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod appended;
+mod batch_bytes;
 mod batch_node;
 pub mod batch_path;
 mod batch_source;
@@ -16,6 +17,7 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
+pub mod jit;
 pub mod memory;
 pub mod ranks;
 mod record_block;
@@ -24,17 +26,22 @@ pub mod settings;
 mod shared_state;
 mod spread;
 mod subquery_scan;
+mod toast_cost;
 pub mod vector_aggregate;
 pub mod vector_join;
 pub mod vector_sort;
 pub mod vector_top_n;
+pub mod vector_unnest;
 pub mod vector_window;
 
 pub use columnar_scan::{fetches, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {
+    crate::pg::server::shmem::register(&memory::AREA);
+    crate::monitor::metrics::register(memory::measure);
     columnar_scan::node::register();
+    vector_unnest::register();
     vector_aggregate::register();
     vector_join::register();
     vector_sort::register();
