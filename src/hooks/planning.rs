@@ -11,8 +11,8 @@ use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
-use crate::planner::{alternatives, set_operations};
 use crate::planner::{self, one_partition};
+use crate::planner::{alternatives, set_operations};
 
 pub unsafe extern "C-unwind" fn plan(
     query: *mut Query,

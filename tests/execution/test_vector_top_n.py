@@ -70,8 +70,8 @@ def test_little_is_read(session):
 
 @pytest.mark.parametrize("sql", (LARGE, GROUPS))
 def test_memory(session, sql):
-    configure(session, {"enable_sort": "off"})
     """Rows that take more memory than they may are sorted by PostgreSQL, which writes them to files."""
+    configure(session, {"enable_sort": "off"})
     expected = ok(session, sql.format("h"))
     assert ok(session, sql.format("v")) == expected
     # With little memory the planner would not take the node; but the plan is made before.

@@ -62,7 +62,7 @@ impl Buckets {
         let foreign: Vec<usize> = (0..BUCKETS).filter(|bucket| owners[*bucket] != own).collect();
         let bytes: usize =
             foreign.iter().flat_map(|bucket| &self.buckets[*bucket].blocks).map(|block| block.len()).sum();
-        if !self.store.has_spilled() && budget.allows(self.memory() + bytes) {
+        if !self.store.has_spilled() && budget.allows_shared(bytes, self.memory()) {
             self.shared_bytes = bytes;
             let mut message = Vec::new();
             for (number, buckets) in foreign.chunks(foreign.len().div_ceil(MESSAGES).max(1)).enumerate() {

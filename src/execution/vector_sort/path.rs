@@ -3,6 +3,7 @@
 use super::node;
 use super::plan::SortPlan;
 use crate::execution::batch_path::{BatchPath, batch_cost, can_project, gives_batches, have_kinds, string_cost};
+use crate::execution::toast_cost::toast_cost;
 use crate::pg::compat::{list, pointers};
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, field, items, list_of};
 use crate::pg::pg_sys::*;
@@ -48,9 +49,10 @@ pub fn is_vectorized(path: Ref<Path>) -> bool {
 }
 
 /// The cost of reading a path in batches.
-pub fn input_cost(path: Ref<Path>) -> Cost {
+pub fn input_cost(root: Planner, path: Ref<Path>) -> Cost {
     if !is_vectorized(path) {
         return path.total_cost
+            + toast_cost(root, path)
             + path.rows * target(path).expressions().len() as f64 * COLLECT_COLUMN_COST * operator_cost();
     }
     // SAFETY: the handle points to a well-formed path.
@@ -67,7 +69,7 @@ pub fn inputs(root: Planner, mut paths: Vec<Ref<Path>>) -> Vec<Ref<Path>> {
                 || !root.query().groupingSets.is_null()
                     && (column.tag() == NodeTag::T_Const || columns[..index].iter().any(|other| other.equals(*column)))
         };
-        // Collecting a table's rows would detoast values that PostgreSQL's nodes leave alone.
+        // Heaps, index scans and remote scans keep PostgreSQL's nodes.
         let is_table = field!(path.parent)
             .is_some_and(|rel| rel.reloptkind == RelOptKind::RELOPT_BASEREL && rel.rtekind == RTEKind::RTE_RELATION);
         // SAFETY: a target has a list of expressions.
@@ -76,14 +78,14 @@ pub fn inputs(root: Planner, mut paths: Vec<Ref<Path>>) -> Vec<Ref<Path>> {
             && !columns.iter().enumerate().any(is_ambiguous)
             && (!is_table || is_vectorized(*path))
     });
-    paths.sort_by(|a, b| input_cost(*a).total_cmp(&input_cost(*b)));
+    paths.sort_by(|a, b| input_cost(root, *a).total_cmp(&input_cost(root, *b)));
     paths
 }
 
 /// The paths of ORDER BY's input that need a sort. Core adds the others to the output itself, where `add_path` may free them.
 pub fn unsorted(root: Planner, input: PlannerRel) -> Vec<Ref<Path>> {
-    // SAFETY: a freed path stays within the planner's memory, and no longer has this parent once it is overwritten.
     let needs_sort = |path: &Ref<Path>| {
+        // SAFETY: a freed path stays within the planner's memory, and no longer has this parent once it is overwritten.
         path.parent == input.raw() && !unsafe { pathkeys_contained_in(root.sort_pathkeys, path.pathkeys) }
     };
     input.paths().into_iter().filter(needs_sort).collect()
@@ -105,6 +107,7 @@ pub fn as_sort(path: Ref<Path>) -> Option<(SortPlan, Ref<Path>)> {
 
 impl OperatorPath {
     /// A path with the rows, columns and order of its child. It lives in the planner's memory.
+    #[expect(clippy::mut_from_ref, reason = "the result is a new allocation")]
     pub fn new(
         methods: &'static CustomPathMethods,
         rel: PlannerRel,
@@ -188,7 +191,7 @@ pub fn sort(
         field!(child.parent).is_some_and(|rel| rel.reloptkind != RelOptKind::RELOPT_UPPER_REL) && is_vectorized(child);
     // SAFETY: a target has a list of expressions.
     let strings = if is_scan { child.rows * unsafe { string_cost(target(child).exprs) } } else { 0.0 };
-    let cost = input_cost(child) + strings + (work + sorted * per_row) * operator_cost();
+    let cost = input_cost(root, child) + strings + (work + sorted * per_row) * operator_cost();
     let rows = if plan.is_distinct { groups / processes } else { sorted - plan.offset as f64 };
     let rows = if plan.count > 0 { rows.min(plan.count as f64) } else { rows }.max(1.0).round();
     let path = OperatorPath::new(&node::PATH_METHODS.0, rel, child, plan.encode());

@@ -120,11 +120,10 @@ pub fn add_limit_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
         if let Some((plan, child)) = path::as_sort(sorted).filter(|(plan, _)| !plan.is_distinct) {
             let sliced = path::sort(root, output, child, SortPlan { offset, count, ..plan }, sorted.pathkeys, false);
             // It does less work than a Limit above the same sort, which `add_path` could take to cost the same.
-            // SAFETY: the tag identifies a limit path.
-            let is_replaced = |other: &Ref<Path>| {
-                other.type_ == pg_sys::NodeTag::T_LimitPath
-                    && unsafe { (*other.raw().cast::<pg_sys::LimitPath>()).subpath } == path.raw()
-            };
+            // SAFETY: only called for limit paths.
+            let limited = |limit: &Ref<Path>| unsafe { (*limit.raw().cast::<pg_sys::LimitPath>()).subpath };
+            let is_replaced =
+                |other: &Ref<Path>| other.type_ == pg_sys::NodeTag::T_LimitPath && limited(other) == path.raw();
             output.set_paths(output.paths().into_iter().filter(|other| !is_replaced(other)), output.partial_paths());
             offer(output, with_final_target(root, output, sliced));
         }

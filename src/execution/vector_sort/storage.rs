@@ -60,6 +60,11 @@ impl Budget {
         bytes <= MIN_MEMORY || self.reservation.allows(bytes)
     }
 
+    /// Whether `bytes` may be copied to shared memory while the node holds `held`.
+    pub fn allows_shared(&mut self, bytes: usize, held: usize) -> bool {
+        self.reservation.allows_shared(bytes) && self.allows(held + bytes)
+    }
+
     pub fn release(&mut self) {
         self.reservation = Reservation::default();
     }

@@ -8,7 +8,7 @@ use crate::pg::executor::values::pointed_bytes;
 use crate::pg::memory::ScratchContext;
 use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::{NumericParts, Selection};
-use orochi_kernels::batch::Column;
+use orochi_kernels::batch::{Column, Decimals, Values};
 use orochi_kernels::order::Value;
 
 #[derive(Default)]
@@ -59,8 +59,14 @@ impl ExactSum {
     /// `sign` is 1 to add a value and -1 to remove it.
     #[inline(always)]
     fn change(&mut self, argument: &Argument, row: usize, sign: i64) {
-        if argument.scale == Some(self.scale as u8)
-            && let Some(count) = self.scales.get_mut(self.scale)
+        let (stored, shown) = match &argument.column.values {
+            Values::Decimals(Decimals { scale, shown: Some(shown), .. }) => {
+                (Some(*scale), usize::from(shown[argument.column.place(row)]))
+            }
+            _ => (argument.scale, self.scale),
+        };
+        if stored == Some(self.scale as u8)
+            && let Some(count) = self.scales.get_mut(shown)
             && let Some(sum) = self.sum.checked_add(i128::from(argument.words[row]) * i128::from(sign))
         {
             (self.sum, *count) = (sum, *count + sign);

@@ -209,7 +209,7 @@ impl Builder<'_> {
         path.filters = list_of(self.conditions.iter().copied().filter(|_| original.topwindow));
         *path.path() = Path { pathtarget, parallel_safe, rows, ..*path.path() };
         let unit = input.rows * operator_cost();
-        path.finish(input_cost(input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST)
+        path.finish(input_cost(self.root, input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST)
     }
 }
 

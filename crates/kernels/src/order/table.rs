@@ -136,7 +136,11 @@ impl ColumnBuffer {
         let scale = old.max(decimals.scale);
         let factor = |from: u8, words: &[i64]| {
             let factor = 10i64.checked_pow((scale - from).into())?;
-            (factor == 1 || words.iter().all(|word| word.checked_mul(factor).is_some())).then_some(factor)
+            (factor == 1
+                || words
+                    .iter()
+                    .all(|word| word.checked_mul(factor).is_some_and(|value| Decimal { value, scale }.is_small())))
+            .then_some(factor)
         };
         let integers: &[i64] = &decimals.integers;
         if !self.uses_arena
@@ -148,9 +152,12 @@ impl ColumnBuffer {
             self.scale = Some(scale);
             self.shown.try_reserve(self.words.len() - self.shown.len() + MAX_ROWS)?;
             self.shown.resize(self.words.len(), old);
-            for place in rows.iter().map(|row| column.place(row)) {
-                self.words.push(integers.get(place).map_or(0, |integer| integer * added));
-                self.shown.push(*decimals.shown.as_ref().and_then(|shown| shown.get(place)).unwrap_or(&decimals.scale));
+            let (first, shown) =
+                (self.words.len(), decimals.shown.as_deref().unwrap_or(std::slice::from_ref(&decimals.scale)));
+            append_selected(&mut self.shown, if column.same { &shown[..1] } else { shown }, rows);
+            append_selected(&mut self.words, if column.same { &integers[..1] } else { integers }, rows);
+            if added > 1 {
+                self.words[first..].iter_mut().for_each(|word| *word *= added);
             }
             return Ok(());
         }

@@ -29,6 +29,8 @@ pub struct Projection {
     program: Program,
     filters: Vec<Root>,
     targets: Vec<Root>,
+    /// Input rows whose results did not fit into the previous batch.
+    overflow: Option<Batch>,
 }
 
 impl Projection {
@@ -46,12 +48,13 @@ impl Projection {
             let mut add =
                 |list: Vec<NodeRef>| list.iter().map(|node| compiler.add(node.raw())).collect::<Result<Vec<_>, _>>();
             let (filters, targets) = (add(children!(plan.scan.plan.qual))?, add(targets)?);
-            Ok(Some(Self { program: compiler.finish(), filters, targets }))
+            Ok(Some(Self { program: compiler.finish(), filters, targets, overflow: None }))
         }
     }
 
     pub fn restart(&mut self) {
         self.program.restart();
+        self.overflow = None;
     }
 
     fn filter(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
@@ -62,11 +65,14 @@ impl Projection {
 
     fn project(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
         let mut input = Columns(&batch.columns, batch.len);
-        batch.columns = self
+        let all = batch.rows;
+        let results = self
             .targets
             .iter()
-            .map(|target| self.program.evaluate(*target, &batch.rows, &mut input))
+            .map(|target| self.program.evaluate_prefix(*target, &mut batch.rows, &mut input))
             .collect::<Result<_, _>>()?;
+        let (columns, rows) = (std::mem::replace(&mut batch.columns, results), all.and_not(&batch.rows));
+        self.overflow = (!rows.is_empty()).then_some(Batch { rows, len: batch.len, columns });
         Ok(())
     }
 }
@@ -80,24 +86,28 @@ unsafe fn filtered(node: *mut CustomScanState, forward: bool, projects: bool) ->
     unsafe {
         let (state, memory) =
             (custom_node::state::<State>(node), (*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
-        while let Some(mut batch) = state.step(forward)? {
+        loop {
+            let overflow = state.projection.as_mut().and_then(|projection| projection.overflow.take());
+            let Some(mut batch) = (if overflow.is_some() { overflow } else { state.step(forward)? }) else {
+                return Ok(None);
+            };
             let Some(projection) = &mut state.projection else { return Ok(Some(batch)) };
-            let before = batch.rows.count();
+            let mut removed = batch.rows.count();
             pg_sys::MemoryContextReset(memory);
             let old = pg_sys::MemoryContextSwitchTo(memory);
             let result = projection.filter(&mut batch).and_then(|()| {
+                removed -= batch.rows.count();
                 if projects && !batch.rows.is_empty() { projection.project(&mut batch) } else { Ok(()) }
             });
             pg_sys::MemoryContextSwitchTo(old);
             result?;
             if let Some(instrument) = (*node).ss.ps.instrument.as_mut() {
-                instrument.nfiltered1 += (before - batch.rows.count()) as f64;
+                instrument.nfiltered1 += removed as f64;
             }
             if !batch.rows.is_empty() {
                 return Ok(Some(batch));
             }
         }
-        Ok(None)
     }
 }
 
