@@ -11,6 +11,8 @@ use std::ptr::null_mut;
 
 /// ORDER BY of fewer rows gains nothing from batches.
 const MIN_ROWS: f64 = 1000.0;
+/// Smaller limits are left to VectorTopN, whose bound lets the scan skip rows.
+const MIN_LIMIT: usize = 1024;
 
 /// Whether sorts and windows of this query level can be vectorized.
 pub fn is_enabled(root: Planner) -> bool {
@@ -65,6 +67,9 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     let Some((offset, count)) = slice(root).filter(|_| is_enabled(root) && !root.sort_pathkeys.is_null()) else {
         return;
     };
+    if count > 0 && offset + count < MIN_LIMIT && query.limitOption != LimitOption::LIMIT_OPTION_WITH_TIES {
+        return;
+    }
     for paths in [path::unsorted(root, input), input.partial_paths()] {
         let Some(child) = inputs(root, paths).into_iter().find(|child| count == 0 || is_vectorized(*child)) else {
             continue;

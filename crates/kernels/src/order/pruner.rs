@@ -34,7 +34,7 @@ impl Pruner {
     /// The first `group_keys` keys define the groups. `None` if the keys or the limit do not allow pruning.
     pub fn new(kinds: &[Kind], keys: &[OrderKey], group_keys: usize, limit: usize, is_dense: bool) -> Option<Self> {
         let (group_keys, key) = (&keys[..group_keys], keys.get(group_keys).cloned());
-        let max_limit = if is_dense || !group_keys.is_empty() { 128 } else { 1 << 16 };
+        let max_limit = if is_dense || !group_keys.is_empty() { 128 } else { 1 << 18 };
         if !(1..=max_limit).contains(&limit)
             || group_keys.len() > 32
             || key.as_ref().is_some_and(|key| !key.method.is_number())
