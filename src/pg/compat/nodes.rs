@@ -77,3 +77,11 @@ pub fn remove_nulling_join(_column: &mut pgrx::pg_sys::Var, _join: i32) {
         _column.varnullingrels = pgrx::pg_sys::bms_del_member(pgrx::pg_sys::bms_copy(_column.varnullingrels), _join);
     }
 }
+
+/// Whether a node is an SQL/JSON constructor, such as JSON_ARRAYAGG. They exist from 16 on.
+pub fn is_json_constructor(_tag: NodeTag) -> bool {
+    #[cfg(not(feature = "pg15"))]
+    return _tag == NodeTag::T_JsonConstructorExpr;
+    #[cfg(feature = "pg15")]
+    false
+}
