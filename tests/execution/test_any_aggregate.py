@@ -141,6 +141,27 @@ def test_parallel_without_combine_function(db):
             assert together("VectorAggregate", db, f"SELECT {calls} FROM v {groups}")
 
 
+def test_distinct_above_groups_and_windows(db):
+    """Columns that only the lower node needs are not keys."""
+    for sql in ("SELECT DISTINCT count(*), max(flag::int) + 1 FROM {t}_all GROUP BY skewed",
+                "SELECT DISTINCT few, first_value(size) OVER (PARTITION BY x ORDER BY at) FROM {t}_all",
+                "SELECT sum(n) FROM (SELECT DISTINCT 1, count(*) OVER (PARTITION BY skewed + 1) AS n FROM {t}_all) s"):
+        check(db, sql)
+        ok(db, "EXPLAIN VERBOSE " + sql.replace("{t}", "v"))
+
+
+def test_small_integer_ranges(db):
+    """The array for several keys follows their ranges, up to the ends of the type."""
+    for key in ("id / 90", "-id / 90", "id", "9223372036854775807 - id / 400", "(-9223372036854775807 - 1) + 22 - id / 400", "id / 3000 * 4294967296"):
+        check(db, f"SELECT {key}, few, word, sum(id) FROM {{t}}_all GROUP BY 1, 2, 3", MODES[:1])
+
+
+def test_explain_verbose(db):
+    """All forms of calls can be printed."""
+    for calls in (*AGGREGATES.values(), *(["JSON_ARRAYAGG(x)"] if db.server_version >= 160000 else [])):
+        ok(db, f"EXPLAIN VERBOSE SELECT {calls} FROM v_all GROUP BY ROLLUP (few)")
+
+
 def test_unreduced_input(db):
     """Rows bypass a table in which nearly each starts a group."""
     check(db, "SELECT count(*), sum(hashtext(t || k || c || s || m)) FROM (SELECT t, k, count(*) AS c, sum(n) AS s, max(d) AS m "

@@ -39,17 +39,6 @@ pub struct BlockStore {
     buffer: Vec<u8>,
 }
 
-/// Whether `/dev/shm`, which is small in containers, has ample space. Filling it would fail the query.
-fn has_shared_memory(bytes: usize) -> bool {
-    /// Segments double in size, and other processes allocate at the same time.
-    const MARGIN: u128 = 8;
-    let mut status = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path is terminated, and the status is initialized on success.
-    let status =
-        unsafe { (libc::statvfs(c"/dev/shm".as_ptr(), status.as_mut_ptr()) == 0).then(|| status.assume_init()) };
-    status.is_none_or(|status| u128::from(status.f_bavail) * u128::from(status.f_frsize) > bytes as u128 * MARGIN)
-}
-
 impl BlockStore {
     /// Only the first level is shared. Deeper ones exist because memory is short.
     pub fn new(table: usize, level: u32, resources: &Resources) -> Self {
@@ -66,9 +55,8 @@ impl BlockStore {
 
     pub fn write(&mut self, block: &[u8], resources: &mut Resources) -> Result<Address, OrochiError> {
         let area = resources.contexts.area();
-        let has_space =
-            || self.shared.is_none() || !area.is_null() && has_shared_memory(resources.stored() + block.len());
-        if !(self.uses_memory && has_space() && resources.try_store(block.len())) {
+        let is_shared = self.shared.is_some();
+        if !self.uses_memory || is_shared && area.is_null() || !resources.try_store(block.len(), is_shared) {
             return Ok(self.write_to_file(block, resources));
         }
         if self.shared.is_none() {

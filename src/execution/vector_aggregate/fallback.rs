@@ -1,6 +1,6 @@
 //! Explains why a plan uses PostgreSQL's aggregation instead of VectorAggregate.
 
-use super::functions::check_supported;
+use super::functions::check_aggregates;
 use super::grouping_sets::CONSTANT_KEY;
 use super::key_types::equality_of;
 use super::plan::VOLATILE_KEY;
@@ -41,10 +41,8 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         {
             return CONSTANT_KEY;
         }
-        let mut found = None;
-        for list in [(*above).plan.targetlist, (*above).plan.qual].into_iter().filter_map(|list| NodeRef::new(list)) {
-            list.walk(|node| found = found.or_else(|| check_supported(node.cast()?).err()));
-        }
+        let lists = [(*above).plan.targetlist, (*above).plan.qual];
+        let found = lists.into_iter().find_map(|list| check_aggregates(NodeRef::new(list)?).err());
         let below = (*above).plan.lefttree;
         if found.is_none() && (*below).type_ == NodeTag::T_Append && !has_aggregates(above) && keys.len() == child.len()
         {

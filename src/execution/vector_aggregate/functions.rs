@@ -7,6 +7,7 @@ use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
 use crate::pg::catalog::{self, collation::sorted_by_bytes};
+use crate::pg::compat;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Aggref, Oid};
@@ -79,8 +80,20 @@ pub fn arguments(call: Ref<Aggref>) -> Vec<NodeRef> {
     items!(call.args, TargetEntry).map(Ref::value).collect()
 }
 
-/// Says why PostgreSQL has to run a call, if it has to.
-pub fn check_supported(call: Ref<Aggref>) -> Result<(), &'static str> {
+/// Says why PostgreSQL has to run an aggregate in an expression, if it has to.
+pub fn check_aggregates(expression: NodeRef) -> Result<(), &'static str> {
+    let mut result = Ok(());
+    expression.walk(|node| {
+        // EXPLAIN cannot print such a constructor once its call has become a column of the scan slot.
+        if compat::is_json_constructor(node.tag()) && node.any_child(&mut |child| child.cast::<Aggref>().is_some()) {
+            result = Err("JSON_ARRAYAGG or JSON_OBJECTAGG");
+        }
+        result = result.and(node.cast().map_or(Ok(()), check_call));
+    });
+    result
+}
+
+fn check_call(call: Ref<Aggref>) -> Result<(), &'static str> {
     // SAFETY: only reads the tree.
     if call.node().is_volatile() || unsafe { pg_sys::contain_subplans(call.raw().cast()) } {
         return Err("a volatile function or a subquery in an aggregate");

@@ -4,9 +4,9 @@
 //! to these places. `custom_exprs` holds the arguments of the aggregates and the conditions of their FILTER clauses, which setrefs.c turns into
 //! references to the child's output; `custom_private` holds a [`Shape`](super::shape::Shape).
 
-use super::functions::check_supported;
+use super::functions::check_aggregates;
 use super::key_types::equality_of;
-use crate::pg::node::Ref;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag};
 use pgrx::pg_guard;
 use std::ffi::c_void;
@@ -79,7 +79,7 @@ impl Grouping {
             if search.keys.len() > 60 {
                 return Err("more than 60 grouping expressions");
             }
-            search.calls.iter().try_for_each(|call| check_supported(Ref::of(*call)))?;
+            output.iter().filter_map(|node| NodeRef::new(*node)).try_for_each(check_aggregates)?;
             Ok(Grouping { keys: search.keys, calls: search.calls, questions: search.questions })
         }
     }

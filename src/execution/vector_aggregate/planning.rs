@@ -17,7 +17,7 @@ use crate::pg::catalog::statistic;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, child, children};
+use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
 use std::result::Result;
@@ -90,7 +90,10 @@ pub unsafe fn add_paths(
     // SAFETY: the caller's promise.
     unsafe {
         let query = (*root).parse;
-        if !settings::enable_vectorized_execution() || extra.is_null() || !uses_key_equality(root, (*query).groupClause)
+        if !settings::enable_vectorized_execution()
+            || extra.is_null()
+            || returns_states(Ref::of(root))
+            || !uses_key_equality(root, (*query).groupClause)
         {
             return;
         }
@@ -111,19 +114,18 @@ pub unsafe fn add_paths(
 pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: *mut RelOptInfo) {
     // SAFETY: the caller's promise.
     unsafe {
-        // Above groups there is nothing yet that tells aggregates from columns.
-        let groups = (*input).reloptkind == RelOptKind::RELOPT_UPPER_REL;
+        // Grouping sets can give equal expressions different values.
+        let has_sets = !(*(*root).parse).groupingSets.is_null();
         if !settings::enable_vectorized_execution()
             || (*(*root).parse).hasDistinctOn
-            || groups
+            || has_sets
             || !uses_key_equality(root, (*(*root).parse).distinctClause)
         {
             return;
         }
         let Some((child, _)) = any_source((*input).pathlist) else { return };
         let target = (*child).pathtarget;
-        let columns = pointers::<Node>((*target).exprs);
-        let (groups, wanted, having) = (columns.clone(), columns, std::ptr::null_mut());
+        let (groups, wanted, having) = (distinct_expressions(root), Vec::new(), std::ptr::null_mut());
         Aggregation { root, output, having, groups, wanted, target, keys_only: true, sets: 0 }.add(input);
     }
 }
@@ -165,7 +167,10 @@ impl Aggregation {
                 && let Ok(grouping) = self.grouping(child)
             {
                 let has_partial_states = Strategy::new(self.root, &grouping.calls).has_partial_states();
-                if has_partial_states {
+                // A final node would lack the columns that DISTINCT does not compare.
+                let has_extra_columns =
+                    self.keys_only && list_length((*self.target).exprs) as usize > self.groups.len();
+                if has_partial_states && !has_extra_columns {
                     self.add_parallel_path(child, cost, &grouping);
                 }
                 if !has_partial_states || !grouping.keys.is_empty() && self.sets == 0 {
@@ -486,7 +491,11 @@ unsafe extern "C-unwind" fn plan_path(
         wanted.extend(pointers::<Node>(having));
         let below: Vec<*mut Node> = wanted.iter().map(|expression| as_below(root, *expression)).collect();
         // What a partial aggregation puts out is keys and states.
-        let groups = if mode == Mode::Partial || keys_only { Vec::new() } else { group_expressions(root) };
+        let (groups, below) = match mode {
+            _ if keys_only => (distinct_expressions(root), Vec::new()),
+            Mode::Partial => (Vec::new(), below),
+            _ => (group_expressions(root), below),
+        };
         let unplanned = |reason| OrochiError::Internal(format!("could not create VectorAggregate plan: {reason}"));
         let mut grouping = Grouping::find(&columns, &groups, &below).map_err(unplanned).or_raise();
         let sets = match mode {
@@ -580,4 +589,22 @@ unsafe fn uses_key_equality(root: *mut PlannerInfo, clauses: *mut List) -> bool 
                 .is_some_and(|key| is_key_equality((*clause).eqop, key))
         })
     }
+}
+
+/// Whether a coordinator has asked for PostgreSQL's transition states, which it marks with empty column names.
+fn returns_states(root: Ref<PlannerInfo>) -> bool {
+    items!(root.processed_tlist, TargetEntry).any(|entry| {
+        // SAFETY: a name that is not null is terminated.
+        let is_marked = unsafe { entry.resname.as_ref() } == Some(&0);
+        is_marked && entry.value().without_relabeling().tag() == NodeTag::T_Aggref
+    })
+}
+
+/// The keys of SELECT DISTINCT. Its input may also have columns that only a window or GROUP BY needed.
+///
+/// # Safety
+/// `root` must be the planner's.
+unsafe fn distinct_expressions(root: *mut PlannerInfo) -> Vec<*mut Node> {
+    // SAFETY: each clause refers to an entry of the target list.
+    unsafe { pointers(get_sortgrouplist_exprs((*(*root).parse).distinctClause, (*root).processed_tlist)) }
 }

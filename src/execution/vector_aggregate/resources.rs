@@ -102,17 +102,14 @@ impl Resources {
     }
 
     /// Reserves memory for partitioned rows, if half as much again remains for aggregating them.
-    pub fn try_store(&mut self, bytes: usize) -> bool {
+    pub fn try_store(&mut self, bytes: usize, is_shared: bool) -> bool {
         let (stored, tables) = (self.stored + bytes, self.tables.iter().sum::<usize>());
-        let fits = self.reservation.allows(stored + (stored / 2).max(tables));
+        let fits = (!is_shared || self.reservation.allows_shared(stored))
+            && self.reservation.allows(stored + (stored / 2).max(tables));
         if fits {
             (self.stored, self.peak) = (stored, self.peak.max(stored + tables));
         }
         fits
-    }
-
-    pub fn stored(&self) -> usize {
-        self.stored
     }
 
     /// How many bytes of rows a table buffers before it partitions them.

@@ -134,16 +134,14 @@ impl State {
         }
     }
 
-    /// A column of the scan slot, for the selected groups of a range. Of the child's columns only keys exist.
+    /// A column of the scan slot, for the selected groups of a range. The child's columns are NULL unless they are keys.
     pub fn column(&mut self, number: usize, groups: Range<usize>, rows: &Selection) -> Result<Column, OrochiError> {
         if let Some(key) = self.keys.iter().position(|key| *key == number) {
             return self.table.key_column(key, groups, rows);
         }
         let missing = || OrochiError::Internal(format!("VectorAggregate output has no column {number}"));
-        let (call, kind) = number
-            .checked_sub(self.child_columns)
-            .zip(self.kinds.get(number).copied().flatten())
-            .ok_or_else(missing)?;
+        let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
+        let Some(call) = number.checked_sub(self.child_columns) else { return Ok(Column::null(kind)) };
         match call.checked_sub(self.table.aggregates.len()) {
             Some(question) => {
                 let answers = groups.map(|group| self.answer(group, &self.questions[question])).collect();

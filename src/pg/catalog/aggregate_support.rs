@@ -10,6 +10,7 @@ const AGGCOMBINEFN: u32 = 6;
 const AGGSERIALFN: u32 = 7;
 const AGGDESERIALFN: u32 = 8;
 const AGGFINALEXTRA: u32 = 12;
+const AGGTRANSSPACE: u32 = 18;
 const AGGINITVAL: u32 = 21;
 
 pub struct AggregateSupport {
@@ -20,6 +21,8 @@ pub struct AggregateSupport {
     pub serialize: Option<Oid>,
     pub deserialize: Option<Oid>,
     pub has_extra_arguments: bool,
+    /// The declared size of a state, or zero.
+    pub state_bytes: usize,
 }
 
 impl AggregateSupport {
@@ -33,6 +36,7 @@ impl AggregateSupport {
                 combine: optional(AGGCOMBINEFN),
                 serialize: optional(AGGSERIALFN),
                 deserialize: optional(AGGDESERIALFN),
+                state_bytes: (column(AGGTRANSSPACE).value() as i32).max(0) as usize,
                 has_extra_arguments: column(AGGFINALEXTRA).value() as u8 != 0,
             }
         })

@@ -121,7 +121,7 @@ impl Accumulator for Generic {
     }
 
     fn memory(&self) -> usize {
-        self.states.capacity() * size_of::<State>() + self.transition.memory()
+        self.states.capacity() * size_of::<State>() + self.transition.memory(self.states.len())
     }
 
     fn grow(&mut self, groups: usize) -> Result<(), OrochiError> {

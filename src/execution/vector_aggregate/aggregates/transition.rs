@@ -134,6 +134,7 @@ pub struct Transition {
     initial: Option<Datum>,
     len: i16,
     by_value: bool,
+    declared_bytes: usize,
     states: Ref<ExprContext>,
     temporary: Ref<ExprContext>,
     /// One for each input of the transition function.
@@ -191,6 +192,7 @@ impl Transition {
                 .filter(|_| mode != Mode::Partial)
                 .map(|function| frame(function, &after_state(&last), call.aggtype)),
             combine: support.combine.filter(|_| combines).map(|function| frame(function, &[state_type; 2], state_type)),
+            declared_bytes: support.state_bytes,
             initial: support.initial_state(state_type),
             images: vec![NumericImage::default(); inputs.len()],
             serialization,
@@ -202,9 +204,11 @@ impl Transition {
         }
     }
 
-    pub fn memory(&self) -> usize {
+    /// The bytes of this many states. Their declared size covers those that allocate outside the memory context.
+    pub fn memory(&self, states: usize) -> usize {
         // SAFETY: the context lives as long as the query.
         unsafe { pg_sys::MemoryContextMemAllocated(self.states.ecxt_per_tuple_memory, true) }
+            .max(states * self.declared_bytes)
     }
 
     /// Also runs the callbacks that the functions have registered.
