@@ -57,7 +57,7 @@ AGGREGATES = {
     "combinable": "total(x), total(n), total(gap) FILTER (WHERE flag), mean(n), sum(x::money), range_intersect_agg(span), bit_or(x::bit(12))",
     "distinct": "count(DISTINCT x), sum(DISTINCT x), count(DISTINCT t) FILTER (WHERE flag), count(DISTINCT ci), count(DISTINCT special), count(DISTINCT n), "
                 "bit_xor(DISTINCT x), count(*), "
-                "count(DISTINCT CASE WHEN flag THEN x ELSE -id * 77 END) FILTER (WHERE few > 0)",
+                "count(DISTINCT CASE WHEN flag THEN x ELSE -id * 77 END) FILTER (WHERE few > 0), count(DISTINCT (few, ci, flag)) FILTER (WHERE x > 9)",
     "percentiles": ", ".join((within("percentile_cont(0.37)", "f", "x DESC", "at - '2024-01-02'"), within("percentile_cont('{1,0.5,0,0.5,0.99}'::float8[])",
                               "f"), "count(DISTINCT x), sum(n)",
                               within("percentile_disc(0.5)", "t", "size DESC", "wide", "trim_scale(n)", "f::real"),
@@ -148,6 +148,12 @@ def test_distinct_above_groups_and_windows(db):
                 "SELECT sum(n) FROM (SELECT DISTINCT 1, count(*) OVER (PARTITION BY skewed + 1) AS n FROM {t}_all) s"):
         check(db, sql)
         ok(db, "EXPLAIN VERBOSE " + sql.replace("{t}", "v"))
+
+
+def test_few_groups(db):
+    """Sums that share a word with their counts, around the limit of that, and extremes at the ends of the type."""
+    sums = ", ".join(f"avg({sign}({base} - x))" for sign in "+-" for base in (500, 2**41 - 1, 2**41 + 500, 2**62))
+    check(db, f"SELECT count(x), {sums}, min(x), max(-x), max(x * 0 - {2**63 - 1} - 1), min({2**63 - 1} - x * 0) FROM {{t}}_all GROUP BY id % 23", MODES[:1])
 
 
 def test_small_integer_ranges(db):

@@ -20,7 +20,7 @@ use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, items};
 use crate::pg::pg_sys::{self, Aggref, CustomScan, CustomScanState, PlanState};
-use orochi_kernels::aggregate::Equality;
+use orochi_kernels::aggregate::{Equality, Function};
 use orochi_kernels::batch::Kind;
 
 /// How many processes take part in a parallel plan, more or less.
@@ -61,12 +61,14 @@ impl Builder<'_> {
     }
 
     /// Gives a DISTINCT call a table for each grouping set.
-    fn deduplicate(&mut self, call: usize, argument: usize, filter: Option<usize>, key: KeyType) {
+    fn deduplicate(&mut self, call: usize, inputs: &[(usize, Kind)], filter: Option<usize>, types: &[KeyType]) {
+        let arguments: Vec<usize> = inputs.iter().map(|input| input.0).collect();
         let has_bitmaps = self.shape.bitmap_counts.contains(&call);
         for number in 0..self.shape.sets.len().max(1) {
             let set = (!self.shape.sets.is_empty()).then_some(number);
             let is_same = |known: &&mut Distinct| {
-                (known.set, known.argument, known.table.layout.keys.last()) == (set, argument, Some(&key))
+                (known.set, &known.arguments) == (set, &arguments)
+                    && known.table.layout.keys.ends_with(types)
                     && known.has_bitmaps == has_bitmaps
             };
             if let Some(known) = self.distincts.iter_mut().find(is_same) {
@@ -76,13 +78,22 @@ impl Builder<'_> {
             let keys: Vec<usize> =
                 set.map_or_else(|| (0..self.keys.len()).collect(), |set| self.shape.sets[set].clone());
             let (inputs, aggregates) = if has_bitmaps {
-                (vec![(key.0, None)], Aggregates::bitmaps(keys.len() + 1))
+                (vec![(types[0].0, None)], Aggregates::bitmaps(keys.len() + 1))
             } else {
                 Default::default()
             };
-            let layout = Layout { keys: keys.iter().map(|key| self.keys[*key]).chain([key]).collect(), inputs };
+            let layout =
+                Layout { keys: keys.iter().map(|key| self.keys[*key]).chain(types.iter().copied()).collect(), inputs };
             let table = Table::new(self.distincts.len() + 1, layout, aggregates, false, self.processes);
-            self.distincts.push(Distinct { table, set, keys, argument, filter, calls: vec![call], has_bitmaps });
+            self.distincts.push(Distinct {
+                table,
+                set,
+                keys,
+                arguments: arguments.clone(),
+                filter,
+                calls: vec![call],
+                has_bitmaps,
+            });
         }
     }
 
@@ -104,14 +115,21 @@ impl Builder<'_> {
                 plan.direct = &rest[..children!(call.aggdirectargs).len()];
                 plan.filter =
                     filter.map(|filter| self.input(expressions[filter], None, None)).transpose()?.map(|input| input.0);
+                let fields = functions::counted_fields(call, arguments).filter(|_| !shape.is_partitioned);
+                let arguments = fields.as_deref().unwrap_or(arguments);
+                if fields.is_some() {
+                    plan.method = Method::Kernel(Function::Rows);
+                }
                 let mut approximate = Approximate::of(call);
                 for argument in if approximate.is_some() { &arguments[..1] } else { arguments } {
                     plan.arguments.push(self.input(*argument, plan.filter, approximate.take())?);
                 }
                 if !call.aggdistinct.is_null() && !plan.method.is_holistic() {
-                    let key = *plan.distinct.insert(key_type(arguments[0]).ok_or_else(invalid)?);
+                    let types: Vec<KeyType> =
+                        arguments.iter().copied().map(key_type).collect::<Option<_>>().ok_or_else(invalid)?;
+                    plan.distinct = types.first().copied();
                     if !shape.is_partitioned {
-                        self.deduplicate(number, plan.arguments[0].0, plan.filter, key);
+                        self.deduplicate(number, &plan.arguments, plan.filter, &types);
                     }
                 }
             }

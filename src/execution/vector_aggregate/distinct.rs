@@ -17,7 +17,8 @@ pub struct Distinct {
     pub set: Option<usize>,
     /// Input columns.
     pub keys: Vec<usize>,
-    pub argument: usize,
+    /// The argument, or the fields of a row, which counts even if they are NULL.
+    pub arguments: Vec<usize>,
     pub filter: Option<usize>,
     /// The aggregates with this argument and filter.
     pub calls: Vec<usize>,
@@ -32,14 +33,16 @@ impl Distinct {
         rows: &Selection,
         resources: &mut Resources,
     ) -> Result<(), OrochiError> {
-        let rows = filtered(columns, rows, self.filter).and_not(&columns[self.argument].null_rows());
-        let argument = &columns[self.argument];
+        let (mut rows, argument) = (filtered(columns, rows, self.filter), &columns[self.arguments[0]]);
+        if self.arguments.len() == 1 {
+            rows = rows.and_not(&argument.null_rows());
+        }
         let mut pair: Vec<_> = self.keys.iter().map(|column| columns[*column].clone()).collect();
         if let (true, Values::Words(words)) = (self.has_bitmaps, &argument.values) {
             let values = Values::Words(words.iter().map(|word| word >> BITMAP_SHIFT).collect());
             pair.push(Rc::new(Column { values, nulls: Selection::none(), same: argument.same }));
         }
-        pair.push(argument.clone());
+        pair.extend(self.arguments.iter().map(|column| columns[*column].clone()));
         self.table.add(Content::Rows, &pair, &rows, resources)
     }
 
@@ -50,7 +53,7 @@ impl Distinct {
                 resources.contexts.in_batch(|| {
                     let rows = Selection::first(pairs.len());
                     let mut columns = self.table.key_columns(pairs.clone(), &rows)?;
-                    let argument = columns[self.keys.len()].clone();
+                    let argument = (self.arguments.len() == 1).then(|| columns[self.keys.len()].clone());
                     if let Some(set) = self.set {
                         columns = keys_of_set(&target.layout, set, self.keys.iter().copied().zip(columns));
                     }
@@ -62,7 +65,9 @@ impl Distinct {
                             .iter()
                             .try_for_each(|call| aggregates.add_counts(*call, &counts, &rows, assignment.members));
                     }
-                    self.calls.iter().try_for_each(|call| aggregates.add_to(*call, &[&argument], &rows, assignment))
+                    self.calls.iter().try_for_each(|call| {
+                        aggregates.add_to(*call, argument.as_deref().as_slice(), &rows, assignment)
+                    })
                 })?;
                 target.enforce_limit(resources)?;
             }

@@ -212,3 +212,16 @@ fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
         _ => return None,
     })
 }
+
+/// The fields of `count(DISTINCT (a, b))`, if they can replace the row as keys. `arguments` are those of the call.
+pub fn counted_fields(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Vec<NodeRef>> {
+    /// Together with 60 grouping keys, they fill the 64 null flags of a group.
+    const MAX_FIELDS: usize = 4;
+    let is_count =
+        call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && !call.aggdistinct.is_null() && call.aggorder.is_null();
+    let row =
+        arguments.first()?.cast::<pg_sys::RowExpr>().filter(|row| is_count && row.row_typeid == pg_sys::RECORDOID)?;
+    let fields = children!(row.args);
+    ((2..=MAX_FIELDS).contains(&fields.len()) && fields.iter().all(|field| key_type(*field).is_some()))
+        .then_some(fields)
+}

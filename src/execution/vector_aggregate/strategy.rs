@@ -1,7 +1,7 @@
 //! Decides at plan time how an aggregation's calls are executed.
 
 use super::aggregates::BITMAP_SHIFT;
-use super::functions::{Holistic, Method, arguments};
+use super::functions::{Holistic, Method, arguments, counted_fields};
 use crate::execution::memory;
 use crate::execution::ranks::span;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
@@ -22,6 +22,8 @@ pub struct Strategy {
     pub first_elements: Vec<usize>,
     holistic: usize,
     distinct: usize,
+    /// Some call counts distinct rows, which only a separate table does natively.
+    counts_rows: bool,
     /// The calls of `count(DISTINCT ...)` on integers, with the bitmaps that their range of values takes per group.
     bitmaps: Vec<(usize, f64)>,
     /// The work per row beyond that of simple kernels, in units of `cpu_operator_cost`.
@@ -46,7 +48,9 @@ impl Strategy {
             if call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && !call.aggdistinct.is_null() {
                 strategy.bitmaps.extend(bitmaps_per_group(root, arguments(call)[0]).map(|bitmaps| (number, bitmaps)));
             }
-            strategy.holistic += usize::from(method.is_holistic());
+            let counts_rows = counted_fields(call, &arguments(call)).is_some();
+            strategy.counts_rows |= counts_rows;
+            strategy.holistic += usize::from(method.is_holistic() && !counts_rows);
             strategy.distinct += usize::from(!call.aggdistinct.is_null());
             strategy.row_cost += match method {
                 Method::Holistic(Holistic::Transition)
@@ -73,7 +77,7 @@ impl Strategy {
     /// Whether all rows are partitioned before they are aggregated.
     pub fn is_partitioned(&self, groups: f64, sets: usize) -> bool {
         self.holistic > 0
-            || self.distinct > 0 && sets == 0 && groups >= MANY_GROUPS
+            || self.distinct > 0 && sets == 0 && groups >= MANY_GROUPS && !self.counts_rows
             || self.distinct * sets > MAX_DISTINCT_TABLES
     }
 }

@@ -2,31 +2,30 @@
 //!
 //! Each participant aggregates part of the input. If the input is clustered by key, most groups are seen by only one
 //! participant, which emits them directly. The rest are combined one partition at a time by whichever participant
-//! claims it. To tell them apart, participants mark a shared array at each group's hash position: a position marked by
+//! claims it. To tell them apart, each participant publishes a bitmap of its groups' hashes: a position marked by
 //! two may hold a shared group.
 
 use super::partitions::Partitions;
 use super::resources::Resources;
-use super::state::State;
+use super::state::{State, short};
 use super::table::Table;
 use crate::execution::records::broken;
 use crate::execution::shared_state::{Member, SharedState};
 use crate::pg::error::OrochiError;
 use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
-use orochi_kernels::aggregate::{KeyValue, Reader, put};
-use orochi_kernels::batch::Kind;
-use std::sync::atomic::{AtomicU8, Ordering};
+use orochi_kernels::aggregate::{KeyValue, Reader, grow, put};
+use orochi_kernels::batch::{Kind, MAX_ROWS};
+use std::sync::atomic::Ordering;
 
-/// Marks per group.
-const PLACES: usize = 4;
-/// Two processes have left their marks.
-const SEVERAL: u8 = u8::MAX;
+/// The bits of a bitmap for each group of any process.
+const MARKS_PER_GROUP: usize = 8;
 /// The directories that a process publishes, and the counters by which their partitions are claimed.
 const GROUPS: usize = 0;
 const DISTINCT_PAIRS: usize = 1;
 /// The list of a process's blocks in shared memory.
 const BLOCKS: usize = 2;
+const MARKS: usize = 3;
 
 /// Steps through the phases of the barrier. A late process skips those that are over.
 pub struct Phases {
@@ -43,11 +42,13 @@ impl Phases {
         self.missed == 0
     }
 
-    /// Ends a phase. Returns true in one process.
-    fn advance(&mut self) -> bool {
-        let is_elected = self.is_current() && self.shared.meet();
-        self.missed = (self.missed - 1).max(0);
-        is_elected
+    /// Ends a phase.
+    fn advance(&mut self) {
+        if self.is_current() {
+            self.shared.meet();
+        } else {
+            self.missed -= 1;
+        }
     }
 }
 
@@ -81,24 +82,15 @@ impl State {
         if phases.is_current() {
             shared.common().rows.fetch_add(self.table.len() as u64, Ordering::Relaxed);
             shared.common().bytes.fetch_max(self.resources.peak as u64, Ordering::Relaxed);
-            if self.table.spill.writer.is_some() || self.keys.is_empty() || shared.mark().is_none() {
+            if self.table.spill.writer.is_some() || self.keys.is_empty() {
                 shared.spill();
             }
         }
-        let is_elected = phases.advance();
-        match shared.mark().filter(|_| !shared.is_spilled()) {
-            None => self.table.evict_all(&mut self.resources)?,
-            Some(own) => {
-                let places = (shared.common().rows.load(Ordering::Relaxed) as usize * PLACES).next_power_of_two();
-                if is_elected {
-                    shared.make_cleared_room(places, area)?;
-                }
-                phases.advance();
-                let marks = shared.room(area)?.bytes(0, places).ok_or_else(broken)?;
-                self.leave_marks(marks, own);
-                phases.advance();
-                self.evict_shared_groups(marks, own)?;
-            }
+        phases.advance();
+        if shared.is_spilled() {
+            self.table.evict_all(&mut self.resources)?;
+        } else {
+            self.evict_shared_groups(&mut phases)?;
         }
         if phases.is_current() {
             shared.say(GROUPS, &directory(&mut self.table, &mut self.resources)?, area)?;
@@ -142,21 +134,31 @@ impl State {
         Ok(())
     }
 
-    fn leave_marks(&self, marks: &[AtomicU8], own: u8) {
-        for group in 0..self.table.len() {
-            check_for_interrupts();
-            let mark = self.mark_of(marks, group);
-            if mark.compare_exchange(0, own, Ordering::Relaxed, Ordering::Relaxed).is_err_and(|known| known != own) {
-                mark.store(SEVERAL, Ordering::Relaxed);
-            }
+    /// Evicts the groups whose position another process has marked too.
+    fn evict_shared_groups(&mut self, phases: &mut Phases) -> Result<(), OrochiError> {
+        let (shared, area) = (phases.shared, self.resources.contexts.area());
+        if self.table.len() == 0 {
+            phases.advance();
+            return Ok(());
         }
-    }
-
-    fn evict_shared_groups(&mut self, marks: &[AtomicU8], own: u8) -> Result<(), OrochiError> {
+        let bits = (shared.common().rows.load(Ordering::Relaxed) as usize * MARKS_PER_GROUP).next_power_of_two();
+        let (mut marks, mut positions) = (Vec::new(), Vec::new());
+        grow(&mut marks, bits / 8, 0u8).and(grow(&mut positions, self.table.len(), 0u32)).map_err(short)?;
         for groups in self.table.batches() {
             check_for_interrupts();
+            groups.clone().for_each(|group| positions[group] = (self.position_of(group) & (bits - 1)) as u32);
+            positions[groups].iter().for_each(|position| marks[*position as usize / 8] |= 1 << (position % 8));
+        }
+        shared.say(MARKS, &marks, area)?;
+        phases.advance();
+        marks.fill(0);
+        for (other, _) in shared.said(MARKS, area)?.into_iter().filter(|(_, is_own)| !is_own) {
+            marks.iter_mut().zip(other).for_each(|(all, other)| *all |= other);
+        }
+        for (groups, positions) in self.table.batches().zip(positions.chunks(MAX_ROWS)) {
+            check_for_interrupts();
             let rows = Selection::first(groups.len())
-                .filter(|row| self.mark_of(marks, groups.start + row).load(Ordering::Relaxed) != own);
+                .filter(|row| marks[positions[row] as usize / 8] >> (positions[row] % 8) & 1 == 1);
             if !rows.is_empty() {
                 self.table.evict(groups, &rows, &mut self.resources)?;
             }
@@ -165,13 +167,14 @@ impl State {
         Ok(())
     }
 
-    /// A single integer key is its own position, so that neighbors share cache lines. The number of marks is a power of two.
-    fn mark_of<'a>(&self, marks: &'a [AtomicU8], group: usize) -> &'a AtomicU8 {
-        let position = match (self.table.layout.keys.as_slice(), self.table.groups.key(group, 0)) {
-            ([(Kind::Word(_), _)], KeyValue::Word(word)) => word as usize,
-            _ => (self.table.groups.key_hash(group) >> 32) as usize,
-        };
-        &marks[position & (marks.len() - 1)]
+    /// A single integer key is its own position, so that neighbors share cache lines.
+    fn position_of(&self, group: usize) -> usize {
+        if let [(Kind::Word(_), _)] = self.table.layout.keys[..]
+            && let KeyValue::Word(word) = self.table.groups.key(group, 0)
+        {
+            return word as usize;
+        }
+        (self.table.groups.key_hash(group) >> 32) as usize
     }
 
     /// Loads a partition of the exchange that no other process has claimed; false if there is none.

@@ -1,11 +1,11 @@
 //! Exact sums of integers and numerics.
 
 use super::OutOfMemory;
-use super::members::Members;
+use super::members::{FEW_GROUPS as FEW, Members, reduce_few};
 use super::sum_states::{Sum, SumStates};
 use super::wide_decimal;
 use super::wire::{Reader, put};
-use crate::batch::{Column, Decimals, Operand, Values};
+use crate::batch::{Column, Decimals, MAX_ROWS, Operand, Values};
 use orochi_encoding::{Decimal, Selection};
 use orochi_simd::kernel;
 use std::cmp::Ordering;
@@ -41,8 +41,8 @@ impl Sum {
     }
 }
 
-/// Groups that are few.
-const FEW: usize = 64;
+/// The low bits of a word that count a batch's rows, while the others hold their sum.
+const COUNT_BITS: u32 = MAX_ROWS.ilog2() + 1;
 /// The formats of a serialized sum.
 const NARROW: u8 = 0;
 const WIDE: u8 = 1;
@@ -152,10 +152,13 @@ impl Sums {
         server: &mut dyn Server,
     ) -> Result<(), OutOfMemory> {
         if let Operand::Each(values) = values
-            && rows.count() > values.len() / 2
+            && let (Some(values), Some(groups)) = (values.first_chunk::<MAX_ROWS>(), groups.first_chunk())
+            && rows.count() > MAX_ROWS / 4
             && !any_wide(values)
         {
-            for (group, (total, count)) in sums_of_groups(values, rows.words(), groups).into_iter().enumerate() {
+            let packed = reduce_few(rows, groups, 0, |row| values[row] << COUNT_BITS | 1, i64::wrapping_add);
+            for (group, packed) in packed.into_iter().enumerate().take(self.sums.len()) {
+                let (total, count) = (packed >> COUNT_BITS, packed as u64 % (1 << COUNT_BITS));
                 if count > 0 {
                     self.put(group as u32, total.into(), scale, scale, count, server)?;
                 }
@@ -320,31 +323,16 @@ impl Sums {
     }
 }
 
-/// Values of which a batch has a sum of 64 bits.
+/// Values whose sum over a batch fits in a word beside [`COUNT_BITS`].
 #[inline(always)]
 fn is_narrow(value: i64) -> bool {
-    (-(1 << 52)..1 << 52).contains(&value)
+    (-(1 << 41)..1 << 41).contains(&value)
 }
 
 kernel! {
     fn any_wide(values: &[i64]) -> bool {
         values.iter().fold(false, |any, value| any | !is_narrow(*value))
     }
-}
-
-/// Sums and numbers by group of the values whose bits are set. Neighbours are added to different lists, so that none has to wait for the one before.
-fn sums_of_groups(values: &[i64], rows: &[u64; 16], groups: &[u32]) -> [(i64, u64); FEW] {
-    let mut lists = [[(0i64, 0u64); FEW]; 4];
-    for ((values, groups), bits) in values.chunks(64).zip(groups.chunks(64)).zip(rows) {
-        for (bit, (value, group)) in values.iter().zip(groups).enumerate() {
-            let counts = bits >> bit & 1;
-            // Rows that do not count have groups of other batches.
-            let (sum, count) = &mut lists[bit % 4][*group as usize % FEW];
-            *sum += value & (counts as i64).wrapping_neg();
-            *count += counts;
-        }
-    }
-    std::array::from_fn(|group| lists.iter().fold((0, 0), |(s, n), list| (s + list[group].0, n + list[group].1)))
 }
 
 /// Those of a batch of sums that have no values.

@@ -1,7 +1,7 @@
 //! The `min` and `max` aggregates.
 
 use super::exact::{Server, wide_numeric};
-use super::members::{Members, each_run, prefetch_states, side_by_side};
+use super::members::{FEW_GROUPS, Members, each_run, prefetch_states, reduce_few, side_by_side};
 use super::rank_filter::RankFilter;
 use super::value::Value;
 use super::wide_decimal::compare_scaled;
@@ -90,6 +90,21 @@ impl Extremes {
         if let (Order::Words, Some(Operand::Each(words)), Members::Each(groups)) = (self.order, column.words(), members)
         {
             let (kept, is_max) = (self.kept.as_mut_slice(), self.wanted.is_gt());
+            if let (Some(words), Some(groups)) = (words.first_chunk::<MAX_ROWS>(), groups.first_chunk())
+                && kept.len() <= FEW_GROUPS
+                && kept.iter().all(|kept| matches!(kept, Kept::Word(_)))
+            {
+                // The complement reverses the order.
+                let flip = -i64::from(!is_max);
+                for (kept, found) in
+                    kept.iter_mut().zip(reduce_few(rows, groups, i64::MIN, |row| words[row] ^ flip, i64::max))
+                {
+                    if let Kept::Word(best) = kept {
+                        *best = found.max(*best ^ flip) ^ flip;
+                    }
+                }
+                return;
+            }
             prefetch_states(kept, rows, groups);
             return rows.iter().for_each(|row| match &mut kept[groups[row] as usize] {
                 Kept::Word(best) => *best = if is_max { words[row].max(*best) } else { words[row].min(*best) },

@@ -160,6 +160,7 @@ impl Groups {
     }
 
     /// Value of key column `key` in a group.
+    #[inline]
     pub fn key(&self, group: usize, key: usize) -> KeyValue<'_> {
         let width = self.scratch.len();
         let Some(words) = self.words.get(group * width..(group + 1) * width) else { return KeyValue::Null };

@@ -68,6 +68,27 @@ pub fn prefetch_states<T>(states: &[T], rows: &Selection, groups: &[u32]) {
     }
 }
 
+/// Up to this many groups, a batch is reduced by itself first.
+pub const FEW_GROUPS: usize = 64;
+
+/// Reduces the rows of each of few groups. Neighboring rows use separate accumulators, so that none waits for the previous store.
+#[inline(always)]
+pub fn reduce_few(
+    rows: &Selection,
+    groups: &[u32; MAX_ROWS],
+    identity: i64,
+    value: impl Fn(usize) -> i64,
+    combine: impl Fn(i64, i64) -> i64,
+) -> [i64; FEW_GROUPS] {
+    let mut lanes = [[identity; FEW_GROUPS]; 4];
+    rows.iter().for_each(|row| {
+        let state = &mut lanes[row % 4][groups[row] as usize % FEW_GROUPS];
+        *state = combine(*state, value(row));
+    });
+    let [a, b, c, d] = &lanes;
+    std::array::from_fn(|group| combine(combine(a[group], b[group]), combine(c[group], d[group])))
+}
+
 #[cfg(test)]
 mod unit {
     use super::*;

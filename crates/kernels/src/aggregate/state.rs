@@ -4,7 +4,7 @@ use super::exact::{Server, Sums};
 use super::extreme::Extremes;
 pub use super::extreme::Order;
 use super::floats::{AllMoments, FloatSums, MODERATE, Moments, Overflow};
-use super::members::{Members, each_run};
+use super::members::{FEW_GROUPS, Members, each_run, reduce_few};
 use super::sketches::{Sketch, Sketches};
 use super::squares::Squares;
 use super::wire::Reader;
@@ -418,11 +418,15 @@ fn count(counts: &mut [i64], rows: &Selection, members: Members<'_>) {
             if each_run(rows, members, &mut add).is_some() {
                 return;
             }
-            for row in rows.iter() {
+            if let Some(groups) = groups.first_chunk().filter(|_| counts.len() <= FEW_GROUPS) {
+                let found = reduce_few(rows, groups, 0, |_| 1, i64::wrapping_add);
+                return counts.iter_mut().zip(found).for_each(|(count, found)| *count += found);
+            }
+            rows.iter().for_each(|row| {
                 if let Some(count) = counts.get_mut(groups[row] as usize) {
                     *count += 1;
                 }
-            }
+            });
         }
     }
 }
