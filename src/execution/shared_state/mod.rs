@@ -148,11 +148,6 @@ impl SharedState {
         usize::try_from(unsafe { pg_sys::ParallelWorkerNumber } + 1).unwrap_or(0)
     }
 
-    /// This process's mark, which is neither 0 nor 255, and different from those of others; `None` for all if they are too many.
-    pub fn mark(self) -> Option<u8> {
-        (self.common().processes < usize::from(u8::MAX)).then(|| self.number() as u8 + 1)
-    }
-
     /// Tells the others something about `what`.
     pub fn say(self, what: usize, bytes: &[u8], area: *mut dsa_area) -> Result<(), OrochiError> {
         let own = self.pieces().get(self.number() * PIECES + what);
@@ -176,11 +171,6 @@ impl SharedState {
     /// Makes room for all, which one of them does.
     pub fn make_room(self, len: usize, area: *mut dsa_area) -> Result<(), OrochiError> {
         self.common().room.allocate(len, area).map(|_| ())
-    }
-
-    /// The same, with nothing but zeros.
-    pub fn make_cleared_room(self, len: usize, area: *mut dsa_area) -> Result<(), OrochiError> {
-        self.common().room.put(std::iter::repeat_n(0u8, len), area)
     }
 
     /// The room that one of the processes has made.
