@@ -57,7 +57,7 @@ AGGREGATES = {
     "combinable": "total(x), total(n), total(gap) FILTER (WHERE flag), mean(n), sum(x::money), range_intersect_agg(span), bit_or(x::bit(12))",
     "distinct": "count(DISTINCT x), sum(DISTINCT x), count(DISTINCT t) FILTER (WHERE flag), count(DISTINCT ci), count(DISTINCT special), count(DISTINCT n), "
                 "bit_xor(DISTINCT x), count(*), "
-                "count(DISTINCT CASE WHEN flag THEN x ELSE -id * 77 END) FILTER (WHERE few > 0)",
+                "count(DISTINCT CASE WHEN flag THEN x ELSE -id * 77 END) FILTER (WHERE few > 0), count(DISTINCT (few, ci, flag)) FILTER (WHERE x > 9)",
     "percentiles": ", ".join((within("percentile_cont(0.37)", "f", "x DESC", "at - '2024-01-02'"), within("percentile_cont('{1,0.5,0,0.5,0.99}'::float8[])",
                               "f"), "count(DISTINCT x), sum(n)",
                               within("percentile_disc(0.5)", "t", "size DESC", "wide", "trim_scale(n)", "f::real"),
@@ -139,6 +139,33 @@ def test_parallel_without_combine_function(db):
         for groups in ("", "GROUP BY d", "GROUP BY ROLLUP (loose)"):
             check(db, f"SELECT {calls} FROM {{t}} {groups}", modes)
             assert together("VectorAggregate", db, f"SELECT {calls} FROM v {groups}")
+
+
+def test_distinct_above_groups_and_windows(db):
+    """Columns that only the lower node needs are not keys."""
+    for sql in ("SELECT DISTINCT count(*), max(flag::int) + 1 FROM {t}_all GROUP BY skewed",
+                "SELECT DISTINCT few, first_value(size) OVER (PARTITION BY x ORDER BY at) FROM {t}_all",
+                "SELECT sum(n) FROM (SELECT DISTINCT 1, count(*) OVER (PARTITION BY skewed + 1) AS n FROM {t}_all) s"):
+        check(db, sql)
+        ok(db, "EXPLAIN VERBOSE " + sql.replace("{t}", "v"))
+
+
+def test_few_groups(db):
+    """Sums that share a word with their counts, around the limit of that, and extremes at the ends of the type."""
+    sums = ", ".join(f"avg({sign}({base} - x))" for sign in "+-" for base in (500, 2**41 - 1, 2**41 + 500, 2**62))
+    check(db, f"SELECT count(x), {sums}, min(x), max(-x), max(x * 0 - {2**63 - 1} - 1), min({2**63 - 1} - x * 0) FROM {{t}}_all GROUP BY id % 23", MODES[:1])
+
+
+def test_small_integer_ranges(db):
+    """The array for several keys follows their ranges, up to the ends of the type."""
+    for key in ("id / 90", "-id / 90", "id", "9223372036854775807 - id / 400", "(-9223372036854775807 - 1) + 22 - id / 400", "id / 3000 * 4294967296"):
+        check(db, f"SELECT {key}, few, word, sum(id) FROM {{t}}_all GROUP BY 1, 2, 3", MODES[:1])
+
+
+def test_explain_verbose(db):
+    """All forms of calls can be printed."""
+    for calls in (*AGGREGATES.values(), *(["JSON_ARRAYAGG(x)"] if db.server_version >= 160000 else [])):
+        ok(db, f"EXPLAIN VERBOSE SELECT {calls} FROM v_all GROUP BY ROLLUP (few)")
 
 
 def test_unreduced_input(db):

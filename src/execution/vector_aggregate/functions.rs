@@ -7,6 +7,7 @@ use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
 use crate::pg::catalog::{self, collation::sorted_by_bytes};
+use crate::pg::compat;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Aggref, Oid};
@@ -79,8 +80,20 @@ pub fn arguments(call: Ref<Aggref>) -> Vec<NodeRef> {
     items!(call.args, TargetEntry).map(Ref::value).collect()
 }
 
-/// Says why PostgreSQL has to run a call, if it has to.
-pub fn check_supported(call: Ref<Aggref>) -> Result<(), &'static str> {
+/// Says why PostgreSQL has to run an aggregate in an expression, if it has to.
+pub fn check_aggregates(expression: NodeRef) -> Result<(), &'static str> {
+    let mut result = Ok(());
+    expression.walk(|node| {
+        // EXPLAIN cannot print such a constructor once its call has become a column of the scan slot.
+        if compat::is_json_constructor(node.tag()) && node.any_child(&mut |child| child.cast::<Aggref>().is_some()) {
+            result = Err("JSON_ARRAYAGG or JSON_OBJECTAGG");
+        }
+        result = result.and(node.cast().map_or(Ok(()), check_call));
+    });
+    result
+}
+
+fn check_call(call: Ref<Aggref>) -> Result<(), &'static str> {
     // SAFETY: only reads the tree.
     if call.node().is_volatile() || unsafe { pg_sys::contain_subplans(call.raw().cast()) } {
         return Err("a volatile function or a subquery in an aggregate");
@@ -198,4 +211,17 @@ fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
         }
         _ => return None,
     })
+}
+
+/// The fields of `count(DISTINCT (a, b))`, if they can replace the row as keys. `arguments` are those of the call.
+pub fn counted_fields(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Vec<NodeRef>> {
+    /// Together with 60 grouping keys, they fill the 64 null flags of a group.
+    const MAX_FIELDS: usize = 4;
+    let is_count =
+        call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && !call.aggdistinct.is_null() && call.aggorder.is_null();
+    let row =
+        arguments.first()?.cast::<pg_sys::RowExpr>().filter(|row| is_count && row.row_typeid == pg_sys::RECORDOID)?;
+    let fields = children!(row.args);
+    ((2..=MAX_FIELDS).contains(&fields.len()) && fields.iter().all(|field| key_type(*field).is_some()))
+        .then_some(fields)
 }
