@@ -87,6 +87,8 @@ def test_times(session, zone):
         span «<¦=» interval '«1 mon¦-24 h»'; span * «id¦0.5»; «d¦local¦date '2011-10-16'» «<¦=» at; at < d; date_bin('7 min', at, '2012-01-01');
         to_char(«at¦local», '«YYYY-MM¦Dy HH12 a.m. OF¦YYYY-MM-DD"T"HH24:MI:SS¦IW TZ¦mi¦SSSS¦DD OF»');
         orochi.time_bucket('«1 mon¦1 day¦2 h¦7 h»', at«¦, '{zone}'»)""")
+    check(session, """«at::text¦local::text¦(to_jsonb(at) #>> '{}')¦(to_char(at, 'YYYY-MM-DD"T"HH24:MI:SS.MS') || 'Z')»::«timestamp¦timestamptz»""")
+    check_errors(session, "('2023-02-' || 10 + id % 20 || ' 10:00:00')::timestamp")
     check(session, "at - «local::timestamptz¦'2012-01-31 12:00'»; age(«at¦local», «at + span¦'2012-01-31 12:00'»); d - '2012-01-01'", "id < 1490")
     check_errors(session, "date_trunc('«dow¦quarters»', at); extract(hour FROM d); at AT TIME ZONE 'No/Where'; at + interval '300000 years'; d + 2147483647")
 

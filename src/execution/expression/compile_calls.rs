@@ -82,7 +82,7 @@ fn shortcuts(expression: NodeRef, function: Oid, arguments: &[NodeRef]) -> Short
         is_cheap: number < pg_sys::FirstGenbkiObjectId
             && volatility as u8 == pg_sys::PROVOLATILE_IMMUTABLE
             && types.into_iter().chain([expression.result_type()]).all(is_by_value),
-        costly_kernel: regex::of_function(number, collation),
+        costly_kernel: regex::of_function(number, collation).or_else(|| kernels::md5::of_function(number)),
     }
 }
 

@@ -36,7 +36,9 @@ impl Decimals {
         let (contents, entries) = (numerics.contents(), numerics.used_entries(rows));
         let (mut integers, mut scales) = (vec![0; numerics.starts.len()], vec![0; numerics.starts.len()]);
         for entry in entries.iter() {
-            Decimal { value: integers[entry], scale: scales[entry] } = Decimal::parse(contents.value(entry))?;
+            let short = contents.data.get(contents.start(entry)..).and_then(<[u8]>::first_chunk).and_then(parse_short);
+            Decimal { value: integers[entry], scale: scales[entry] } =
+                short.or_else(|| Decimal::parse(contents.value(entry)))?;
         }
         let mut decimals = Self::from_scales(integers, scales, &entries)?;
         if let Some(codes) = &numerics.codes {
@@ -46,4 +48,20 @@ impl Decimals {
         }
         Some(decimals)
     }
+}
+
+/// Reads a numeric with a one-byte header, the short format and up to four base-10,000 digits, followed by any bytes.
+/// It does not branch on the length or the scale, which are unpredictable here.
+#[inline(always)]
+fn parse_short(&[first, low, high, ref digits @ ..]: &[u8; 11]) -> Option<Decimal> {
+    let (header, digit_bytes) = (u16::from_le_bytes([low, high]), (first >> 1).wrapping_sub(3));
+    if first & 1 == 0 || digit_bytes > 8 || header >> 14 != 2 {
+        return None;
+    }
+    let digits = u64::from_le_bytes(*digits) & ((1u128 << (8 * digit_bytes)) - 1) as u64;
+    let pair = |digits: u64| (digits & 0xffff) * 10_000 + (digits >> 16 & 0xffff);
+    let (scale, weight) = ((header >> 7 & 0x3f) as u8, i32::from((low << 1) as i8 >> 1));
+    let padding = *POWERS.get((12 - 4 * weight - i32::from(scale)) as usize)?;
+    let magnitude = ((pair(digits) * 100_000_000 + pair(digits >> 32)) / padding as u64) as i64;
+    Some(Decimal { value: if header & 0x2000 == 0 { magnitude } else { -magnitude }, scale })
 }

@@ -1,17 +1,30 @@
-//! I/O casts between numbers and text.
+//! I/O casts between text and numbers or timestamps.
 
+use super::clock::{DAY, HOUR, MINUTE, SECOND, ZoneSource, ordinary, with_clock};
+use super::intervals::days_in_month;
 use super::numerics::Numerics;
 use super::wide::Wide;
-use super::{Kernel, kernel};
-use crate::pg::pg_sys::{FLOAT8OID, INT2OID, INT4OID, INT8OID, NUMERICOID, Oid, TEXTOID, VARCHAROID};
-use orochi_kernels::batch::double_word;
+use super::{Arguments, Kernel, kernel};
+use crate::calendar::first_of_month;
+use crate::pg::pg_sys::{
+    FLOAT8OID, INT2OID, INT4OID, INT8OID, NUMERICOID, Oid, TEXTOID, TIMESTAMPOID, TIMESTAMPTZOID, VARCHAROID,
+};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::{Bytes, Operand, Values, bounds, double_word};
 
 pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
     match (source, target) {
-        (INT2OID | INT4OID | INT8OID, TEXTOID | VARCHAROID) => kernel(|arguments| {
-            let (integers, mut buffer) = (arguments.words(0)?, itoa::Buffer::new());
-            arguments.map_strings(|row, output| output.push(buffer.format(integers.get(row)).as_bytes()))
-        }),
+        (INT2OID | INT4OID | INT8OID, TEXTOID | VARCHAROID) => kernel(from_integers),
+        (TEXTOID | VARCHAROID, TIMESTAMPOID | TIMESTAMPTZOID) => {
+            with_clock(ZoneSource::Session, move |arguments, clock| {
+                let texts = arguments.strings(0)?;
+                arguments.map_words(|row| match parse_timestamp(texts.get(row))? {
+                    (local, _) if target == TIMESTAMPOID => Some(local),
+                    (local, Some(offset)) => Some(local - offset),
+                    (local, None) => clock.utc(local),
+                })
+            })
+        }
         (NUMERICOID, TEXTOID | VARCHAROID) => kernel(|arguments| {
             let values = Numerics::of(arguments, 0)?;
             arguments.map_strings(|row, output| values.get(row)?.write_text(output))
@@ -44,4 +57,55 @@ fn to_integer(max: i128) -> Option<Kernel> {
             (scale == 0 && value.abs() <= max).then_some(value as i64)
         })
     })
+}
+
+/// Integers from a small range yield a dictionary.
+fn from_integers(arguments: &Arguments<'_>) -> Option<Values> {
+    let Operand::Each(integers) = arguments.words(0)? else { return None };
+    let ((low, high), mut buffer) = (bounds(integers), itoa::Buffer::new());
+    let mut print = |rows: &Arguments<'_>, integers: &[i64]| {
+        rows.map_strings(|row, output| output.push(buffer.format(integers[row]).as_bytes()))
+    };
+    if high.abs_diff(low) >= arguments.rows.count() as u64 / 2 {
+        return print(arguments, integers);
+    }
+    let range: Vec<i64> = (low..=high).collect();
+    let all = Selection::first(range.len());
+    let entries = Arguments::new(&[], &all, range.len());
+    let Values::Bytes(bytes) = print(&entries, &range)? else { return None };
+    let codes = Some(integers.iter().map(|integer| (integer - low) as u16).collect());
+    entries.finish().0.is_empty().then(|| Values::Bytes(Bytes { codes, ..bytes }))
+}
+
+/// The local time and UTC offset of an ISO 8601 timestamp with seconds, which every `DateStyle` reads in the same way.
+fn parse_timestamp(text: &[u8]) -> Option<(i64, Option<i64>)> {
+    let number = |digits: &[u8], min: i64, max: i64| {
+        let value = digits
+            .iter()
+            .try_fold(0, |value, digit| digit.is_ascii_digit().then(|| value * 10 + i64::from(digit - b'0')));
+        value.filter(|value| (min..=max).contains(value))
+    };
+    let (head, mut rest) = text.split_first_chunk::<19>()?;
+    let [b'-', b'-', b' ' | b'T', b':', b':'] = [head[4], head[7], head[10], head[13], head[16]] else { return None };
+    let (year, month) = (number(&head[..4], 1000, 9999)?, number(&head[5..7], 1, 12)?);
+    let mut local = (first_of_month(year, month) + number(&head[8..10], 1, days_in_month(year, month))? - 1) * DAY;
+    local += number(&head[11..13], 0, 23)? * HOUR
+        + number(&head[14..16], 0, 59)? * MINUTE
+        + number(&head[17..], 0, 59)? * SECOND;
+    if let [b'.', b'0'..=b'9', ..] = rest {
+        let digits = rest[1..].iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();
+        local += number(&rest[1..=digits], 0, SECOND)? * 10i64.pow(6 - digits as u32);
+        rest = &rest[1 + digits..];
+    }
+    let offset = match rest {
+        [] => None,
+        [b'Z'] => Some(0),
+        [sign @ (b'+' | b'-'), _, _] | [sign @ (b'+' | b'-'), _, _, b':', _, _] => {
+            let offset =
+                number(&rest[1..3], 0, 15)? * HOUR + number(rest.get(4..).unwrap_or_default(), 0, 59)? * MINUTE;
+            Some(if *sign == b'-' { -offset } else { offset })
+        }
+        _ => return None,
+    };
+    Some((ordinary(local)?, offset))
 }

@@ -52,6 +52,8 @@ pub struct Clock {
     fixed: Option<i64>,
     /// A period, and the first two transitions after its start.
     slots: Vec<(i64, [Transition; 2])>,
+    /// Keys and results that the kernel has computed in this zone.
+    pub day_results: Vec<(i64, i64)>,
 }
 
 /// A kernel that needs a clock. It declines batches whose zone varies or is an abbreviation.
@@ -82,7 +84,7 @@ impl LatestClock {
 }
 
 impl Clock {
-    const UTC: Self = Self { zone: std::ptr::null_mut(), fixed: Some(0), slots: Vec::new() };
+    const UTC: Self = Self { zone: std::ptr::null_mut(), fixed: Some(0), slots: Vec::new(), day_results: Vec::new() };
 
     fn new(zone: *mut pg_tz) -> Option<Self> {
         let mut offset = 0;
@@ -92,7 +94,7 @@ impl Clock {
                 .then(|| pg_sys::pg_get_timezone_offset(zone, &mut offset))?
         };
         let slots = vec![(i64::MIN, Default::default()); if is_fixed { 0 } else { SLOTS }];
-        Some(Self { zone, fixed: is_fixed.then_some(offset * SECOND), slots })
+        Some(Self { zone, fixed: is_fixed.then_some(offset * SECOND), slots, day_results: Vec::new() })
     }
 
     fn named(name: &[u8]) -> Option<Self> {

@@ -128,7 +128,7 @@ fn of_timestamps(arguments: &Arguments<'_>, clock: &mut Clock, returns_float: bo
         }
         Field::Minute => arguments.map(|row| Some(clock.local(times.get(row))?.rem_euclid(HOUR) / MINUTE)),
         Field::Hour => arguments.map(|row| Some(clock.local(times.get(row))?.rem_euclid(DAY) / HOUR)),
-        _ => map_days(arguments, clock, &|day, _| field.of_date(day))?,
+        _ => map_days(arguments, clock, field, &|day, _| field.of_date(day))?,
     };
     Some(field.results(integers, returns_float))
 }

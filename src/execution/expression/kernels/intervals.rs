@@ -78,7 +78,7 @@ pub fn compare(comparison: Comparison) -> Option<Kernel> {
 }
 
 #[inline(always)]
-fn days_in_month(year: i64, month: i64) -> i64 {
+pub fn days_in_month(year: i64, month: i64) -> i64 {
     first_of_month(year, month + 1) - first_of_month(year, month)
 }
 

@@ -14,6 +14,7 @@ pub mod jsonb;
 mod jsonb_format;
 mod like;
 mod math;
+pub mod md5;
 pub mod numerics;
 pub mod regex;
 pub mod strings;

@@ -100,7 +100,8 @@ fn date_bin(arguments: &Arguments<'_>) -> Option<Values> {
 }
 
 fn truncate(arguments: &Arguments<'_>, clock: &mut Clock) -> Option<Values> {
-    let months = match Field::parse(arguments.constant(0)?)? {
+    let field = Field::parse(arguments.constant(0)?)?;
+    let months = match field {
         Field::Millisecond => return truncate_fixed::<1000>(arguments, clock),
         Field::Second => return truncate_fixed::<SECOND>(arguments, clock),
         Field::Minute => return truncate_fixed::<MINUTE>(arguments, clock),
@@ -113,33 +114,39 @@ fn truncate(arguments: &Arguments<'_>, clock: &mut Clock) -> Option<Values> {
         Field::Decade => 120,
         _ => return None,
     };
-    map_days(arguments, clock, &|day, clock| {
+    map_days(arguments, clock, field, &|day, clock| {
         let (year, month, _) = date(day);
         clock.utc(first_of_month(0, (year * 12 + month - 1) / months * months + 1) * DAY)
     })
     .map(|results| Values::Words(results.into()))
 }
 
-/// Applies a function to the local day of the second argument. It runs once per day if the batch spans few days.
+/// Applies a function to the local day of the second argument. The clock caches the results by day and `field`.
 pub fn map_days(
     arguments: &Arguments<'_>,
     clock: &mut Clock,
-    compute: &impl Fn(i64, &mut Clock) -> Option<i64>,
+    field: Field,
+    compute: &dyn Fn(i64, &mut Clock) -> Option<i64>,
 ) -> Option<Vec<i64>> {
-    let (times, mut latest) = (arguments.words(1)?, (0..0, 0));
-    let mut recent = [(i64::MIN, 0); 128];
-    Some(arguments.map(|row| {
-        let local = clock.local(times.get(row))?;
-        if !latest.0.contains(&local) {
-            let day = local.div_euclid(DAY);
-            let slot = &mut recent[day as usize % 128];
-            if slot.0 != day {
-                *slot = (day, compute(day, clock)?);
-            }
-            latest = (day * DAY..day * DAY + DAY, slot.1);
+    const MIN_SLOTS: usize = 64;
+    const MAX_SLOTS: usize = 4096;
+    let (times, mut slots, mut misses) = (arguments.words(1)?, std::mem::take(&mut clock.day_results), 0);
+    slots.resize(slots.len().max(MIN_SLOTS), (i64::MIN, 0));
+    let mask = slots.len() - 1;
+    let results = arguments.map(|row| {
+        let day = clock.local(times.get(row))?.div_euclid(DAY);
+        let (key, slot) = (day << 8 | field as i64, &mut slots[day as usize & mask]);
+        if slot.0 != key {
+            *slot = (key, compute(day, clock)?);
+            misses += 1;
         }
-        Some(latest.1)
-    }))
+        Some(slot.1)
+    });
+    if misses > MIN_SLOTS {
+        slots.resize(MAX_SLOTS, (i64::MIN, 0));
+    }
+    clock.day_results = slots;
+    Some(results)
 }
 
 fn truncate_fixed<const LENGTH: i64>(arguments: &Arguments<'_>, clock: &mut Clock) -> Option<Values> {

@@ -171,15 +171,18 @@ impl Wide {
             // Both operands are exact, so the quotient is correctly rounded.
             return Some(self.value as i64 as f64 / power(self.scale)? as i64 as f64);
         }
-        self.to_float_by_text()
+        self.to_float_by_division()
     }
 
-    fn to_float_by_text(self) -> Option<f64> {
-        let (mut buffer, mut text, scale) = (itoa::Buffer::new(), [0; 48], self.scale as u8);
-        let digits = buffer.format(self.value).as_bytes();
-        text[..digits.len()].copy_from_slice(digits);
-        text[digits.len()..][..4].copy_from_slice(&[b'e', b'-', b'0' + scale / 10, b'0' + scale % 10]);
-        str::from_utf8(&text[..digits.len() + 4]).ok()?.parse().ok()
+    /// Divides by the scale's power of five, with 64 bits or more left and a sticky bit, so that only the conversion rounds.
+    fn to_float_by_division(self) -> Option<f64> {
+        let fives = u128::from(u64::try_from(power(self.scale)? >> self.scale).ok()?);
+        let shift = self.value.unsigned_abs().leading_zeros() as i32 % 128;
+        let dividend = self.value.unsigned_abs() << shift;
+        let quotient = dividend / fives;
+        let twos = f64::from_bits(((1023 - shift - self.scale) as u64) << 52);
+        let magnitude = (quotient | u128::from(quotient * fives != dividend)) as f64 * twos;
+        Some(if self.value < 0 { -magnitude } else { magnitude })
     }
 
     /// The integer at a scale that is not smaller.
@@ -204,14 +207,12 @@ impl Wide {
         }
         let estimate = ((128 - magnitude.leading_zeros() as i32) * 1233) >> 12;
         let weight = (estimate - i32::from(magnitude < power(estimate)?) - self.scale) >> 2;
-        Some(match self.scale + 4 * weight {
-            exponent @ 1.. => (weight, quotient(magnitude, power(exponent)?)),
-            exponent => (weight, magnitude * power(-exponent)?),
-        })
+        let exponent = self.scale + 4 * weight;
+        Some((weight, quotient(magnitude * power((-exponent).max(0))?, power(exponent.max(0))?)))
     }
 
     /// The quotient, rounded to the scale that PostgreSQL's `select_div_scale` chooses.
-    #[inline]
+    #[inline(always)]
     pub fn divide(self, other: Self) -> Option<Self> {
         let divisor = Some(other.value.unsigned_abs()).filter(|divisor| *divisor > 0)?;
         let ((weight, digit), (other_weight, other_digit)) = (self.leading_digit()?, other.leading_digit()?);
