@@ -2,12 +2,13 @@
 //!
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
 //! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
-//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_top_n`]: the executor nodes.
+//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`], [`spread`]: parallel coordination and spill files.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod appended;
+mod batch_bytes;
 mod batch_node;
 pub mod batch_path;
 mod batch_source;
@@ -16,6 +17,7 @@ pub mod columnar_scan;
 pub mod custom_node;
 mod explain_fallback;
 mod expression;
+pub mod jit;
 pub mod memory;
 pub mod ranks;
 mod record_block;
@@ -24,16 +26,25 @@ pub mod settings;
 mod shared_state;
 mod spread;
 mod subquery_scan;
+mod toast_cost;
 pub mod vector_aggregate;
 pub mod vector_join;
+pub mod vector_sort;
 pub mod vector_top_n;
+pub mod vector_unnest;
+pub mod vector_window;
 
 pub use columnar_scan::{fetches, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {
+    crate::pg::server::shmem::register(&memory::AREA);
+    crate::monitor::metrics::register(memory::measure);
     columnar_scan::node::register();
+    vector_unnest::register();
     vector_aggregate::register();
     vector_join::register();
+    vector_sort::register();
     vector_top_n::register();
+    vector_window::register();
 }

@@ -9,10 +9,9 @@ use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
-use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
-use crate::planner::cte_inlining;
+use crate::planner::{alternatives, set_operations};
 use crate::planner::{self, one_partition};
 
 pub unsafe extern "C-unwind" fn plan(
@@ -73,10 +72,10 @@ unsafe fn plan_here(
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
-    use planner::joined_subqueries::{self, Form, alternative, has_any, is_cheaper, may_have, plan_as};
+    use planner::joined_subqueries::{may_have, plan_as};
     // SAFETY: core's arguments. The other forms are made first, for planning uses a query up.
     unsafe {
-        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        let next = plan_form;
         reserve::hold();
         if cluster::tables::introspection::may_concern(query) {
             reserve::require();
@@ -93,38 +92,52 @@ unsafe fn plan_here(
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let around = note_scans(false);
-        if !may_have(query) || !has_any(query) {
-            let inlined = if cte_inlining::may_concern(query) {
-                reserve::require();
-                cte_inlining::alternative(query)
-            } else {
-                std::ptr::null_mut()
-            };
-            let mut plan = next(query, text, options, parameters);
-            if !inlined.is_null() && cte_inlining::is_worthwhile(Ref::of(plan)) {
-                let other = joined_subqueries::plan(next, inlined, None, text, options, parameters);
-                plan = if !other.is_null() && is_cheaper(other, plan) { other } else { plan };
-            }
-            note_scans(around);
-            finish_plan(plan);
-            return plan;
-        }
-        let others = [Form::Lateral, Form::Grouped, Form::Restricted].map(|form| (form, alternative(query, form)));
-        let plan = next(query, text, options, parameters);
-        let mut best = plan;
-        for (form, other) in others {
-            if other.is_null() {
-                continue;
-            }
-            let other = joined_subqueries::plan(next, other, Some(&form), text, options, parameters);
-            best = if !other.is_null() && is_cheaper(other, best) { other } else { best };
-        }
-        if best != plan {
-            counters::add(Counter::JoinedSubqueries, 1);
+        let copy = if may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
+        let mut best = next(query, text, options, parameters);
+        if !copy.is_null() {
+            reserve::require();
+            best = alternatives::cheapest(next, copy, best, text, options, parameters);
         }
         note_scans(around);
         finish_plan(best);
         best
+    }
+}
+
+/// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
+///
+/// # Safety
+/// As for the hook.
+unsafe extern "C-unwind" fn plan_form(
+    query: *mut Query,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    // SAFETY: each query tree is planned once, with the hook's other arguments. This frame owns nothing that an error could skip.
+    unsafe {
+        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        let mut grouped = std::ptr::null_mut();
+        if set_operations::may_concern(query) {
+            reserve::require();
+            grouped = set_operations::copy_if_any(query);
+        }
+        let mut plan = next(query, text, options, parameters);
+        if !execution::planning::has_scans() || !execution::settings::enable_vectorized_execution() {
+            return plan;
+        }
+        if !grouped.is_null() && (*(*plan).planTree).total_cost > set_operations::MIN_COST {
+            set_operations::rewrite(grouped);
+            let other = next(grouped, text, options, parameters);
+            // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
+            if cluster::map::is_absent() || planner::joined_subqueries::is_cheaper(other, plan) {
+                plan = other;
+            }
+        }
+        if (*plan).jitFlags != 0 {
+            execution::jit::reconsider(plan);
+        }
+        plan
     }
 }
 

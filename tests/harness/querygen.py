@@ -8,6 +8,7 @@ from .querygen_aggregate import Aggregates, Item
 from .querygen_condition import Expr, normal
 from .querygen_from import Scope, Sources
 from .querygen_risk import risky
+from .querygen_window import Windows
 
 _DIRECTIONS = ("", "", " DESC", " NULLS FIRST", " DESC NULLS LAST")
 #: How a query is run: as it is, with its constants as parameters, or through a cursor.
@@ -73,7 +74,19 @@ class Queries(Sources):
                   (self._window, 6), (self._nested, 8), (self._lateral, 4), (self._risky, 6))
         query = r.choices([maker for maker, _ in makers], [weight for _, weight in makers])[0]()
         query.mode = r.choice(_MODES)
+        if r.random() < 0.06 and not query.codes:
+            self._add_volatile(query)
         return query
+
+    def _add_volatile(self, query):
+        """Adds a volatile expression whose result is known, unless its calls are merged or cached."""
+        differs = "(random() <> random())"
+        if self.random.random() < 0.4:
+            query.where.append(differs)
+        elif query.shape in ("aggregate", "groups"):
+            query.items.append(Item(self.random.choice(("count(DISTINCT gen_random_uuid()) - count(*)", f"bool_and{differs}", differs))))
+        else:
+            query.items.append(Item(differs))
 
     # Queries without groups
 
@@ -164,13 +177,11 @@ class Queries(Sources):
     def _window(self):
         r = self.random
         scope = self._scope(0.2, 3000)
-        order = ", ".join([scope.any(0).sql, *scope.identity])
-        part = f"PARTITION BY {scope.any(r.choice((0, 1))).sql} " if r.random() < 0.7 else ""
-        number = scope.of("int", 1)
-        calls = ("row_number()", "rank()", f"lag({number.sql}) ", f"sum({number.sql})", "count(*)", f"first_value({number.sql})",
-                 f"max({number.sql})", "ntile(5)")
-        frame = r.choice(("", "", " ROWS BETWEEN 3 PRECEDING AND 1 FOLLOWING"))
-        items = [Item(f"{r.choice(calls)} OVER ({part}ORDER BY {order}{frame})") for _ in range(r.randrange(1, 3))]
+        windows = Windows(scope)
+        if r.random() < 0.25:
+            ranked = Query("ranked", [Item("a.id"), Item(f"{windows.rank()} AS n")], scope.source, self._where(scope))
+            return Query("window", [Item("w.id"), Item("w.n")], f"({ranked.sql()}) w", [f"w.n {r.choice(('= 1', '<= 3', '= 2'))}"])
+        items = [Item(windows.call()) for _ in range(r.randrange(1, 4))]
         return Query("window", self._items(scope, 2) + items, scope.source, self._where(scope))
 
     # Queries over queries
@@ -244,7 +255,8 @@ class Queries(Sources):
             items = [Item(f"{_bytewise(expr)} AS u{n}") for n, expr in enumerate(exprs)]
             branches.append(Query("branch", items, scope.source, self._where(scope, 1)).sql())
         word = r.choice(("UNION", "UNION", "UNION ALL", "EXCEPT", "EXCEPT ALL", "INTERSECT", "INTERSECT ALL"))
-        source = f"({branches[0]} {word} {branches[1]}) u"
+        third = f" {r.choice(('UNION', 'UNION ALL', 'EXCEPT', 'INTERSECT ALL'))} {r.choice(branches)}" if r.random() < 0.25 else ""
+        source = f"({branches[0]} {word} {branches[1]}{third}) u"
         if r.random() < 0.3:
             return Query("set", [Item("count(*)"), Item("count(u.u0)")], source)
         return Query("set", [Item(f"u.u{n}") for n in range(len(names))], source)
