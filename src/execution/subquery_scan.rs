@@ -39,6 +39,8 @@ struct Projection {
     program: Program,
     conditions: Vec<Root>,
     outputs: Vec<Root>,
+    /// Input rows whose output did not fit into the last batch.
+    overflow: Option<Batch>,
     /// Holds the inputs of the expressions that PostgreSQL evaluates.
     slot: *mut pg_sys::TupleTableSlot,
 }
@@ -152,7 +154,7 @@ impl Passthrough {
                 children!(plan.qual).into_iter().map(|clause| compiler.add(clause.raw())).collect::<Result<_, _>>()?;
             let outputs = self.outputs().map(|output| compiler.add(output.raw())).collect::<Result<_, _>>()?;
             pg_sys::MemoryContextSwitchTo(caller);
-            Rc::new(RefCell::new(Projection { program: compiler.finish(), conditions, outputs, slot }))
+            Rc::new(RefCell::new(Projection { program: compiler.finish(), conditions, outputs, overflow: None, slot }))
         };
         PROJECTIONS.with_borrow_mut(|all| all.insert(self.node, projection.clone()));
         Ok(projection)
@@ -161,18 +163,21 @@ impl Passthrough {
     /// The next batch. `source` keeps the child's reader between the calls of one scan.
     pub fn next(&self, source: &mut Option<Box<Source>>) -> Result<Option<Batch>, OrochiError> {
         let projection = self.compiled().map_or_else(|| self.compile(), Ok)?;
-        let Projection { program, conditions, outputs, slot } = &mut *projection.borrow_mut();
+        let Projection { program, conditions, outputs, overflow, slot } = &mut *projection.borrow_mut();
         // SAFETY: both nodes are initialized, by the type's invariant, and the child is read only through `source`.
         unsafe {
             let source = source.get_or_insert_with(|| {
                 program.restart();
+                *overflow = None;
                 Box::new(Source::of_child(self.child, self.input_kinds()))
             });
             let context = (*self.node).ps_ExprContext;
             let search = || loop {
                 program.forget_batch();
                 pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
-                let Some(batch) = source.next()? else { return Ok(None) };
+                let Some(batch) = overflow.take().map_or_else(|| source.next(), |rest| Ok(Some(rest)))? else {
+                    return Ok(None);
+                };
                 (*context).ecxt_outertuple = *slot;
                 let (mut rows, mut input) = (batch.rows, BatchInput(&batch));
                 for condition in conditions.iter() {
@@ -182,8 +187,9 @@ impl Passthrough {
                     instrument.nfiltered1 += (batch.rows.count() - rows.count()) as f64;
                 }
                 if !rows.is_empty() {
-                    let columns = outputs.iter().map(|output| program.evaluate(*output, &rows, &mut input));
-                    return Ok(Some(Batch { rows, len: batch.len, columns: columns.collect::<Result<_, _>>()? }));
+                    let ((columns, rest), len) = (program.project(outputs, &mut rows, &mut input)?, batch.len);
+                    *overflow = (!rest.is_empty()).then_some(Batch { rows: rest, ..batch });
+                    return Ok(Some(Batch { rows, len, columns }));
                 }
             };
             custom_node::instrumented(self.node, search, |batch| batch.rows.count())

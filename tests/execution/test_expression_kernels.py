@@ -65,7 +65,7 @@ def test_numerics(session):
         «id¦i¦id * 999999999989» «/¦%» «1¦7¦-3¦1000000»;
         «least¦greatest»(«mixed, few, 1.00¦wide, 1¦f, 0¦i, id, NULL¦i»); nullif(«few¦f¦1.0», «1¦few»); few «¦NOT» IN (1, 2.5«¦, NULL»); abs(i) & -id;
         CASE few WHEN 1 THEN mixed WHEN 0 THEN 0 ELSE fixed END * mixed; «few¦f» IS «¦NOT» DISTINCT FROM «mixed¦0»; (i > 0) IS «¦NOT» «TRUE¦FALSE¦UNKNOWN»;
-        (i > 0) «=¦<>» (few > 1); (i > 0)::int""")
+        (i > 0) «=¦<>» (few > 1); (i > 0)::int; («i¦fixed¦mixed¦id % 3 - 1» * «1.0¦10000.¦0.00001¦99999999.») / «7¦-0.3¦10000¦nullif(few, 0)»""")
     check_errors(session, """fixed «/¦%» few; round(fixed / few, 2); «wide¦f»::«int¦int8¦numeric(8,2)»; (mixed / 2)::numeric(3,1); sqrt(f); mixed::text::int;
         (id * 99)::text::int2; width_bucket(mixed, 1, 1, 3); id / (i - i)""")
     check_same(session, "SELECT id % 3, sum(mixed * few), avg(fixed / 7), sum(few), trim_scale(max(mixed)) FROM $t GROUP BY 1")
@@ -163,6 +163,7 @@ def test_result_cache(server, session):
         configure(session, values)
         check_same(session, """SELECT sum(hashtext(reverse(t))), sum(hashtext(to_hex(k))), sum(length(repeat(loose, id::int / 99))), sum(trim_scale(n)),
             count(DISTINCT d::text), sum(hashtext(translate(t, loose, 'y'))) FROM $t""")
+        check_same(session, "SELECT k % 5000, sum(n / 7), avg(-n / id), sum(n / 3), max(n / 3), mode() WITHIN GROUP (ORDER BY k) FROM $t GROUP BY 1")
 
 
 def test_shared_subexpression_that_is_null_for_some_rows(session):
@@ -179,9 +180,13 @@ def peak_megabytes(session):
     "SELECT count(*) FROM $t WHERE id BETWEEN 1 AND 1100 AND jsonb_set(jsonb_build_object('a', $large), '{b}', to_jsonb(k)) -> 'b' > '9999'",
     "SELECT loose, count(id || $large), sum(k) FROM $t WHERE id BETWEEN 1 AND 1100 GROUP BY 1",
     "SELECT count(x) FROM (SELECT id || $large AS x FROM $t WHERE id BETWEEN 1 AND 1100 OFFSET 0) s",
-], ids=["intermediate", "repeated", "filter", "argument", "scan"])
+    "SELECT count(x) FROM (SELECT a.id + b.k || $large AS x FROM $t a JOIN $t b USING (id) WHERE a.id BETWEEN 1 AND 1100 OFFSET 0) s",
+    "SELECT count(x) FROM (SELECT rank() OVER (ORDER BY k) || $large AS x FROM $t WHERE id BETWEEN 1 AND 1100 OFFSET 0) s",
+    "SELECT count(x) FROM (SELECT k || $large AS x FROM (SELECT k FROM $t WHERE id BETWEEN 1 AND 1100 OFFSET 0) i OFFSET 0) s",
+], ids=["intermediate", "repeated", "filter", "argument", "scan", "join", "window", "subquery"])
 def test_large_values(session, sql):
     """A full batch of these values would take 200 MB."""
+    ok(session, "RESET enable_sort")
     before = peak_megabytes(session)
     check_same(session, sql.replace("$large", "repeat('0123456789', 20000)"))
     assert peak_megabytes(session) - before < 90

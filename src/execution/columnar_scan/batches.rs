@@ -26,12 +26,14 @@ pub struct Batches {
     conditions: Vec<(Root, Option<usize>)>,
     output: Vec<Root>,
     /// The table's columns that are read, by number.
-    kinds: Vec<Option<Kind>>,
+    kinds: Rc<[Option<Kind>]>,
     /// Columns of the batch that came last, and its rows, for the columns of the output that were not asked for yet.
     last: (Vec<Option<Rc<Column>>>, usize),
     /// In the place of these.
     nothing: Rc<Column>,
     pruner: Option<Pruner>,
+    /// Rows that passed the conditions but whose output did not fit into the last batch, with their input columns.
+    overflow: Option<(Selection, Vec<Option<Rc<Column>>>)>,
 }
 
 impl Batches {
@@ -66,13 +68,38 @@ impl Batches {
             }
             let pruner = nearest.map(|(call, search)| Pruner::new(call, search, &mut compiler)).transpose()?;
             let nothing = Rc::new(Column::null(Kind::Truth));
-            Ok(Self { program: compiler.finish(), conditions, output, kinds, last: (Vec::new(), 0), nothing, pruner })
+            Ok(Self {
+                program: compiler.finish(),
+                conditions,
+                output,
+                kinds: kinds.into(),
+                last: (Vec::new(), 0),
+                nothing,
+                pruner,
+                overflow: None,
+            })
         }
     }
 
     /// Forgets what depends on parameters.
     pub fn restart(&mut self) {
         self.program.restart();
+        self.overflow = None;
+    }
+
+    /// The output for as many of the input's rows as fit into a batch.
+    fn project(&mut self, mut input: TableInput<'_>, wanted: &dyn Fn(usize) -> bool) -> Result<Batch, OrochiError> {
+        let (mut rows, len) = (input.rows, input.len);
+        let mut columns = Vec::with_capacity(self.output.len());
+        for (number, root) in self.output.iter().enumerate() {
+            columns.push(match wanted(number) {
+                true => self.program.evaluate_prefix(*root, &mut rows, &mut input)?,
+                false => self.nothing.clone(),
+            });
+        }
+        self.overflow = (rows != input.rows).then(|| (input.rows.and_not(&rows), input.columns.clone()));
+        self.last = (input.columns, len);
+        Ok(Batch { rows, len, columns })
     }
 }
 
@@ -185,19 +212,28 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
         }
         let desc = (*node).ss.ss_currentScanDesc;
         let Some(batches) = &mut state.batches else { return Ok(None) };
+        let (kinds, table) = (batches.kinds.clone(), (*(*node).ss.ss_currentRelation).rd_att);
+        if let Some((rows, columns)) = batches.overflow.take() {
+            batches.program.forget_batch();
+            let input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: batches.last.1, rows };
+            return batches.project(input, wanted).map(Some);
+        }
         // What it held of the last vector gives its memory to the next one.
         batches.last = (Vec::new(), 0);
         loop {
             batches.program.forget_batch();
             pg_sys::MemoryContextReset((*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
             let part = scan::next_part(desc)?;
-            let table = (*(*node).ss.ss_currentRelation).rd_att;
             let columns = vec![None; batches.kinds.len()];
             let rows = Selection::none();
-            let mut input = TableInput { scan: desc, desc: table, kinds: &batches.kinds, columns, len: 0, rows };
+            let mut input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: 0, rows };
             let mut all_decided = false;
             let (mut rows, filtered) = match part {
-                Part::End => return Ok(None),
+                Part::End => {
+                    // Frees the result caches for the scans of further partitions.
+                    batches.restart();
+                    return Ok(None);
+                }
                 Part::Vector { rows, len, decided } => {
                     input.len = len;
                     all_decided = decided;
@@ -248,16 +284,7 @@ unsafe fn search(node: *mut CustomScanState, wanted: &dyn Fn(usize) -> bool) -> 
             if let Some(pruner) = &batches.pruner {
                 pruner.record(&mut batches.program, &mut input)?;
             }
-            let mut columns = Vec::with_capacity(batches.output.len());
-            for (number, root) in batches.output.iter().enumerate() {
-                columns.push(match wanted(number) {
-                    true => batches.program.evaluate(*root, &rows, &mut input)?,
-                    false => batches.nothing.clone(),
-                });
-            }
-            let len = input.len;
-            batches.last = (input.columns, len);
-            return Ok(Some(Batch { rows, len, columns }));
+            return batches.project(input, wanted).map(Some);
         }
     }
 }

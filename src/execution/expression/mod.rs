@@ -32,7 +32,7 @@ use call::Call;
 pub use compile::{Compiler, is_native_comparison};
 pub use datums::{Datums, Gatherer, kind_of, too_large};
 use function::Function;
-use kernels::numerics::unpacked;
+use kernels::numerics::{summands, unpacked};
 use logic::Connective;
 use membership::Membership;
 use orochi_encoding::Selection;
@@ -162,6 +162,40 @@ impl Program {
         rows: &mut Selection,
         input: &mut dyn Input,
     ) -> Result<Rc<Column>, OrochiError> {
+        self.bounded(root, rows, &mut |program, rows| program.value(root.0, rows, input))
+    }
+
+    /// [`Self::evaluate_prefix`] for a target list. Also returns the rows that remain for a further batch.
+    pub fn project(
+        &mut self,
+        roots: &[Root],
+        rows: &mut Selection,
+        input: &mut dyn Input,
+    ) -> Result<(Vec<Rc<Column>>, Selection), OrochiError> {
+        let all = *rows;
+        let columns = roots.iter().map(|root| self.evaluate_prefix(*root, rows, input)).collect::<Result<_, _>>()?;
+        Ok((columns, all.and_not(rows)))
+    }
+
+    /// [`Self::evaluate_prefix`] for a column that only `sum` and `avg` read.
+    pub fn evaluate_summands(
+        &mut self,
+        root: Root,
+        rows: &mut Selection,
+        input: &mut dyn Input,
+    ) -> Result<Rc<Column>, OrochiError> {
+        summands(
+            self.bounded(root, rows, &mut |program, rows| program.packed_value(root.0, rows, input))?,
+            self.nodes[root.0].kind,
+        )
+    }
+
+    fn bounded(
+        &mut self,
+        root: Root,
+        rows: &mut Selection,
+        value: &mut impl FnMut(&mut Self, &Selection) -> Result<Rc<Column>, Stop>,
+    ) -> Result<Rc<Column>, OrochiError> {
         loop {
             let max_rows = self.nodes[root.0].max_rows;
             if max_rows < MAX_ROWS {
@@ -169,7 +203,7 @@ impl Program {
                 let end = rows.iter().nth(max_rows).unwrap_or(MAX_ROWS);
                 *rows = rows.and(&Selection::first(end));
             }
-            match self.value(root.0, rows, input) {
+            match value(self, rows) {
                 Err(Stop::TooLarge) if rows.count() > 1 => self.nodes[root.0].max_rows = rows.count().div_ceil(4),
                 result => return result.map_err(Stop::into_error),
             }

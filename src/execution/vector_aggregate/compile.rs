@@ -20,7 +20,7 @@ use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, children, items};
 use crate::pg::pg_sys::{self, Aggref, CustomScan, CustomScanState, PlanState};
-use orochi_kernels::aggregate::Equality;
+use orochi_kernels::aggregate::{Equality, Function};
 use orochi_kernels::batch::Kind;
 
 /// How many processes take part in a parallel plan, more or less.
@@ -46,6 +46,7 @@ impl Builder<'_> {
         node: NodeRef,
         filter: Option<usize>,
         approximate: Option<Approximate>,
+        is_summand: bool,
     ) -> Result<(usize, Kind), OrochiError> {
         // SAFETY: the expression is from the plan's `custom_exprs`.
         let root = unsafe { self.compiler.add(node.raw()) }?;
@@ -54,9 +55,10 @@ impl Builder<'_> {
         let is_same = |known: &Expression| (known.root, known.filter) == (root, filter) && known.approximate.is_none();
         let known = self.expressions.iter().position(is_same).filter(|_| approximate.is_none());
         let index = known.unwrap_or_else(|| {
-            self.expressions.push(Expression { root, kind, filter, approximate });
+            self.expressions.push(Expression { root, kind, filter, approximate, is_summand });
             self.expressions.len() - 1
         });
+        self.expressions[index].is_summand &= is_summand;
         Ok((self.keys.len() + index, kind))
     }
 
@@ -102,11 +104,15 @@ impl Builder<'_> {
             if shape.mode != Mode::Final {
                 let (arguments, rest) = expressions[start.unwrap_or(0)..].split_at(functions::arguments(call).len());
                 plan.direct = &rest[..children!(call.aggdirectargs).len()];
-                plan.filter =
-                    filter.map(|filter| self.input(expressions[filter], None, None)).transpose()?.map(|input| input.0);
+                plan.filter = filter
+                    .map(|filter| self.input(expressions[filter], None, None, false))
+                    .transpose()?
+                    .map(|input| input.0);
                 let mut approximate = Approximate::of(call);
+                let is_summand = call.aggdistinct.is_null()
+                    && matches!(plan.method, Method::Kernel(Function::SumToNumeric | Function::Average));
                 for argument in if approximate.is_some() { &arguments[..1] } else { arguments } {
-                    plan.arguments.push(self.input(*argument, plan.filter, approximate.take())?);
+                    plan.arguments.push(self.input(*argument, plan.filter, approximate.take(), is_summand)?);
                 }
                 if !call.aggdistinct.is_null() && !plan.method.is_holistic() {
                     let key = *plan.distinct.insert(key_type(arguments[0]).ok_or_else(invalid)?);

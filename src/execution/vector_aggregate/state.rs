@@ -75,6 +75,17 @@ impl State {
 
     /// Adds a batch of the child.
     pub fn add(&mut self, batch: &Batch) -> Result<(), OrochiError> {
+        let mut remaining = batch.rows;
+        while !remaining.is_empty() {
+            let mut rows = remaining;
+            self.add_prefix(batch, &mut rows)?;
+            remaining = remaining.and_not(&rows);
+        }
+        Ok(())
+    }
+
+    /// Shrinks `rows` to those whose arguments fit into a batch, and adds them.
+    fn add_prefix(&mut self, batch: &Batch, rows: &mut Selection) -> Result<(), OrochiError> {
         let mut columns: Vec<Rc<Column>> = self.keys.iter().map(|key| batch.columns[*key].clone()).collect();
         if !self.sets.is_empty() {
             // As dictionary entries, the values are interned once for all sets.
@@ -86,19 +97,17 @@ impl State {
             columns.push(number_column(0));
         }
         columns.extend(self.states.iter().map(|state| batch.columns[*state].clone()));
-        self.inputs.evaluate(batch, &mut columns)?;
-        self.distincts.iter_mut().try_for_each(|distinct| distinct.add(&columns, &batch.rows, &mut self.resources))?;
+        self.inputs.evaluate(batch, rows, &mut columns)?;
+        self.distincts.iter_mut().try_for_each(|distinct| distinct.add(&columns, rows, &mut self.resources))?;
         let content = if self.mode == Mode::Final { Content::States } else { Content::Rows };
         if self.sets.is_empty() {
-            return self.table.add(content, &columns, &batch.rows, &mut self.resources);
+            return self.table.add(content, &columns, rows, &mut self.resources);
         }
         for (number, set) in self.sets.iter().enumerate() {
             let mut expanded =
                 keys_of_set(&self.table.layout, number, set.iter().map(|key| (*key, columns[*key].clone())));
             expanded.extend_from_slice(&columns[expanded.len()..]);
-            self.resources
-                .contexts
-                .in_batch(|| self.table.add(content, &expanded, &batch.rows, &mut self.resources))?;
+            self.resources.contexts.in_batch(|| self.table.add(content, &expanded, rows, &mut self.resources))?;
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ impl State {
             };
             let Some(Joined { mut pairs, rows: all }) = joined else { return Ok(None) };
             let mut rows = pairs.fitting(&self.wanted, &all)?;
-            let (len, rest) = (pairs.len(), all.and_not(&rows));
+            let (len, mut rest) = (pairs.len(), all.and_not(&rows));
             // SAFETY: as above.
             let columns = unsafe {
                 contexts.in_batch(|| {
@@ -47,8 +47,9 @@ impl State {
                     if rows.is_empty() {
                         return Ok(Vec::new());
                     }
-                    let output = self.output.iter();
-                    output.map(|root| self.program.evaluate(*root, &rows, &mut pairs)).collect::<Result<Vec<_>, _>>()
+                    let (columns, deferred) = self.program.project(&self.output, &mut rows, &mut pairs)?;
+                    rest = rest.or(&deferred);
+                    Ok::<_, OrochiError>(columns)
                 })?
             };
             self.overflow = (!rest.is_empty()).then_some(Joined { pairs, rows: rest });

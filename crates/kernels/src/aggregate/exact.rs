@@ -112,7 +112,16 @@ impl Sums {
                 self.add_each(values, decimals.scale, rows, groups, server)?;
             }
             (Values::Bytes(bytes), _) => {
+                let (sums, contents) = (self.sums.widened()?, bytes.contents());
+                let mut others = Selection::none();
                 for row in rows.iter() {
+                    let parsed = wide_decimal::parse(contents.value(bytes.entry(column.place(row))));
+                    if !parsed.is_some_and(|(value, scale)| sums[members.of(row) as usize].add(value, scale, scale, 1))
+                    {
+                        others.insert(row);
+                    }
+                }
+                for row in others.iter() {
                     let numeric = bytes.value(bytes.entry(column.place(row)));
                     match wide_decimal::parse(numeric) {
                         Some((value, scale)) => self.put(members.of(row), value, scale, scale, 1, server)?,

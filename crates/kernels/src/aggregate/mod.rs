@@ -42,6 +42,7 @@ pub use sketches::Sketch;
 pub use state::{Aggregate, Function, Order, Outcome, Spread, Trouble};
 pub use value::{Value, interval_fields, interval_span};
 pub use value_buffer::ValueBuffer;
+pub use wide_decimal::SUMMAND_HEADER;
 pub use wide_decimal::compare_scaled;
 pub use wire::{Reader, put};
 

@@ -3,11 +3,21 @@
 use orochi_encoding::NumericParts;
 use std::cmp::Ordering;
 
+/// Starts a 24-byte varlena that only sums accept in place of a numeric, which never has this header. A scale byte and a 120-bit integer follow.
+pub const SUMMAND_HEADER: i64 = 0xe000 << 32 | 24 << 2;
 /// Leaves room for sums.
 const MAX_DIGITS: u32 = 32;
 
 /// The integer and its scale; `None` for NaN, infinity and values with too many digits.
+#[inline(always)]
 pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
+    if let Some(bits) = numeric.strip_prefix(&SUMMAND_HEADER.to_le_bytes()).and_then(<[u8]>::first_chunk) {
+        return Some((i128::from_le_bytes(*bits) >> 8, bits[0]));
+    }
+    parse_digits(numeric)
+}
+
+fn parse_digits(numeric: &[u8]) -> Option<(i128, u8)> {
     let NumericParts::Finite { negative: is_negative, scale, weight, digits } = NumericParts::of(numeric)? else {
         return None;
     };
@@ -37,6 +47,7 @@ pub fn shifted(value: i128, places: u8) -> Option<i128> {
     };
     match (i64::try_from(value), POWERS.get(usize::from(places))) {
         (Ok(value), Some(power)) => Some(i128::from(value).wrapping_mul((*power).into())),
+        (_, Some(power)) => value.checked_mul((*power).into()),
         _ => value.checked_mul(10i128.checked_pow(places.into())?),
     }
 }

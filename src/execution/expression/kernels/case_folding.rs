@@ -55,7 +55,7 @@ fn fold_buffer(arguments: &Arguments<'_>, convert: fn(&mut [u8])) -> Option<Byte
     if original.len() > arguments.rows.count() * MAX_BYTES_PER_ROW {
         return None;
     }
-    let mut buffer = original.to_vec();
+    let (mut buffer, is_ascii) = (original.to_vec(), original.is_ascii());
     convert(&mut buffer);
     let mut starts = vec![bytes.starts[bytes.entry(arguments.rows.at_or_after(0)?)]; arguments.len];
     for row in arguments.rows.iter() {
@@ -66,7 +66,7 @@ fn fold_buffer(arguments: &Arguments<'_>, convert: fn(&mut [u8])) -> Option<Byte
             start if original[start] & 1 == 1 => buffer[start] = original[start],
             start => buffer[start..start + 4].copy_from_slice(&original[start..start + 4]),
         }
-        if !contents.get(entry).is_ascii() {
+        if !is_ascii && !contents.get(entry).is_ascii() {
             arguments.decline::<()>(row);
         }
     }

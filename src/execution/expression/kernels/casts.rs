@@ -74,7 +74,7 @@ fn from_integers(arguments: &Arguments<'_>) -> Option<Values> {
     let entries = Arguments::new(&[], &all, range.len());
     let Values::Bytes(bytes) = print(&entries, &range)? else { return None };
     let codes = Some(integers.iter().map(|integer| (integer - low) as u16).collect());
-    entries.finish().0.is_empty().then(|| Values::Bytes(Bytes { codes, ..bytes }))
+    entries.finish().0.is_empty().then_some(Values::Bytes(Bytes { codes, ..bytes }))
 }
 
 /// The local time and UTC offset of an ISO 8601 timestamp with seconds, which every `DateStyle` reads in the same way.

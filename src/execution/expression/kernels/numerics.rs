@@ -2,13 +2,16 @@
 //!
 //! Results that do not fit `Decimals` pass between these kernels *packed*, as two words per row. Other consumers get them [`unpacked`].
 
-use super::wide::{Rounding, Wide, power};
+use super::wide::{QUOTIENT_DIGITS, Rounding, Wide, power};
 use super::{Arguments, Kernel, kernel};
 use crate::execution::expression::datums::{VARLENA, owned_bytes};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
 use orochi_encoding::Decimal;
-use orochi_kernels::batch::{Bytes, Column, Comparison, Decimals, Kind, Operand, Values, double, double_word, float4};
+use orochi_kernels::aggregate::SUMMAND_HEADER;
+use orochi_kernels::batch::{
+    Bytes, Column, Comparison, Decimals, Kind, Operand, Values, double, double_word, each, float4,
+};
 use std::rc::Rc;
 
 /// PostgreSQL rounds a quotient to at least 16 digits. For a smaller dividend, that cannot move it onto or across a half or a whole number.
@@ -79,6 +82,15 @@ pub fn unpacked(column: Rc<Column>, kind: Kind) -> Result<Rc<Column>, OrochiErro
     Ok(Rc::new(Column { values, nulls: column.nulls, same: column.same }))
 }
 
+/// Like [`unpacked`], for `sum` and `avg`, which would only convert the digits back.
+pub fn summands(column: Rc<Column>, kind: Kind) -> Result<Rc<Column>, OrochiError> {
+    let (Kind::Numeric, Values::Words(words)) = (kind, &column.values) else { return Ok(column) };
+    let images: Vec<[i64; 3]> = words.as_chunks().0.iter().map(|[low, high]| [SUMMAND_HEADER, *low, *high]).collect();
+    let starts: Vec<u32> = (0..images.len() as u32).map(|row| row * 24).collect();
+    let values = Values::Bytes(owned_bytes(bytemuck::cast_slice(&images), &starts, VARLENA)?);
+    Ok(Rc::new(Column { values, nulls: column.nulls, same: column.same }))
+}
+
 /// All of these accept packed arguments.
 pub fn of_function(function: u32) -> Option<Kernel> {
     match function {
@@ -87,7 +99,10 @@ pub fn of_function(function: u32) -> Option<Kernel> {
         pg_sys::F_NUMERIC_MUL => {
             binary(|a, b| Some(Wide { value: a.value.checked_mul(b.value)?, scale: a.scale + b.scale }))
         }
-        pg_sys::F_NUMERIC_DIV => binary(Wide::divide),
+        pg_sys::F_NUMERIC_DIV => {
+            let mut general = binary(Wide::divide)?;
+            kernel(move |arguments| divide_decimals(arguments).or_else(|| general(arguments)))
+        }
         pg_sys::F_NUMERIC_MOD | pg_sys::F_MOD_NUMERIC_NUMERIC => binary(|a, b| a.aligned(b, i128::checked_rem)),
         pg_sys::F_NUMERIC_ABS | pg_sys::F_ABS_NUMERIC => unary(|a| Wide { value: a.value.abs(), ..a }),
         pg_sys::F_NUMERIC_UMINUS => unary(|a| Wide { value: -a.value, ..a }),
@@ -133,6 +148,50 @@ fn binary(apply: impl Fn(Wide, Wide) -> Option<Wide> + 'static) -> Option<Kernel
     kernel(move |arguments| {
         let (left, right) = (Numerics::of(arguments, 0)?, Numerics::of(arguments, 1)?);
         arguments.map_numerics(|row| apply(left.get(row)?, right.get(row)?))
+    })
+}
+
+/// The weight of each value's first base-10,000 digit in the upper half of a word, and that digit in the lower. `None` for magnitudes from 2^51.
+fn leading_digits(decimals: &Decimals) -> Option<Vec<i64>> {
+    const MAGIC: f64 = (1u64 << 52) as f64;
+    let (low, high) = decimals.bounds();
+    if low.unsigned_abs().max(high.unsigned_abs()) >= 1 << 51 {
+        return None;
+    }
+    let (padding, fraction) = (power(-i32::from(decimals.scale) & 3)? as f64, i64::from(decimals.scale.div_ceil(4)));
+    let units = [1e4, 1e8, 1e12, 1e16].map(|unit| unit / padding);
+    // Floats hold these integers exactly, and unlike them have a SIMD division.
+    Some(each(&decimals.integers, |integer| {
+        let magnitude = f64::from_bits(integer.unsigned_abs() | MAGIC.to_bits()) - MAGIC;
+        let (mut weight, mut divisor) = (fraction.wrapping_neg(), 1.0);
+        for unit in units {
+            weight = weight.wrapping_add(i64::from(magnitude >= unit));
+            divisor = if magnitude >= unit { unit } else { divisor };
+        }
+        let digit = if magnitude < units[0] { magnitude * padding } else { (magnitude / divisor).floor() };
+        if integer == 0 { 0 } else { weight << 32 | double_word(digit + MAGIC) & 0xffff }
+    }))
+}
+
+/// [`Wide::divide`] for operands that fit 64 bits.
+fn divide_decimals(arguments: &Arguments<'_>) -> Option<Values> {
+    let (left, right) = (&arguments.columns[0], &arguments.columns[1]);
+    let ((dividends, left_values), (divisors, right_values)) = (left.decimals()?, right.decimals()?);
+    let (left_digits, right_digits) = (leading_digits(dividends)?, leading_digits(divisors)?);
+    let (min_scale, shift) =
+        (i32::from(dividends.scale.max(divisors.scale)), i32::from(divisors.scale) - i32::from(dividends.scale));
+    let is_uniform = dividends.shown.is_none() && divisors.shown.is_none();
+    arguments.map_numerics(|row| {
+        // The subtraction borrows from the weights unless the dividend's digit is greater.
+        let weight = (left_digits[left.place(row)] - right_digits[right.place(row)] - 1) >> 32;
+        let scale =
+            Some(QUOTIENT_DIGITS - 4 * weight as i32).filter(|scale| is_uniform || *scale >= min_scale)?.max(min_scale);
+        let (dividend, divisor) = (left_values.get(row), right_values.get(row));
+        let scaled =
+            power(scale + shift)?.checked_mul(dividend.unsigned_abs().into()).filter(|scaled| scaled >> 126 == 0)?;
+        let magnitude =
+            (scaled + u128::from(divisor.unsigned_abs() / 2)).checked_div(divisor.unsigned_abs().into())? as i128;
+        Some(Wide { value: if dividend ^ divisor < 0 { -magnitude } else { magnitude }, scale })
     })
 }
 

@@ -14,7 +14,7 @@ const POWERS: [u128; 39] = {
 };
 const MAX_SCALE: i32 = 38;
 /// PostgreSQL's `NUMERIC_MIN_SIG_DIGITS`.
-const QUOTIENT_DIGITS: i32 = 16;
+pub const QUOTIENT_DIGITS: i32 = 16;
 
 /// Ten to a power; `None` if that is negative or too large.
 #[inline(always)]

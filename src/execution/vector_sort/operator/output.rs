@@ -29,6 +29,8 @@ pub struct Projection {
     program: Program,
     filters: Vec<Root>,
     targets: Vec<Root>,
+    /// Rows whose output did not fit into the last batch.
+    overflow: Option<Batch>,
 }
 
 impl Projection {
@@ -46,12 +48,13 @@ impl Projection {
             let mut add =
                 |list: Vec<NodeRef>| list.iter().map(|node| compiler.add(node.raw())).collect::<Result<Vec<_>, _>>();
             let (filters, targets) = (add(children!(plan.scan.plan.qual))?, add(targets)?);
-            Ok(Some(Self { program: compiler.finish(), filters, targets }))
+            Ok(Some(Self { program: compiler.finish(), overflow: None, filters, targets }))
         }
     }
 
     pub fn restart(&mut self) {
         self.program.restart();
+        self.overflow = None;
     }
 
     fn filter(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
@@ -62,11 +65,9 @@ impl Projection {
 
     fn project(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
         let mut input = Columns(&batch.columns, batch.len);
-        batch.columns = self
-            .targets
-            .iter()
-            .map(|target| self.program.evaluate(*target, &batch.rows, &mut input))
-            .collect::<Result<_, _>>()?;
+        let (outputs, rest) = self.program.project(&self.targets, &mut batch.rows, &mut input)?;
+        let columns = std::mem::replace(&mut batch.columns, outputs);
+        self.overflow = (!rest.is_empty()).then_some(Batch { rows: rest, len: batch.len, columns });
         Ok(())
     }
 }
@@ -80,7 +81,8 @@ unsafe fn filtered(node: *mut CustomScanState, forward: bool, projects: bool) ->
     unsafe {
         let (state, memory) =
             (custom_node::state::<State>(node), (*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
-        while let Some(mut batch) = state.step(forward)? {
+        let overflow = |state: &mut State| state.projection.as_mut()?.overflow.take();
+        while let Some(mut batch) = overflow(state).map_or_else(|| state.step(forward), |rest| Ok(Some(rest)))? {
             let Some(projection) = &mut state.projection else { return Ok(Some(batch)) };
             let before = batch.rows.count();
             pg_sys::MemoryContextReset(memory);
