@@ -36,7 +36,7 @@ class Expressions(Conditions):
         if self.maybe(0.15):
             key = self.column()
             return merged(f"CASE {key.sql} WHEN {self.constant(key)} THEN {a.sql} WHEN {self.constant(key)} THEN {b.sql} END", a, b)
-        if self.maybe(0.05):
+        if self.maybe(0.05) and not family.endswith("[]"):
             return merged(f"(ARRAY[{a.sql}, {b.sql}])[{self.random.randrange(4)}]", a, b)
         sql = self.random.choice((f"CASE WHEN {self.condition(depth)} THEN {a.sql} ELSE {b.sql} END", f"coalesce({a.sql}, {b.sql})",
                                   f"greatest({a.sql}, {b.sql})", f"least({a.sql}, {b.sql})", f"CASE WHEN {self.condition(depth)} THEN {a.sql} END"))
