@@ -16,7 +16,7 @@ _DEFAULTS = {"int": ("0", "1", "-3", "7", "100"), "float": ("0", "1.5", "-2", "N
              "text": ("", "a", "k00007", "oak 5", "x%"), "bool": ("t", "f"), "date": ("2000-01-01", "2012-02-29"),
              "timestamp": ("2020-01-01", "2025-05-05 05:05"),
              "timestamptz": ("2020-01-01", "2025-03-30 01:30+00"), "interval": ("1 day", "1 mon", "36 hours"), "bytea": ("\\x", "\\x00ff"),
-             "mood": ("calm", "glad"), "inet": ("10.0.0.1", "::1"), "int4[]": ("{}", "{1}"), "jsonb": ("{}", "1"),
+             "feeling": ("calm", "glad"), "inet": ("10.0.0.1", "::1"), "int4[]": ("{}", "{1}"), "jsonb": ("{}", "1"),
              "caseless": ("oak 0", "OAK 1", "elm 2"), "uuid": ("9e3779b9-0000-0000-0000-000000000000",)}
 _PLAIN = {"int": "int4", "float": "float8", "caseless": "text"}
 _RANDOM = {kind.sql: kind.literal for kind in randomtypes.TYPES}

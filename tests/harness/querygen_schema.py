@@ -38,8 +38,8 @@ class Schema:
         few, many = r.choice((3, 10, 40)), r.choice((300, 1500, 4000))
         self.steps = [Step("CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")]
         # A value that is added later sorts out of OID order.
-        self._step("CREATE TYPE mood AS ENUM ('sad', 'glad', 'elated')")
-        self._step("ALTER TYPE mood ADD VALUE 'calm' BEFORE 'glad'")
+        self._step("CREATE TYPE feeling AS ENUM ('sad', 'glad', 'elated')")
+        self._step("ALTER TYPE feeling ADD VALUE 'calm' BEFORE 'glad'")
         self.tables = []
         count = r.randrange(2, 5)
         for number in range(count):
@@ -123,7 +123,7 @@ class Schema:
             copied = self.random.random() < 0.5
             self._step(f"COPY {table.name} ({names}) FROM STDIN", table.copy_text(first, last), only="h" if copied else None)
             if copied:
-                values = ", ".join(column.name + "::text::mood" * (column.kind.family == "mood") for column in table.columns)
+                values = ", ".join(column.name + "::text::feeling" * (column.kind.family == "feeling") for column in table.columns)
                 self._step(f"INSERT INTO {table.name} ({names}) SELECT {values} FROM h.{table.name} WHERE id > {first} AND id <= {last}", only="c")
 
     def _late(self, table, name, cut):

@@ -65,13 +65,8 @@ impl Projection {
 
     fn project(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
         let mut input = Columns(&batch.columns, batch.len);
-        let all = batch.rows;
-        let results = self
-            .targets
-            .iter()
-            .map(|target| self.program.evaluate_prefix(*target, &mut batch.rows, &mut input))
-            .collect::<Result<_, _>>()?;
-        let (columns, rows) = (std::mem::replace(&mut batch.columns, results), all.and_not(&batch.rows));
+        let (results, rows) = self.program.project(&self.targets, &mut batch.rows, &mut input)?;
+        let columns = std::mem::replace(&mut batch.columns, results);
         self.overflow = (!rows.is_empty()).then_some(Batch { rows, len: batch.len, columns });
         Ok(())
     }
