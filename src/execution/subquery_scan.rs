@@ -43,8 +43,6 @@ struct Projection {
     overflow: Option<Batch>,
     /// Holds the inputs of the expressions that PostgreSQL evaluates.
     slot: *mut pg_sys::TupleTableSlot,
-    /// Input rows whose results did not fit into the previous batch.
-    overflow: Option<Batch>,
 }
 
 type Compiled = Rc<RefCell<Projection>>;
@@ -170,7 +168,6 @@ impl Passthrough {
         unsafe {
             let source = source.get_or_insert_with(|| {
                 program.restart();
-                *overflow = None;
                 *overflow = None;
                 Box::new(Source::of_child(self.child, self.input_kinds()))
             });

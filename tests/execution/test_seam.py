@@ -24,7 +24,6 @@ REASONS = {
     "SELECT v.k FROM v JOIN h ON v.f = h.f::real": "a join without a vectorizable equality condition",
     "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a volatile function or a subquery in a join condition",
     "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "the statement locks or modifies rows",
-    "SELECT count(*) FROM (SELECT d FROM v UNION SELECT d FROM v) s": "duplicate elimination for UNION",
     "SELECT k FROM v ORDER BY k": None,
     "SELECT d, count(*) FROM v JOIN h USING (d) GROUP BY ROLLUP (d)": None,
 }

@@ -86,13 +86,18 @@ class Aggregates:
             return Item(f"{self.random.choice(('bit_and', 'bit_or', 'bit_xor'))}({self.scope.of('int', 1).sql}){filtered}")
         return Item(f"{self.random.choice(('bool_and', 'bool_or', 'every'))}({self.scope.condition(1)}){filtered}")
 
+    def _scalar(self):
+        """Arrays of different lengths cannot be aggregated."""
+        expr = self.scope.any(1)
+        return f"cardinality({expr.sql})" if expr.family == "int4[]" else expr.sql
+
     def _list(self, filtered):
         if not self.ordered:
             return None
         order = ", ".join([self.scope.any(0).sql + self.random.choice(DIRECTIONS), *self.scope.identity])
         return Item(self.random.choice((f"md5(string_agg(left({self.scope.any(1).sql}::text, 20), ',' ORDER BY {order}){filtered})",
-                                        f"(array_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})[1:3]",
-                                        f"(array_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})[1]",
+                                        f"(array_agg({self._scalar()} ORDER BY {order}){filtered})[1:3]",
+                                        f"(array_agg({self._scalar()} ORDER BY {order}){filtered})[1]",
                                         f"md5((json_agg({self.scope.any(1).sql} ORDER BY {order}){filtered})::text)")))
 
     def _ordered_set(self, filtered):
