@@ -129,3 +129,10 @@ def test_hashable_key_types(session, mode):
             sql = f"SELECT count(*), sum(a.id # b.id) FROM {a} JOIN {b} ON a.x {operator} b.x"
             assert any("Hash Cond" in node for node in joins(session, sql)), sql
             check_same(session, sql)
+
+
+@MODES
+def test_grouping_by_build_strings(session, mode):
+    ok(session, "CREATE TABLE names AS SELECT g AS id, nullif('name ' || g % 1500, 'name 7') AS name FROM generate_series(1, 2000) g; ANALYZE names")
+    configure(session, mode)
+    check_same(session, "SELECT name, count(*), sum(k) FROM $t LEFT JOIN names ON names.id = k % 2100 GROUP BY 1")
