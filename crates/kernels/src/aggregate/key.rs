@@ -4,6 +4,7 @@ use super::OutOfMemory;
 use super::interner::{Equality, Interner};
 use super::wire::{Reader, put as put_value};
 use crate::batch::{Bytes, Column, Kind, MAX_ROWS, Memory, Operand, Values};
+use crate::join::OffsetCache;
 use orochi_encoding::{Decimal, Selection};
 use std::rc::{Rc, Weak};
 
@@ -16,6 +17,7 @@ pub struct Key {
     /// What is known of a dictionary's entries, [`UNKNOWN`] where no row has asked yet.
     known: Vec<u64>,
     dictionary: Option<Box<Dictionary>>,
+    offsets: OffsetCache,
 }
 
 /// The interned entries of the latest dictionary. All batches of a join share those of its build side.
@@ -67,7 +69,7 @@ impl Key {
             Kind::Truth | Kind::Word(_) => None,
             _ => Some(Interner::new(equality)),
         };
-        Self { kind, interner, known: Vec::new(), dictionary: None }
+        Self { kind, interner, known: Vec::new(), dictionary: None, offsets: OffsetCache::default() }
     }
 
     /// Whether the words are the values.
@@ -84,11 +86,11 @@ impl Key {
             out.iter_mut().zip(words).for_each(|(to, from)| *to = *from as u64);
             return Ok(());
         }
-        let Self { kind, interner, known, dictionary } = self;
+        let Self { kind, interner, known, dictionary, offsets } = self;
         if let (Some(interner), Some(bytes), false) = (interner.as_mut(), column.bytes(), column.same) {
             let values = bytes.contents();
             let Some(codes) = bytes.codes.as_deref() else {
-                return interner.numbers(rows, values, out);
+                return offsets.numbers(interner, bytes, rows, out);
             };
             let dictionary = Dictionary::of(dictionary, bytes);
             if dictionary.interned.count() < bytes.starts.len() {
