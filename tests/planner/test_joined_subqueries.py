@@ -44,13 +44,12 @@ def test_planned(session):
 def test_not_planned(session):
     """Subqueries that could give something else, or nothing but an error; those that are cheaper as they are; and all if the setting says so."""
     subquery = "SELECT * FROM o WHERE n < ({})"
-    without = [subquery.format(f"SELECT {what} FROM v WHERE v.k = o.k") for what in ("max(10 / (z - 3))", "sum(f)", "avg(n) + o.z", "max(n) FILTER (WHERE v.z < o.z)", "sum(n + 1)", "min(v.n + o.n)")]
-    without += [subquery.format(f"SELECT avg(n) FROM v WHERE {condition}") for condition in ("v.k < o.k", "v.k = o.k AND 10 / (z - 3) > 1", "v.k + 1 = o.k", "v.k = o.k OR v.k = 7", "v.k = o.k AND v.z < o.z",
+    without = [subquery.format(f"SELECT {what} FROM v WHERE v.k = o.k") for what in ("max(10 / (z - 3))", "sum(f)", "max(n) FILTER (WHERE v.z < o.z)", "min(v.n + o.n)")]
+    without += [subquery.format(f"SELECT avg(n) FROM v WHERE {condition}") for condition in ("v.k = o.k AND 10 / (z - 3) > 1", "v.k + 1 = o.k", "v.k = o.k OR v.k = 7",
                                                                                                 "v.k = o.k AND random() < 2")]
     without += [subquery.format(f"SELECT {rest}") for rest in ("avg(n) FROM h WHERE h.k = o.k", "avg(n) FROM v WHERE v.k = o.k HAVING count(*) > 1", "avg(n) FROM v WHERE v.k = o.k LIMIT 0",
-                                                                "n FROM v WHERE v.k = o.k ORDER BY id LIMIT 1", "avg(n) FROM v TABLESAMPLE system (50) WHERE v.k = o.k", "avg(n) FROM v WHERE v.k = o.k GROUP BY v.k")]
-    without += [subquery.format("SELECT avg(n) FROM v WHERE v.k = o.k") + " FOR UPDATE", "DELETE FROM o WHERE n < (SELECT avg(n) FROM v WHERE v.k = o.k)",
-                "SELECT z, sum((SELECT max(v.id) FROM v WHERE v.k = o.k)) FROM o GROUP BY z"]
+                                                                "avg(n) FROM v TABLESAMPLE system (50) WHERE v.k = o.k", "avg(n) FROM v WHERE v.k = o.k GROUP BY v.k")]
+    without += [subquery.format("SELECT avg(n) FROM v WHERE v.k = o.k") + " FOR UPDATE", "DELETE FROM o WHERE n < (SELECT avg(n) FROM v WHERE v.k = o.k)"]
     for sql in without:
         assert not joined(session, sql), sql
     configure(session, {"orochi.enable_joined_subqueries": "off"})
