@@ -12,6 +12,7 @@ use std::ffi::CString;
 /// What is said where nothing kept ours from being taken.
 pub const DEARER: &str = "PostgreSQL's node costs less";
 
+const SET_OPERATION: &str = "a set operation that is cheap or cannot be hashed";
 const SWITCHED_OFF: &str = "orochi.enable_vectorized_execution is off";
 /// What is said of a node that has only rows to give.
 const NO_BATCHES: &str = "a subquery, a volatile function, a whole row or a system column";
@@ -47,6 +48,14 @@ unsafe fn reason(
         let mut found = None;
         for (number, above) in ancestors.iter().enumerate() {
             let reason = match (**above).type_ {
+                NodeTag::T_Sort | NodeTag::T_IncrementalSort
+                    if !groups
+                        && found.is_none()
+                        && let Some(reason) = of_sort(ancestors.get(number + 1)) =>
+                {
+                    reason
+                }
+                NodeTag::T_SetOp => SET_OPERATION,
                 // Rows pass through these as they are.
                 NodeTag::T_Sort | NodeTag::T_IncrementalSort | NodeTag::T_Material | NodeTag::T_Memoize => continue,
                 NodeTag::T_Hash | NodeTag::T_Gather | NodeTag::T_GatherMerge => continue,
@@ -80,5 +89,27 @@ unsafe fn can_be_batches(plan: *mut Plan) -> bool {
     unsafe {
         let entries = pointers::<TargetEntry>((*plan).targetlist).into_iter();
         can_project((*plan).qual) && can_project(list(entries.map(|entry| (*entry).expr)))
+    }
+}
+
+/// The reason for a Sort below this node. `None` if it only serves a node that has a reason of its own.
+///
+/// # Safety
+/// `parent` must be a node of a finished plan.
+unsafe fn of_sort(parent: Option<&*mut Plan>) -> Option<&'static str> {
+    let Some(&parent) = parent else { return Some(DEARER) };
+    // SAFETY: the cast follows a check of the tag, and the expressions of a Limit are null or nodes.
+    unsafe {
+        match (*parent).type_ {
+            NodeTag::T_LockRows => Some("the statement locks or modifies rows"),
+            NodeTag::T_Limit => {
+                let limit = &*parent.cast::<Limit>();
+                let is_constant = [limit.limitCount, limit.limitOffset]
+                    .iter()
+                    .all(|value| value.as_ref().is_none_or(|value| value.type_ == NodeTag::T_Const));
+                Some(if is_constant { DEARER } else { "a LIMIT or OFFSET that is not constant" })
+            }
+            _ => None,
+        }
     }
 }

@@ -141,7 +141,7 @@ fn is_deterministic(node: NodeRef) -> bool {
             && items!(query.rtable, RangeTblEntry).all(is_stable);
     }
     if let Some(call) = node.cast::<pg_sys::Aggref>() {
-        return super::joined_subqueries::is_exact(call);
+        return super::infallible::is_exact(call);
     }
     let collects_rows =
         node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK);

@@ -2,8 +2,7 @@
 //!
 //! Overflow is disregarded for numerics (131,072 digits), and for times that are cast or shifted by a constant (the year 294276).
 
-use super::joined_subqueries::{compares, is_exact};
-use crate::pg::node::{NodeRef, children, items};
+use crate::pg::node::{NodeRef, Ref, children, items};
 use crate::pg::pg_sys::{NodeTag::*, *};
 
 /// Of a whole expression or query. It is also deterministic.
@@ -117,5 +116,49 @@ fn is_total(function: Oid, arguments: &[NodeRef]) -> bool {
                 // SAFETY: the function exists, since an expression calls it.
                 && unsafe { get_func_leakproof(function) && func_volatile(function) as u8 != PROVOLATILE_VOLATILE }
         }
+    }
+}
+
+/// Whether an aggregate function can neither overflow nor depend on row order.
+pub fn is_exact(call: Ref<Aggref>) -> bool {
+    if call.agglevelsup != 0 || !call.aggdirectargs.is_null() || !call.aggorder.is_null() || !is_built_in(call.aggfnoid)
+    {
+        return false;
+    }
+    let exact = |of: &Oid| matches!(*of, INT2OID | INT4OID | INT8OID | NUMERICOID);
+    // SAFETY: `aggargtypes` is a list of OIDs.
+    let types = unsafe { crate::pg::compat::oid_list(call.aggargtypes) };
+    match name_of(call.aggfnoid).as_slice() {
+        // SAFETY: a catalog lookup during planning, which accepts any OID.
+        b"min" | b"max" => types.iter().all(|of| unsafe { get_typtype(*of) } as u8 == TYPTYPE_BASE),
+        b"count" | b"bool_and" | b"bool_or" | b"every" | b"bit_and" | b"bit_or" => true,
+        b"sum" | b"avg" | b"stddev" | b"stddev_samp" | b"stddev_pop" | b"variance" | b"var_samp" | b"var_pop" => {
+            types.iter().all(exact)
+        }
+        _ => false,
+    }
+}
+
+fn is_built_in(function: Oid) -> bool {
+    function.to_u32() < FirstNormalObjectId
+}
+
+pub fn name_of(function: Oid) -> Vec<u8> {
+    // SAFETY: a catalog look-up; the name is a string of its own.
+    unsafe {
+        let name = get_func_name(function);
+        if name.is_null() { Vec::new() } else { std::ffi::CStr::from_ptr(name).to_bytes().to_vec() }
+    }
+}
+
+/// Whether an operator compares, as those of B-trees do and their negators.
+pub fn compares(operator: Oid) -> bool {
+    // SAFETY: catalog look-ups; the cache's entry stays.
+    unsafe {
+        let (mut left, mut right) = (InvalidOid, InvalidOid);
+        op_input_types(operator, &raw mut left, &raw mut right);
+        let family = (*lookup_type_cache(left, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
+        let known = |operator| family != InvalidOid && op_in_opfamily(operator, family);
+        is_built_in(operator) && (known(operator) || known(get_negator(operator)))
     }
 }

@@ -22,6 +22,7 @@ QUERIES = {
     "distinct": ("VectorAggregate", f"SELECT count(DISTINCT {WIDE}), min({WIDE} COLLATE \"C\") FROM {{0}}"),
     "join": ("VectorJoin", f"SELECT count(*), sum(hashtext(a.r)::int8 + hashtext(b.r)) FROM (SELECT id, {WIDE} AS r FROM {{0}} OFFSET 0) a"
                            f" JOIN (SELECT id, {WIDE} AS r FROM {{0}} OFFSET 0) b ON a.id = b.id"),
+    "window": ("VectorWindow", f"SELECT sum(hashtext(r)::int8) FROM (SELECT lag({WIDE}) OVER (PARTITION BY d ORDER BY {WIDE}) AS r FROM {{0}}) s"),
     "first rows": ("VectorTopN", f"SELECT count(*), sum(hashtext(r)::int8) FROM (SELECT {WIDE} AS r FROM {{0}} ORDER BY k, id LIMIT 10000) s"),
 }
 #: How much more than it has a session may take, in megabytes: from less than the node needs to start to nearly enough.
@@ -74,6 +75,7 @@ def test_refused_memory(session, name, plans):
     provider, sql = QUERIES[name]
     if plans == "parallel":
         configure(session, PARALLEL)
+        provider = provider.replace("VectorTopN", "VectorSort")
         if name == "distinct" and session.server_version < 160000:
             # PostgreSQL 15 does not cost the sort of a DISTINCT aggregate, so its own node wins above a free Gather.
             ok(session, "RESET parallel_tuple_cost")

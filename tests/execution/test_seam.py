@@ -25,6 +25,8 @@ REASONS = {
     "SELECT v.k FROM v JOIN h ON v.k = h.k AND random() < 0.5": "a volatile function or a subquery in a join condition",
     "SELECT v.k FROM v JOIN h USING (k) FOR UPDATE": "the statement locks or modifies rows",
     "SELECT k FROM v ORDER BY k": None,
+    "SELECT k FROM v ORDER BY k LIMIT (SELECT 5)": "a LIMIT or OFFSET that is not constant",
+    "SELECT k::money FROM v EXCEPT SELECT id::money FROM v": "a set operation that is cheap or cannot be hashed",
     "SELECT d, count(*) FROM v JOIN h USING (d) GROUP BY ROLLUP (d)": None,
 }
 

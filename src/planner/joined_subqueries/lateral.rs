@@ -68,7 +68,7 @@ fn collects_in_order(node: NodeRef) -> bool {
     let is_number =
         |call: Ref<pg_sys::Aggref>| [pg_sys::FLOAT4OID, pg_sys::FLOAT8OID, pg_sys::INT8OID].contains(&call.aggtype);
     node.cast::<pg_sys::Aggref>()
-        .is_some_and(|call| call.aggorder.is_null() && !is_number(call) && !super::is_exact(call))
+        .is_some_and(|call| call.aggorder.is_null() && !is_number(call) && !crate::planner::infallible::is_exact(call))
         || node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK)
 }
 

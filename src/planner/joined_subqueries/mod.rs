@@ -19,7 +19,6 @@ mod subquery;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
 pub use level::{REWRITES, rewritten};
-pub use safety::{compares, is_exact};
 
 use crate::columnar::am;
 use crate::pg::catalog::label;

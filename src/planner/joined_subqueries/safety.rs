@@ -2,8 +2,9 @@
 
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Aggref, Node, NodeTag, Oid, OpExpr, ScalarArrayOpExpr};
+use crate::planner::infallible::{compares, is_exact, name_of};
 use pgrx::pg_guard;
-use std::ffi::{CStr, c_void};
+use std::ffi::c_void;
 
 /// Whether conditions and columns can be evaluated for any row: columns, comparisons, logic and constants.
 ///
@@ -25,53 +26,9 @@ pub unsafe fn cannot_fail_in_groups(call: *mut Aggref) -> bool {
     unsafe { is_exact(Ref::of(call)) && cannot_fail((*call).args.cast()) && cannot_fail((*call).aggfilter.cast()) }
 }
 
-/// Whether an aggregate function can neither overflow nor depend on row order.
-pub fn is_exact(call: Ref<Aggref>) -> bool {
-    if call.agglevelsup != 0 || !call.aggdirectargs.is_null() || !call.aggorder.is_null() || !is_built_in(call.aggfnoid)
-    {
-        return false;
-    }
-    let exact = |of: &Oid| matches!(*of, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID | pg_sys::NUMERICOID);
-    // SAFETY: `aggargtypes` is a list of OIDs.
-    let types = unsafe { crate::pg::compat::oid_list(call.aggargtypes) };
-    match name_of(call.aggfnoid).as_slice() {
-        // SAFETY: a catalog lookup during planning, which accepts any OID.
-        b"min" | b"max" => types.iter().all(|of| unsafe { pg_sys::get_typtype(*of) } as u8 == pg_sys::TYPTYPE_BASE),
-        b"count" | b"bool_and" | b"bool_or" | b"every" | b"bit_and" | b"bit_or" => true,
-        b"sum" | b"avg" | b"stddev" | b"stddev_samp" | b"stddev_pop" | b"variance" | b"var_samp" | b"var_pop" => {
-            types.iter().all(exact)
-        }
-        _ => false,
-    }
-}
-
 /// Whether an aggregate is the count, which is 0 of no rows where others are NULL.
 pub fn is_count(call: &Aggref) -> bool {
     name_of(call.aggfnoid) == b"count"
-}
-
-fn is_built_in(function: Oid) -> bool {
-    function.to_u32() < pg_sys::FirstNormalObjectId
-}
-
-fn name_of(function: Oid) -> Vec<u8> {
-    // SAFETY: a catalog look-up; the name is a string of its own.
-    unsafe {
-        let name = pg_sys::get_func_name(function);
-        if name.is_null() { Vec::new() } else { CStr::from_ptr(name).to_bytes().to_vec() }
-    }
-}
-
-/// Whether an operator compares, as those of B-trees do and their negators.
-pub fn compares(operator: Oid) -> bool {
-    // SAFETY: catalog look-ups; the cache's entry stays.
-    unsafe {
-        let (mut left, mut right) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
-        pg_sys::op_input_types(operator, &raw mut left, &raw mut right);
-        let family = (*pg_sys::lookup_type_cache(left, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        let known = |operator| family != pg_sys::InvalidOid && pg_sys::op_in_opfamily(operator, family);
-        is_built_in(operator) && (known(operator) || known(pg_sys::get_negator(operator)))
-    }
 }
 
 #[pg_guard]
