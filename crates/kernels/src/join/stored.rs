@@ -474,7 +474,7 @@ mod unit {
     }
 
     #[test]
-    fn numerics_of_other_scales_become_bytes() {
+    fn numerics_become_bytes_if_a_common_scale_overflows() {
         let decimals = |integers: &[i64], scale| Column {
             values: Values::Decimals(Decimals::new(integers.to_vec(), scale)),
             nulls: Selection::none(),
@@ -484,6 +484,9 @@ mod unit {
         stored.add(&decimals(&[150, 7], 2), &Selection::first(2)).expect("memory");
         assert_eq!(stored.take(&[1]).decimals().map(|(decimals, _)| decimals.scale), Some(2));
         stored.add(&decimals(&[15], 1), &Selection::first(1)).expect("memory");
+        let mixed = stored.take(&[2]).decimals().map(|(decimals, _)| decimals.decimal(0));
+        assert_eq!(mixed, Some(Decimal { value: 15, scale: 1 }));
+        stored.add(&decimals(&[10i64.pow(17)], 0), &Selection::first(1)).expect("memory");
         stored.seal().expect("memory");
         let column = stored.take(&[0, 1, 2]);
         let bytes = column.bytes().expect("bytes");
