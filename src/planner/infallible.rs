@@ -157,6 +157,10 @@ pub fn compares(operator: Oid) -> bool {
     unsafe {
         let (mut left, mut right) = (InvalidOid, InvalidOid);
         op_input_types(operator, &raw mut left, &raw mut right);
+        // A prefix operator has no left type.
+        if left == InvalidOid {
+            return false;
+        }
         let family = (*lookup_type_cache(left, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
         let known = |operator| family != InvalidOid && op_in_opfamily(operator, family);
         is_built_in(operator) && (known(operator) || known(get_negator(operator)))

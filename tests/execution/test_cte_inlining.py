@@ -83,3 +83,10 @@ def test_materialized_ctes_skip_unused_columns(session):
     assert "loose" not in str(ok(session, "EXPLAIN " + sql.replace("$t", "v")))
     check_same(session, sql)
     check_same(session, f"{cte} SELECT d, (SELECT d.t) FROM d WHERE k < 9")
+
+
+@pytest.mark.slow
+def test_prefix_operators_in_analyzed_expressions(session):
+    for sql in (f"WITH c AS ({GROUPED}) {SELF_JOIN} AND -a.x < 0", "SELECT count(*) FROM $t a JOIN $t b ON a.id = b.id AND -a.f < @b.f",
+                "SELECT id FROM $t a WHERE id = 5 AND n >= (SELECT avg(n) FROM $t b WHERE b.k = a.k AND ~b.k < 0)"):
+        check_same(session, sql)
