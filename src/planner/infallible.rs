@@ -12,10 +12,11 @@ pub fn is_infallible(node: NodeRef) -> bool {
 
 /// The planner evaluates such an expression, whichever rows there are.
 fn is_folded(node: NodeRef) -> bool {
-    // SAFETY: the handle is a well-formed expression.
-    !node.contains(&mut |part| {
+    let has_others = node.contains(&mut |part| {
         !matches!(part.tag(), T_Const | T_List | T_OpExpr | T_FuncExpr | T_RelabelType | T_CoerceViaIO)
-    }) && !unsafe { contain_mutable_functions(node.raw()) || expression_returns_set(node.raw()) }
+    });
+    // SAFETY: the handle is a well-formed expression.
+    !has_others && !unsafe { contain_mutable_functions(node.raw()) || expression_returns_set(node.raw()) }
 }
 
 /// Of the node itself, without its arguments.

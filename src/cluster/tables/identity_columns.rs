@@ -31,9 +31,9 @@ pub unsafe fn around_addition(statement: Ref<AlterTableStmt>, table: Oid, execut
     }
     let additions =
         items!(statement.cmds, AlterTableCmd).filter(|command| command.subtype == pg_sys::AlterTableType::AT_AddColumn);
-    // SAFETY: the definition in such a command is a ColumnDef.
     let added = Vec::from_iter(
         additions
+            // SAFETY: the definition in such a command is a ColumnDef.
             .filter_map(|command| unsafe { replace_identity(table, &mut *command.def.cast(), command.missing_ok) }),
     );
     execute();

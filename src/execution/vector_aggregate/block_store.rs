@@ -123,10 +123,10 @@ impl BlockStore {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(entry) => {
                 let (shared, name) = self.shared.as_ref().ok_or_else(broken)?;
-                // SAFETY: the query's memory context outlives the file.
                 entry.insert(
                     resources
                         .contexts
+                        // SAFETY: the query's memory context outlives the file.
                         .in_query(|| unsafe { shared.read(name, address.space as usize) })
                         .ok_or_else(broken)?,
                 )

@@ -30,11 +30,11 @@ pub struct Keyed {
 impl Keyed {
     /// The conditions that join it as range table entry `index`.
     pub fn conditions(&self, index: i32) -> Vec<NodeRef> {
-        // SAFETY: each correlation's key is the output at that position.
         let keys = self
             .correlations
             .iter()
             .zip(self.outputs..)
+            // SAFETY: each correlation's key is the output at that position.
             .map(|(key, at)| unsafe { Ref::of(key_clause(key, index, at)) }.node());
         let mut conditions: Vec<_> = keys.collect();
         if let Some((offset, count)) = self.ranks {
@@ -155,9 +155,9 @@ impl Level<'_> {
         }
         expose_outputs(query);
         let (outputs, order) = (query.outputs().count(), children!(query.sortClause));
-        // SAFETY: the keys are expressions of the subquery.
         let keys = correlations
             .iter()
+            // SAFETY: the keys are expressions of the subquery.
             .map(|found| add_key(query, unsafe { NodeRef::new(found.key) }?))
             .collect::<Option<Vec<_>>>()?;
         let keys_and = |rest: Vec<NodeRef>| list_of(keys.iter().map(|key| key.copy()).chain(rest));

@@ -63,9 +63,9 @@ impl Aggregates {
             Method::Kernel(function) => {
                 let compared =
                     first_type.filter(|_| matches!(function, Function::Extreme { order: Order::Server, .. }));
-                // SAFETY: the query's memory context outlives the node.
                 self.server
                     .comparisons
+                    // SAFETY: the query's memory context outlives the node.
                     .push(compared.and_then(|compared| unsafe { Server::comparison(compared, call.inputcollid) }));
                 self.kernels.push(Aggregate::new(function, first_type.and_then(kind_of), self.kernels.len()));
                 Evaluator::Kernel(self.kernels.len() - 1, Approximate::of(call))
