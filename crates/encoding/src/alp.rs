@@ -218,14 +218,14 @@ pub(super) fn encode<F: Float>(
     Ok(true)
 }
 
-/// Reads what [`encode`] wrote into `out`, number by number with `bytes_of`; `integers` has as many places.
+/// Reads what [`encode`] wrote into `out`, number by number with `bytes_of`; `integers` has as many places. Returns the number of exceptions.
 pub(super) fn decode<F: Float, const LEN: usize>(
     cursor: &mut Cursor<'_>,
     integers: &mut [i64],
     scratch: &mut IntegerScratch,
     out: &mut [[u8; LEN]],
     bytes_of: impl Fn(F) -> [u8; LEN],
-) -> Result<()> {
+) -> Result<usize> {
     let exponents = Exponents { e: cursor.u8()?, f: cursor.u8()? };
     if exponents.e.max(exponents.f) > MAX_EXPONENT || exponents.e.min(exponents.f) > 0 {
         return Err(EncodingError::inconsistent(WHAT, "invalid exponents"));
@@ -242,11 +242,14 @@ pub(super) fn decode<F: Float, const LEN: usize>(
     } else {
         convert(integers, out, |integer| bytes_of(F::narrow(to_double(integer) / divisor)));
     }
+    let mut count = 0;
     exceptions.each(|index, bits| {
+        count += 1;
         if let Some(place) = out.get_mut(index) {
             *place = bytes_of(F::from_bits(bits));
         }
-    })
+    })?;
+    Ok(count)
 }
 
 #[cfg(test)]

@@ -152,7 +152,7 @@ impl Decoder {
         let mut cursor = Cursor::new(job.payload, WHAT);
         Self::places(&mut self.integers, job.rows)?;
         let (out, _) = vector.data.prepare(job.rows * LEN)?.as_chunks_mut::<LEN>();
-        alp::decode(&mut cursor, &mut self.integers, &mut self.scratch, out, bytes_of)?;
+        vector.is_moderate = alp::decode(&mut cursor, &mut self.integers, &mut self.scratch, out, bytes_of)? == 0;
         cursor.finish()
     }
 
@@ -236,7 +236,7 @@ fn reset(mut vector: Vector, column: &ColumnType, entry: &VectorEntry) -> Vector
     vector.codes.clear();
     vector.entries.clear();
     vector.nulls.clear();
-    vector.compressed = false;
+    (vector.compressed, vector.is_moderate) = (false, false);
     if entry.encoding != Encoding::Decimal || vector.null_count == vector.rows {
         vector.decimals = None;
     }

@@ -5,6 +5,7 @@
 use super::bytes::{Cursor, put_varint, reserve};
 use super::pack::{MAX_WIDTH, Unpacked, pack, packed_len, unpack, width_of};
 use super::{EncodingError, Result};
+use super::{MAX_VECTOR_ROWS, prefix_sums};
 
 const WHAT: &str = "frame-of-reference block";
 
@@ -215,5 +216,35 @@ pub(super) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
         *value.ok_or(EncodingError::inconsistent(WHAT, "patch position is out of range"))? =
             T::low_bits(base.wrapping_add(offset as i64));
     }
+    Ok(())
+}
+
+/// Decodes a frame of differences and adds them up, starting from `before`.
+pub(super) fn decode_sums(
+    cursor: &mut Cursor<'_>,
+    before: i64,
+    offsets: &mut prefix_sums::Offsets,
+    out: &mut [i64],
+) -> Result<()> {
+    /// Four offsets of this width add up within 16 bits.
+    const MAX_NARROW_WIDTH: u8 = 14;
+    const MAX_PATCHES: usize = 4;
+    let mut ahead = cursor.fork();
+    let (head, base) = (ahead.u8()?, unzigzag(ahead.varint()?));
+    let (width, count) = (head & !PATCHED, if head & PATCHED == 0 { 0 } else { ahead.varint()? as usize });
+    let is_narrow = width <= MAX_NARROW_WIDTH && count <= MAX_PATCHES;
+    let Some(full) = <&mut [i64; MAX_VECTOR_ROWS]>::try_from(&mut *out).ok().filter(|_| is_narrow) else {
+        return decode(cursor, out).map(|()| prefix_sums::in_place(before, out));
+    };
+    let mut patches = [(0, 0); MAX_PATCHES];
+    for patch in &mut patches[..count] {
+        *patch = (ahead.varint()? as usize, ahead.varint()? as i64);
+        if patch.0 >= MAX_VECTOR_ROWS {
+            return Err(EncodingError::inconsistent(WHAT, "patch position is out of range"));
+        }
+    }
+    *cursor = ahead;
+    unpack(cursor, width, 0, offsets.rows_mut())?;
+    prefix_sums::of_offsets(offsets, &patches[..count], before, base, full);
     Ok(())
 }

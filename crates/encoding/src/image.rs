@@ -41,8 +41,9 @@ pub fn read(mut image: &[u8], physical: Physical, vector: &mut Vector) -> Option
     assign(&mut vector.entries, image.split_off(..entries)?)?;
     assign(&mut vector.codes, image.split_off(..codes)?)?;
     assign(&mut vector.nulls, image.split_off(..nulls)?)?;
-    orochi_simd::copy_uncached(image.get(..data)?, vector.data.prepare(data).ok()?);
+    vector.data.prepare(data).ok()?.copy_from_slice(image.get(..data)?);
     (vector.physical, vector.rows, vector.null_count) = (physical, rows, null_count);
+    vector.is_moderate = false;
     (vector.base, vector.compressed, vector.decimals) = (0, compressed != 0, None);
     Some(())
 }

@@ -34,6 +34,7 @@ pub(super) struct IntegerScratch {
     second: Vec<i64>,
     words: Vec<u64>,
     distinct: Vec<i64>,
+    offsets: super::prefix_sums::Offsets,
 }
 
 impl IntegerScratch {
@@ -45,7 +46,7 @@ impl IntegerScratch {
 
 /// Appends the shortest form of `values`.
 pub(super) fn encode(values: &[i64], scratch: &mut IntegerScratch, out: &mut Vec<u8>) -> Result<()> {
-    let IntegerScratch { first, second, words, distinct } = scratch;
+    let IntegerScratch { first, second, words, distinct, .. } = scratch;
     let plain = Frame::of(values);
     if plain.len <= 8 {
         out.push(FRAME);
@@ -208,30 +209,18 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut Int
         FRAME => frame::decode(cursor, out),
         DELTA => {
             let head = unzigzag(cursor.varint()?);
-            frame::decode(cursor, out)?;
-            sum_up(head, out);
-            Ok(())
+            frame::decode_sums(cursor, head, &mut scratch.offsets, out)
         }
         DELTA_OF_DELTA => {
             let head = unzigzag(cursor.varint()?);
             let second_head = unzigzag(cursor.varint()?);
-            frame::decode(cursor, out)?;
-            sum_up(second_head, out);
-            sum_up(head, out);
+            frame::decode_sums(cursor, second_head, &mut scratch.offsets, out)?;
+            super::prefix_sums::in_place(head, out);
             Ok(())
         }
         RUNS => decode_runs(cursor, out, scratch),
         DICTIONARY => decode_dictionary(cursor, out, scratch),
         code => Err(EncodingError::UnknownCode { what: "integer scheme", code }),
-    }
-}
-
-/// Turns differences into values, of which `before` comes before the first.
-fn sum_up(before: i64, differences: &mut [i64]) {
-    let mut sum = before;
-    for value in differences {
-        sum = sum.wrapping_add(*value);
-        *value = sum;
     }
 }
 
@@ -264,12 +253,22 @@ kernel! {
     /// Returns the number of values written, or `None` if they do not fit. Lengths are stored minus one.
     fn expand_runs(heads: &[i64], lengths: &[i64], out: &mut [i64]) -> Option<usize> {
         const SHORT: usize = 16;
+        // A sparse column alternates between its default and short runs. Filling it first avoids a mispredicted loop per run.
+        let is_default = |value: &i64| heads.len() >= 16 && heads.iter().filter(|head| *head == value).count() * 9 >= heads.len() * 4;
+        let default = heads.iter().zip(lengths).take(6).max_by_key(|(_, length)| **length).map(|(head, _)| *head).filter(is_default);
+        if let Some(default) = default {
+            out.fill(default);
+        }
         let mut end = 0;
         for (head, length) in heads.iter().zip(lengths) {
             let (rest, last) = (&mut out[end..], *length as usize);
             match rest.first_chunk_mut() {
                 // A fixed-size store avoids a mispredicted branch per run. The next run overwrites the excess.
-                Some(block) if last < SHORT => *block = [*head; SHORT],
+                Some(block) if default.is_none() && last < SHORT => *block = [*head; SHORT],
+                _ if (default == Some(*head)) | (last < 2) => {
+                    *rest.get_mut(last)? = *head;
+                    rest[0] = *head;
+                }
                 _ => rest.get_mut(..=last)?.fill(*head),
             }
             end += last + 1;

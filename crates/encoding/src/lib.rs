@@ -40,6 +40,7 @@ mod numbers;
 mod pack;
 mod patience;
 mod permutation;
+mod prefix_sums;
 mod reader;
 mod row_numbers;
 mod sample;

@@ -46,6 +46,11 @@ impl Vector {
                     _ => rows.keep(data.as_chunks().0, |value| range.contains(&i16::from_le_bytes(*value).into())),
                 }
             }
+            (Some((data, 8)), Test::Between(low, high)) if order == Order::Float8 => {
+                rows.keep(data.as_chunks().0, |value| {
+                    (*low..=*high).contains(&super::zone::float_key(f64::from_le_bytes(*value)))
+                });
+            }
             _ => rows.retain(|row| passes(self.get(row))),
         }
     }

@@ -60,16 +60,15 @@ pub struct Selection {
 
 impl Selection {
     /// The first `rows` rows.
+    #[inline]
     pub fn first(rows: usize) -> Self {
-        if rows >= WORDS * 64 {
-            return Selection { words: [u64::MAX; WORDS] };
+        const STEP: [[u64; WORDS]; 2] = [[u64::MAX; WORDS], [0; WORDS]];
+        let mut words = STEP[0];
+        if rows < WORDS * 64 {
+            words.copy_from_slice(&STEP.as_flattened()[WORDS - rows / 64..][..WORDS]);
+            words[rows / 64] = (1 << (rows % 64)) - 1;
         }
-        let word = |index: usize| match rows.saturating_sub(index * 64) {
-            0 => 0,
-            left @ 1..64 => (1 << left) - 1,
-            _ => u64::MAX,
-        };
-        Selection { words: std::array::from_fn(word) }
+        Selection { words }
     }
 
     /// No rows.
@@ -121,6 +120,12 @@ impl Selection {
         self.words.iter().fold(0, |all, word| all | word) == 0
     }
 
+    /// Whether all rows of a full vector are selected.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.words.iter().fold(u64::MAX, |all, word| all & word) == u64::MAX
+    }
+
     /// Puts a row in.
     #[inline]
     pub fn insert(&mut self, row: usize) {
@@ -146,7 +151,7 @@ impl Selection {
     /// How many rows there are.
     #[inline]
     pub fn count(&self) -> usize {
-        count_bits(&self.words)
+        if self.is_full() { MAX_VECTOR_ROWS } else { count_bits(&self.words) }
     }
 
     /// The first row at or behind `row`.

@@ -48,6 +48,7 @@ pub struct Vector {
     pub(super) entries: Vec<u32>,
     /// Some value is one that PostgreSQL has compressed.
     pub(super) compressed: bool,
+    pub(super) is_moderate: bool,
     /// What numerics are made of, which [`Vector::finish`] does.
     pub(super) decimals: Option<Box<Decimals>>,
 }
@@ -65,6 +66,7 @@ impl Default for Vector {
             codes: Vec::new(),
             entries: Vec::new(),
             compressed: false,
+            is_moderate: false,
             decimals: None,
         }
     }
@@ -181,6 +183,11 @@ impl Vector {
     /// Whether PostgreSQL has compressed some value, whose bytes then say nothing of it. Stripes get plain values, but those of version 0.1.0 took them as a heap had them.
     pub fn has_compressed(&self) -> bool {
         self.compressed
+    }
+
+    /// True for ALP vectors without exceptions, whose values are finite and below 10^40.
+    pub fn has_only_moderate_floats(&self) -> bool {
+        self.is_moderate
     }
 
     /// Numerics as integers with so many decimal places: each is one of the integers times the unit.

@@ -120,6 +120,24 @@ pub fn bits<T>(values: &[T; 64], holds: impl Fn(&T) -> bool) -> u64 {
     values.iter().enumerate().fold(0, |word, (bit, value)| word | u64::from(holds(value)) << bit)
 }
 
+/// A bit for each lane that equals `value`, the first lane in the lowest.
+#[inline(always)]
+pub fn equal_lanes(lanes: &[u32; 8], value: u32) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: SSE2 is part of x86-64, and each unaligned load reads four of the eight lanes.
+    unsafe {
+        use std::arch::x86_64::{_mm_castsi128_ps, _mm_cmpeq_epi32, _mm_loadu_si128, _mm_movemask_ps, _mm_set1_epi32};
+        let half = |first| {
+            let equal =
+                _mm_cmpeq_epi32(_mm_loadu_si128(lanes.as_ptr().add(first).cast()), _mm_set1_epi32(value as i32));
+            _mm_movemask_ps(_mm_castsi128_ps(equal)) as u32
+        };
+        half(0) | half(4) << 4
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    lanes.iter().enumerate().fold(0, |bits, (bit, lane)| bits | u32::from(*lane == value) << bit)
+}
+
 /// Collects values inside a kernel. `Iterator::collect` is not inlined, so its loop would be compiled for the baseline.
 #[inline(always)]
 pub fn collect<T>(values: impl ExactSizeIterator<Item = T>) -> Vec<T> {
@@ -177,18 +195,4 @@ macro_rules! kernel {
             }
         }
     };
-}
-
-kernel! {
-    /// Copies bytes that are not in the CPU cache. For whole pages `memcpy` uses `rep movsb`, which is slower on AMD processors.
-    pub fn copy_uncached(source: &[u8], target: &mut [u8]) {
-        const LINE: usize = 64;
-        const DISTANCE: usize = 16 * LINE;
-        let ((lines, rest), (targets, target_rest)) = (source.as_chunks::<LINE>(), target.as_chunks_mut::<LINE>());
-        for (line, target) in lines.iter().zip(targets) {
-            prefetch_element(line, DISTANCE);
-            *target = *line;
-        }
-        target_rest.copy_from_slice(rest);
-    }
 }

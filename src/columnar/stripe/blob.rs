@@ -11,7 +11,6 @@ use crate::pg::pg_sys;
 use crate::pg::server::process::breathe;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
-use orochi_simd::copy_uncached;
 
 /// Bytes of one piece.
 pub const PIECE: usize = MAX_PAYLOAD;
@@ -167,7 +166,7 @@ impl Reading<'_> {
         let target = (start + from as u64 - self.offset) as usize;
         let source = bytes.get(from..to).ok_or(ReadError::Missing { piece })?;
         let target = self.into.get_mut(target..target + source.len()).ok_or(ReadError::Missing { piece })?;
-        copy_uncached(source, target);
+        target.copy_from_slice(source);
         Ok(())
     }
 }

@@ -12,6 +12,8 @@ use orochi_encoding::{Encoding, Method, Physical, Vector, image};
 use std::cell::Cell;
 use std::rc::Rc;
 
+/// A smaller vector is decoded in less time than the cache misses of a lookup take.
+const MIN_CACHED_BYTES: u32 = 256;
 const PREFETCH_BYTES: usize = 8 << 10;
 
 thread_local! {
@@ -75,7 +77,9 @@ fn is_compressed_text(store: &Store, stripe: &OpenStripe, column: usize, vector:
     Ok(matches!(physical, Some(Physical::Varlena { .. }))
         && stripe.directory(store, column)?.entries().get(vector as usize).is_some_and(|entry| {
             entry.encoding == Encoding::Fsst
-                || (entry.encoding != Encoding::Decimal && entry.compression != Method::None)
+                || (entry.encoding != Encoding::Decimal
+                    && entry.compression != Method::None
+                    && entry.raw_len >= MIN_CACHED_BYTES)
         }))
 }
 
