@@ -27,16 +27,22 @@ pub struct Distinct {
 }
 
 impl Distinct {
+    /// The rows that have a pair.
+    pub fn paired_rows(&self, columns: &[Rc<Column>], rows: &Selection) -> Selection {
+        let rows = filtered(columns, rows, self.filter);
+        match self.arguments[..] {
+            [argument] => rows.and_not(&columns[argument].null_rows()),
+            _ => rows,
+        }
+    }
+
     pub fn add(
         &mut self,
         columns: &[Rc<Column>],
         rows: &Selection,
         resources: &mut Resources,
     ) -> Result<(), OrochiError> {
-        let (mut rows, argument) = (filtered(columns, rows, self.filter), &columns[self.arguments[0]]);
-        if self.arguments.len() == 1 {
-            rows = rows.and_not(&argument.null_rows());
-        }
+        let (rows, argument) = (self.paired_rows(columns, rows), &columns[self.arguments[0]]);
         let mut pair: Vec<_> = self.keys.iter().map(|column| columns[*column].clone()).collect();
         if let (true, Values::Words(words)) = (self.has_bitmaps, &argument.values) {
             let values = Values::Words(words.iter().map(|word| word >> BITMAP_SHIFT).collect());

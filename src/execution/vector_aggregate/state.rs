@@ -101,7 +101,13 @@ impl State {
         self.distincts.iter_mut().try_for_each(|distinct| distinct.add(&columns, rows, &mut self.resources))?;
         let content = if self.mode == Mode::Final { Content::States } else { Content::Rows };
         if self.sets.is_empty() {
-            return self.table.add(content, &columns, rows, &mut self.resources);
+            let mut rows = *rows;
+            // If all calls are DISTINCT, their pairs create the groups later.
+            if self.distincts.iter().map(|distinct| distinct.calls.len()).sum::<usize>() == self.table.aggregates.len()
+            {
+                self.distincts.iter().for_each(|distinct| rows = rows.and_not(&distinct.paired_rows(&columns, &rows)));
+            }
+            return self.table.add(content, &columns, &rows, &mut self.resources);
         }
         for (number, set) in self.sets.iter().enumerate() {
             let mut expanded =

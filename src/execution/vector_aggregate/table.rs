@@ -4,10 +4,11 @@ use super::aggregates::{Aggregates, Assignment, gather, push};
 use super::partitions::{Content, Layout};
 use super::spill::Spill;
 use super::state::short;
+use crate::execution::expression::Gatherer;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Groups, KeyValue, Members, Value};
-use orochi_kernels::batch::{Column, MAX_ROWS};
+use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -105,11 +106,21 @@ impl Table {
         if let Some(column) = self.groups.words(key, groups.clone()) {
             return Ok(column);
         }
-        gather(self.layout.keys[key].0, groups, rows, |group, out| match self.groups.key(group, key) {
+        let kind = self.layout.keys[key].0;
+        let append = |group, out: &mut Gatherer| match self.groups.key(group, key) {
             KeyValue::Null => push(out, Value::Null),
             KeyValue::Word(word) => push(out, Value::Word(word)),
             KeyValue::Bytes(bytes) => out.push_image(bytes),
-        })
+        };
+        let is_dense = matches!(kind, Kind::Bytes(_)) && rows.count() == groups.len();
+        let Some((entries, codes)) = is_dense.then(|| self.groups.dictionary(key, groups.clone())).flatten() else {
+            return gather(kind, groups, rows, append);
+        };
+        let mut column = gather(kind, 0..entries.len(), rows, |entry, out| append(entries[entry], out))?;
+        if let Values::Bytes(bytes) = &mut column.values {
+            bytes.codes = Some(codes.into());
+        }
+        Ok(column)
     }
 
     pub fn key_columns(&self, groups: Range<usize>, rows: &Selection) -> Result<Vec<Rc<Column>>, OrochiError> {

@@ -340,7 +340,7 @@ fn is_narrow(value: i64) -> bool {
 
 kernel! {
     fn any_wide(values: &[i64]) -> bool {
-        values.iter().fold(false, |any, value| any | !is_narrow(*value))
+        values.iter().fold(0, |bits, value| bits | value.wrapping_add(1 << 41)) >> 42 != 0
     }
 }
 
@@ -354,17 +354,21 @@ fn empty(sums: impl Iterator<Item = Sum>) -> Selection {
 kernel! {
     /// The sum of the selected values. The wrapped sum and the sum of the upper halves determine it exactly.
     fn masked_sum(blocks: &[[i64; 64]], rows: &[u64; 16]) -> i128 {
-        let (mut wrapped, mut upper) = (0i64, 0i64);
-        let mut add = |value: i64| (wrapped, upper) = (wrapped.wrapping_add(value), upper.wrapping_add(value >> 32));
+        let (mut wrapped, mut upper, mut count) = (0i64, 0i64, 0i64);
+        // AVX2 has no arithmetic shift of 64 bits, so the upper halves are biased to be unsigned.
+        let mut add = |value: i64| (wrapped, upper) = (wrapped.wrapping_add(value), upper.wrapping_add(((value ^ i64::MIN) as u64 >> 32) as i64));
         if rows.iter().fold(u64::MAX, |all, bits| all & bits) == u64::MAX {
             blocks.as_flattened().iter().for_each(|value| add(*value));
+            count = blocks.len() as i64 * 64;
         } else {
             for (block, bits) in blocks.iter().zip(rows).filter(|(_, bits)| **bits != 0) {
                 for (bit, value) in block.iter().enumerate() {
                     add(if bits & 1 << bit != 0 { *value } else { 0 });
                 }
+                count += 64;
             }
         }
+        let upper = upper - (count << 31);
         (i128::from(upper) << 32) + i128::from(wrapped.wrapping_sub(upper << 32))
     }
 }

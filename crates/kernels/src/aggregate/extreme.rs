@@ -1,6 +1,7 @@
 //! The `min` and `max` aggregates.
 
 use super::exact::{Server, wide_numeric};
+use super::float_extremes::{best, better, has_nan};
 use super::members::{FEW_GROUPS, Members, each_run, prefetch_states, reduce_few, side_by_side};
 use super::rank_filter::RankFilter;
 use super::value::Value;
@@ -45,6 +46,16 @@ enum Kept {
     Word(i64),
     Decimal(i64, u8),
     Bytes(Box<[u8]>),
+}
+
+impl Kept {
+    #[inline(always)]
+    fn add_float<const IS_MAX: bool>(&mut self, value: f64) {
+        match self {
+            Kept::Word(known) => *known = better::<IS_MAX>(double(*known), value).to_bits() as i64,
+            empty => *empty = Kept::Word(value.to_bits() as i64),
+        }
+    }
 }
 
 /// The least or greatest value by group.
@@ -118,29 +129,18 @@ impl Extremes {
             });
         }
         if let Some(words) = column.words() {
-            // Floats without NaN and minus zero have the order of integers, and compare much faster so.
-            let floats = match (self.order, words, members) {
-                (Order::Float8, _, Members::One(_)) => side_by_side(words, rows),
-                (Order::Float8, Operand::Each(floats), _) => Some(floats),
-                _ => None,
-            };
-            if let Some(floats) = floats {
-                let mut keys = [0; MAX_ROWS];
-                if let Some(keys) = keys.get_mut(..floats.len())
-                    && to_keys(floats, keys)
-                {
-                    let rows = if let Members::One(_) = members { &Selection::first(floats.len()) } else { rows };
-                    return self.add_words(Operand::Each(keys), Order::Words, rows, members, |extremes, group, key| {
-                        extremes.consider_key(group, key, key_of, aggregate, server);
-                    });
+            if let (Order::Float8, Operand::Each(floats)) = (self.order, words) {
+                let add = if self.wanted.is_gt() { Self::add_floats::<true> } else { Self::add_floats::<false> };
+                if add(self, floats, rows, members).is_some() {
+                    return;
                 }
             }
-            let plain = self.order == Order::Words;
             return self.add_words(words, self.order, rows, members, |extremes, group, word| {
-                if plain {
-                    extremes.consider_key(group, word, |word| word, aggregate, server);
-                } else {
-                    extremes.consider(group, Candidate::Word(word), aggregate, server);
+                match extremes.kept.get_mut(group as usize) {
+                    Some(Kept::Word(known)) if extremes.order == Order::Words => {
+                        *known = if extremes.wanted.is_gt() { word.max(*known) } else { word.min(*known) }
+                    }
+                    _ => extremes.consider(group, Candidate::Word(word), aggregate, server),
                 }
             });
         }
@@ -239,24 +239,26 @@ impl Extremes {
         }
     }
 
-    /// The same for a word whose key has the order of integers; `key_of` makes the one of the other.
-    #[inline]
-    fn consider_key(
-        &mut self,
-        group: u32,
-        key: i64,
-        key_of: impl Fn(i64) -> i64,
-        aggregate: usize,
-        server: &mut dyn Server,
-    ) {
-        match self.kept.get_mut(group as usize) {
-            Some(Kept::Word(known)) if self.order == Order::Words || is_plain(*known) => {
-                if key.cmp(&key_of(*known)) == self.wanted {
-                    *known = key_of(key);
-                }
-            }
-            _ => self.consider(group, Candidate::Word(key_of(key)), aggregate, server),
+    /// Returns `None`, and adds nothing, if a value may be NaN.
+    fn add_floats<const IS_MAX: bool>(&mut self, words: &[i64], rows: &Selection, members: Members<'_>) -> Option<()> {
+        let span = words.get(rows.at_or_after(0)?..=rows.before(MAX_ROWS)?).filter(|span| !has_nan(span))?;
+        let kept = self.kept.as_mut_slice();
+        if let Members::One(group) = members {
+            let value = match span.len() == rows.count() {
+                true => best::<IS_MAX>(span),
+                false => rows.iter().map(|row| double(words[row])).reduce(better::<IS_MAX>)?,
+            };
+            kept[group as usize].add_float::<IS_MAX>(value);
+        } else if each_run(rows, members, |run, group| {
+            kept[group as usize].add_float::<IS_MAX>(best::<IS_MAX>(&words[run]))
+        })
+        .is_none()
+            && let Members::Each(groups) | Members::Runs(groups, _) = members
+        {
+            prefetch_states(kept, rows, groups);
+            rows.iter().for_each(|row| kept[groups[row] as usize].add_float::<IS_MAX>(double(words[row])));
         }
+        Some(())
     }
 
     /// Of equal values the last stays, as with PostgreSQL's functions.
@@ -336,30 +338,6 @@ kernel! {
     }
 }
 
-/// Turns the bits of a float into an integer with the same order, and back.
-#[inline(always)]
-fn key_of(bits: i64) -> i64 {
-    bits ^ ((bits >> 63) as u64 >> 1) as i64
-}
-
-/// Whether the bits are those of a float that no other bits are equal to: neither NaN nor minus zero.
-#[inline(always)]
-fn is_plain(float: i64) -> bool {
-    (float != i64::MIN) & (float & i64::MAX <= f64::INFINITY.to_bits() as i64)
-}
-
-kernel! {
-    /// Makes keys of floats; false if there is one that others are equal to though its bits are different.
-    fn to_keys(floats: &[i64], keys: &mut [i64]) -> bool {
-        let mut plain = true;
-        for (key, float) in keys.iter_mut().zip(floats) {
-            *key = key_of(*float);
-            plain &= is_plain(*float);
-        }
-        plain
-    }
-}
-
 fn compare(order: Order, a: Candidate<'_>, b: Candidate<'_>, aggregate: usize, server: &mut dyn Server) -> Ordering {
     match (order, a, b) {
         (_, Candidate::Word(a), Candidate::Word(b)) => order_words(order, a, b),
@@ -421,19 +399,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn floats_have_the_order_of_their_keys() {
-        let values = [f64::NEG_INFINITY, -1e300, -2.5, -1e-300, 0.0, 1e-300, 1.0, 7.25, f64::MAX, f64::INFINITY];
-        let words = values.map(|value: f64| value.to_bits() as i64);
-        let mut keys = [0; 10];
-        assert!(to_keys(&words, &mut keys) && keys.is_sorted());
-        assert_eq!(keys.map(key_of), words);
-        assert_eq!((key_of(greatest(&keys)), key_of(least(&keys))), (words[9], words[0]));
-        for special in [-0.0, f64::NAN, -f64::NAN] {
-            assert!(!to_keys(&[special.to_bits() as i64], &mut keys));
-        }
-    }
 
-    #[test]
     fn numerics_have_their_order() {
         let values = [
             (-1_000_000i128, 1u8),

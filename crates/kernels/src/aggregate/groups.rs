@@ -3,7 +3,8 @@
 use super::OutOfMemory;
 use super::changes::Changes;
 use super::clustered::Clustered;
-use super::index::{Direct, Hashed, UNKNOWN};
+use super::hash_index::Hashed;
+use super::index::{Direct, UNKNOWN};
 use super::interner::Equality;
 use super::key::{Key, KeyValue, mix};
 use super::lookup::{self, Rows, hash, is_group};
@@ -26,6 +27,7 @@ pub struct Groups {
     scratch: Vec<[u64; MAX_ROWS]>,
     /// Some bits of the last column of these are set.
     any_null: bool,
+    has_null_group: bool,
     /// Where all keys have few different values.
     dense: Dense,
     /// So many processes divide the rows: the words between those of one may be another's.
@@ -131,6 +133,7 @@ impl Groups {
             short_runs: Vec::new(),
             next: 0,
             any_null: false,
+            has_null_group: false,
         }
     }
 
@@ -176,15 +179,32 @@ impl Groups {
         self.keys.get(key).filter(|key| key.is_integer())?;
         let width = self.scratch.len();
         let known = self.words.get(groups.start * width..groups.end * width)?;
-        let mut nulls = Selection::none();
-        let mut words = Vec::with_capacity(groups.len());
-        for (place, known) in known.chunks_exact(width).enumerate() {
-            words.push(known.get(key).map_or(0, |word| *word as i64));
-            if known.last().is_some_and(|null| null >> key & 1 == 1) {
-                nulls.insert(place);
-            }
-        }
+        let words: Vec<i64> = known.chunks_exact(width).map(|known| known[key] as i64).collect();
+        let nulls = match self.has_null_group {
+            true => Selection::first(groups.len()).filter(|row| known[row * width + width - 1] >> key & 1 == 1),
+            false => Selection::none(),
+        };
         Some(Column { values: Values::Words(words.into()), nulls, same: false })
+    }
+
+    /// Dictionary-encodes an interned key of some groups, if its values repeat often. Returns a group for each entry, and each group's code.
+    pub fn dictionary(&self, key: usize, groups: Range<usize>) -> Option<(Vec<usize>, Vec<u16>)> {
+        self.keys
+            .get(key)?
+            .words_used()
+            .filter(|used| *used <= MAX_ROWS && used * 8 <= self.len() && !self.has_null_group)?;
+        let (mut entries, mut known) = (Vec::new(), [u16::MAX; MAX_ROWS]);
+        let codes = groups
+            .map(|group| {
+                let code = &mut known[self.words[group * self.scratch.len() + key] as usize];
+                if *code == u16::MAX {
+                    *code = entries.len() as u16;
+                    entries.push(group);
+                }
+                *code
+            })
+            .collect();
+        Some((entries, codes))
     }
 
     /// A hash of a group's keys that does not depend on the groups there were before.
@@ -270,12 +290,18 @@ impl Groups {
         self.assign_words(&heads, groups)?;
         let few = heads.count() <= MAX_RUNS;
         let mut starts = heads.iter();
-        let mut start = starts.next();
-        while let Some(first) = start {
-            start = starts.next();
-            let end = start.unwrap_or(MAX_ROWS);
-            let group = groups[first];
-            groups[first..end].fill(group);
+        let mut next = starts.next().map(|row| (row, groups[row]));
+        while let Some((first, group)) = next {
+            next = starts.next().map(|row| (row, groups[row]));
+            let end = next.map_or(MAX_ROWS, |(row, _)| row);
+            match &mut groups[first..end] {
+                // Two overlapping stores instead of a loop.
+                run if (4..=8).contains(&run.len()) => {
+                    run[..4].fill(group);
+                    run[end - first - 4..][..4].fill(group);
+                }
+                run => run.fill(group),
+            }
             if few {
                 self.runs.push((Selection::first(end).and_not(&Selection::first(first)), group));
             } else {
@@ -292,6 +318,7 @@ impl Groups {
         let null = column.null_rows().and(rows);
         known.words(column, &rows.and_not(&null), words)?;
         self.any_null |= !null.is_empty();
+        self.has_null_group |= self.any_null;
         for row in null.iter() {
             words[row] = 0;
             nulls[row] |= 1 << key;
@@ -379,14 +406,26 @@ impl Groups {
     /// The same for the first rows, as long as groups come in the order in which they came before, as those of time do for one device after the other.
     /// The rows that are left.
     fn follow(&mut self, rows: &Selection, groups: &mut [u32; MAX_ROWS]) -> Selection {
-        for row in rows.iter() {
-            if !is_group(&self.words, &self.scratch, self.next, row) {
-                return rows.and_not(&Selection::first(row));
-            }
-            groups[row] = self.next;
-            self.next += 1;
+        let (mut next, words) = (self.next, self.words.as_slice());
+        // A batch usually begins within the last group of the previous one.
+        if next > 0 && rows.at_or_after(0).is_some_and(|row| is_group(words, &self.scratch, next - 1, row)) {
+            next -= 1;
         }
-        Selection::none()
+        let mut rest = Selection::none();
+        for row in rows.iter() {
+            let is_next = match self.scratch.as_slice() {
+                single @ [_, _] => is_group(words, single, next, row),
+                batch => is_group(words, batch, next, row),
+            };
+            if !is_next {
+                rest = rows.and_not(&Selection::first(row));
+                break;
+            }
+            groups[row] = next;
+            next += 1;
+        }
+        self.next = next;
+        rest
     }
 
     /// Makes room for the rows' words, if need be in an index of the other sort.

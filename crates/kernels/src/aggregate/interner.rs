@@ -1,7 +1,7 @@
 //! Interns variable-length values as integer IDs.
 
 use super::OutOfMemory;
-use super::index::Hashed;
+use super::hash_index::Hashed;
 use super::key::mix;
 use super::opaque::{Image, ImageCache, Opaque};
 use super::value::interval_span;
@@ -58,6 +58,9 @@ impl Equality {
         match self {
             Equality::Whole => hash_bytes(value),
             Equality::Content => hash_bytes(content(VARLENA, value)),
+            Equality::Float8 => {
+                mix(0, mix(0, identity_of(value.first_chunk().map_or(0.0, |bytes| f64::from_le_bytes(*bytes)))))
+            }
             _ => {
                 let (number, bytes) = self.identity(value);
                 mix(hash_bytes(bytes), number)
@@ -67,12 +70,17 @@ impl Equality {
 
     #[inline(always)]
     fn equal(&self, a: &[u8], b: &[u8]) -> bool {
-        same_bytes(a, b)
-            || match self {
-                Equality::Interval => interval_span(a) == interval_span(b),
-                Equality::Opaque(opaque) => (opaque.equal)(opaque, a, b),
-                _ => self.identity(a) == self.identity(b),
-            }
+        same_bytes(a, b) || self.equal_despite_bytes(a, b)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn equal_despite_bytes(&self, a: &[u8], b: &[u8]) -> bool {
+        match self {
+            Equality::Interval => interval_span(a) == interval_span(b),
+            Equality::Opaque(opaque) => (opaque.equal)(opaque, a, b),
+            _ => self.identity(a) == self.identity(b),
+        }
     }
 }
 
@@ -168,7 +176,11 @@ impl Interner {
 
     #[inline(always)]
     fn find_hashed(&self, hash: u64, value: &[u8]) -> Option<u32> {
-        self.table.find(hash, |known| self.equality.equal(self.value(known), value))
+        self.table.find(
+            hash,
+            #[inline(always)]
+            |known| self.equality.equal(self.value(known), value),
+        )
     }
 
     /// The number of a value, which may be a new one.
@@ -177,7 +189,7 @@ impl Interner {
         number.map_or_else(|| self.insert(hash, value), Ok)
     }
 
-    /// Interns the values of several rows. Each step of the lookup is prefetched for all of them, so that cache misses overlap.
+    /// Interns the values of several rows.
     pub fn numbers(
         &mut self,
         rows: &Selection,
@@ -195,25 +207,39 @@ impl Interner {
             empty.iter().for_each(|row| out[row] = number.into());
             rows = rows.and_not(&empty);
         }
-        for row in rows.iter() {
-            out[row] = self.equality.hash(value(row));
-            self.table.prefetch(out[row]);
-        }
-        if self.table.is_large() {
-            let previous = |row: usize| {
-                (Hashed::candidate(self.table.first(out[row]), out[row]).wrapping_sub(1) as usize)
-                    .min(self.ends.len() - 1)
-            };
-            rows.iter().for_each(|row| prefetch_element(&self.ends, previous(row)));
-            rows.iter().map(|row| self.ends[previous(row)]).for_each(|start| {
-                prefetch_element(&self.values, start);
-                prefetch_element(&self.values, start + 48);
-            });
-        }
+        self.hash_and_prefetch(&rows, values, out);
         for row in rows.iter() {
             out[row] = self.number_hashed(out[row], value(row))?.into();
         }
         Ok(())
+    }
+
+    /// Looks up the values of several rows, and returns the rows that have a number.
+    pub fn find_all(&self, rows: &Selection, values: Contents<'_>, out: &mut [u64; MAX_ROWS]) -> Selection {
+        self.hash_and_prefetch(rows, values, out);
+        rows.filter(|row| {
+            self.find_hashed(out[row], values.value(row)).inspect(|number| out[row] = (*number).into()).is_some()
+        })
+    }
+
+    /// Prefetches each step of the lookup for all rows, so that their cache misses overlap.
+    fn hash_and_prefetch(&self, rows: &Selection, values: Contents<'_>, hashes: &mut [u64; MAX_ROWS]) {
+        for row in rows.iter() {
+            values.prefetch_after(row);
+            hashes[row] = self.equality.hash(values.value(row));
+            self.table.prefetch(hashes[row]);
+        }
+        if self.table.is_large() {
+            let mut previous = [0; MAX_ROWS];
+            for row in rows.iter() {
+                previous[row] = self.table.candidate(hashes[row]).wrapping_sub(1).min(self.ends.len() as u32 - 1);
+                prefetch_element(&self.ends, previous[row] as usize);
+            }
+            for start in rows.iter().map(|row| self.ends[previous[row] as usize]) {
+                prefetch_element(&self.values, start);
+                prefetch_element(&self.values, start + 56);
+            }
+        }
     }
 
     #[inline(always)]

@@ -120,6 +120,11 @@ impl Key {
             let _: Result<(), OutOfMemory> = self.words(column, rows, out);
             return *rows;
         };
+        if let Some(bytes) =
+            column.bytes().filter(|bytes| bytes.codes.is_none() && !column.same && !interner.is_opaque())
+        {
+            return interner.find_all(rows, bytes.contents(), out);
+        }
         let mut found = *rows;
         let number = |bytes: &[u8]| Ok(interner.find(bytes).map_or(ABSENT, u64::from));
         let _: Result<(), OutOfMemory> = each(*kind, known, column, rows, number, |row, word| {
@@ -133,6 +138,9 @@ impl Key {
 
     /// Adds the values of rows to their hashes, which do not depend on the values that there were before.
     pub fn add_hashes(&mut self, column: &Column, rows: &Selection, out: &mut [u64; MAX_ROWS]) {
+        if let (Kind::Word(_), Some(Operand::Each(words))) = (self.kind, column.words()) {
+            return rows.iter().for_each(|row| out[row] = mix(out[row], words[row] as u64));
+        }
         let Self { kind, interner, known, .. } = self;
         let hash = |bytes: &[u8]| Ok(interner.as_ref().map_or(0, |interner| interner.hash(bytes)));
         let _: Result<(), OutOfMemory> = each(*kind, known, column, rows, hash, |row, word| {
@@ -228,9 +236,15 @@ fn each<E>(
         Values::Words(words) if matches!(kind, Kind::Float4 | Kind::Float8) => {
             let words: &[i64] = words;
             let len = if kind == Kind::Float4 { 4 } else { 8 };
+            // Float keys, such as the results of `floor` and `date_part`, repeat.
+            let mut recent = [(0, UNKNOWN); 256];
             for row in rows.iter() {
-                let bytes = words.get(column.place(row)).map_or([0; 8], |word| word.to_le_bytes());
-                put(row, of_bytes(bytes.get(..len).unwrap_or_default())?);
+                let bits = words.get(column.place(row)).map_or(0, |word| *word as u64);
+                let slot = &mut recent[(bits.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as usize];
+                if slot.0 != bits || slot.1 == UNKNOWN {
+                    *slot = (bits, of_bytes(&bits.to_le_bytes()[..len])?);
+                }
+                put(row, slot.1);
             }
         }
         Values::Words(words) => {

@@ -2,7 +2,8 @@
 
 use super::OutOfMemory;
 use super::clustered::Clustered;
-use super::index::{Direct, Hashed, UNKNOWN};
+use super::hash_index::Hashed;
+use super::index::{Direct, UNKNOWN};
 use super::key::mix;
 use crate::batch::MAX_ROWS;
 use orochi_encoding::Selection;
@@ -117,15 +118,14 @@ impl<'a> Rows<'a> {
         }
         let (keys, last) = (self.keys.as_slice(), self.count.saturating_sub(1));
         for row in self.rows.iter() {
-            groups[row] = Hashed::candidate(table.first(hashes[row]), hashes[row]).min(last);
+            groups[row] = table.candidate(hashes[row]).min(last);
             prefetch_element(keys, groups[row] as usize * width);
         }
-        let (mut misses, mut missed) = ([0u16; MAX_ROWS], 0);
-        for row in self.rows.iter() {
-            misses[missed % MAX_ROWS] = row as u16;
-            missed += usize::from(!is_group(keys, batch, groups[row], row));
-        }
-        for row in misses[..missed].iter().map(|row| usize::from(*row) % MAX_ROWS) {
+        let misses = self.rows.filter(
+            #[inline(always)]
+            |row| !is_group(keys, batch, groups[row], row),
+        );
+        for row in misses.iter() {
             groups[row] =
                 table.find_or_insert(hashes[row], *self.count, |group| is_group(self.keys, batch, group, row));
             if groups[row] == *self.count {

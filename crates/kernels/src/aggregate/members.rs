@@ -81,10 +81,17 @@ pub fn reduce_few(
     combine: impl Fn(i64, i64) -> i64,
 ) -> [i64; FEW_GROUPS] {
     let mut lanes = [[identity; FEW_GROUPS]; 4];
-    rows.iter().for_each(|row| {
-        let state = &mut lanes[row % 4][groups[row] as usize % FEW_GROUPS];
+    let mut add = |lane: usize, row: usize| {
+        let state = &mut lanes[lane][groups[row] as usize % FEW_GROUPS];
         *state = combine(*state, value(row));
-    });
+    };
+    if rows.is_full() {
+        for block in 0..MAX_ROWS / 8 {
+            (0..8).for_each(|offset| add(offset % 4, block * 8 + offset));
+        }
+    } else {
+        rows.iter().for_each(|row| add(row % 4, row));
+    }
     let [a, b, c, d] = &lanes;
     std::array::from_fn(|group| combine(combine(a[group], b[group]), combine(c[group], d[group])))
 }

@@ -6,8 +6,10 @@ mod clustered;
 mod column_codec;
 mod exact;
 mod extreme;
+mod float_extremes;
 mod floats;
 mod groups;
+mod hash_index;
 mod index;
 mod interner;
 mod key;
@@ -42,8 +44,7 @@ pub use sketches::Sketch;
 pub use state::{Aggregate, Function, Order, Outcome, Spread, Trouble};
 pub use value::{Value, interval_fields, interval_span};
 pub use value_buffer::ValueBuffer;
-pub use wide_decimal::SUMMAND_HEADER;
-pub use wide_decimal::compare_scaled;
+pub use wide_decimal::{SUMMAND_HEADER, compare_scaled};
 pub use wire::{Reader, put};
 
 /// Memory that was asked for could not be had.

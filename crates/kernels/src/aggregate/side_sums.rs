@@ -52,7 +52,8 @@ fn add_together(aggregates: &mut [Aggregate], waiting: &[Waiting], run: &Selecti
     for ((one, words), sum) in waiting.iter().zip(&mut columns).zip(&mut sums) {
         *sum = aggregates.get(one.aggregate)?.moderate_sum(group)?;
         let rows = one.rows.and(run).and_not(&one.column.null_rows());
-        *words = side_by_side(one.column.words()?, &rows).filter(|words| are_moderate(words))?;
+        *words = side_by_side(one.column.words()?, &rows)
+            .filter(|words| one.column.has_only_moderate_floats() || are_moderate(words))?;
     }
     let (first, len) = (columns[0], columns[0].len());
     columns.iter_mut().skip(waiting.len()).for_each(|column| *column = first);

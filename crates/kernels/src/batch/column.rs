@@ -104,7 +104,11 @@ impl Bytes {
         let Some(codes) = self.codes.as_deref() else { return *rows };
         let mut entries = Selection::first(self.starts.len());
         if self.starts.len() <= 8 {
-            return entries.filter(|entry| rows.iter().any(|row| usize::from(codes[row]) == entry));
+            return entries.filter(|entry| {
+                let mut users = *rows;
+                users.keep(codes, |code| *code == entry as u16);
+                !users.is_empty()
+            });
         }
         let mut is_used = [false; MAX_ROWS];
         rows.iter().for_each(|row| is_used[usize::from(codes[row]) % MAX_ROWS] = true);
@@ -287,6 +291,11 @@ impl Column {
             Values::Words(words) => Some(self.operand(words)),
             _ => None,
         }
+    }
+
+    /// Whether the column is known to hold only finite floats below 10^40.
+    pub fn has_only_moderate_floats(&self) -> bool {
+        matches!(&self.values, Values::Words(words) if words.are_moderate_floats())
     }
 
     /// The decimals and their integers; `None` for other kinds.

@@ -61,6 +61,12 @@ impl<'a> Contents<'a> {
         self.starts.get(entry).map_or(usize::MAX, |start| *start as usize)
     }
 
+    /// Starts loading a later entry. Cached vectors are rarely in the CPU cache.
+    #[inline(always)]
+    pub fn prefetch_after(&self, entry: usize) {
+        orochi_simd::prefetch_element(self.data, self.start(entry + 24));
+    }
+
     /// An entry with its header.
     #[inline(always)]
     pub fn value(&self, entry: usize) -> &'a [u8] {

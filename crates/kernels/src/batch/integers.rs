@@ -1,6 +1,6 @@
 //! Integer arithmetic with PostgreSQL's errors, raised only for selected rows.
 
-use super::column::{Operand, bounds};
+use super::column::Operand;
 use orochi_encoding::Selection;
 use orochi_simd::{collect, kernel};
 
@@ -55,11 +55,10 @@ kernel! {
         const DIGITS: u64 = (1 << 52) - 1;
         let (front, part) = (f64::from_bits(FRONT), 1.0 / length as f64);
         let below = |value: &i64| {
-            let above = value.wrapping_sub(first);
-            let float = f64::from_bits(above as u64 & DIGITS | FRONT) - front;
-            let number = (float * part + front).to_bits() & DIGITS;
-            let rest = above.wrapping_sub((number as i64).wrapping_mul(length));
-            value.wrapping_sub(rest.wrapping_add(length & (rest >> 63)))
+            let above = f64::from_bits(value.wrapping_sub(first) as u64 & DIGITS | FRONT) - front;
+            let nearest = (above * part + front - front) * length as f64;
+            let below = nearest - if nearest > above { length as f64 } else { 0.0 };
+            first.wrapping_add(((below + front).to_bits() & DIGITS) as i64)
         };
         collect(values.iter().map(below))
     }
@@ -75,6 +74,13 @@ kernel! {
     /// Whether a condition holds for some value.
     pub(super) fn any_of_each<F: Fn(i64) -> bool>(values: &[i64], f: F) -> bool {
         values.iter().fold(false, |any, value| any | f(*value))
+    }
+}
+
+kernel! {
+    /// Whether a value needs more than so many bits, including its sign.
+    fn any_exceeds(values: &[i64], bits: u8) -> bool {
+        values.iter().fold(0, |all, value| all | value.wrapping_add(1 << (bits - 1))) >> bits != 0
     }
 }
 
@@ -124,10 +130,7 @@ pub fn integer_arithmetic(
     let suspect = match op {
         IntegerOp::Divide | IntegerOp::Modulo => any(a, b, |_, b| (b == 0) | (b == -1)),
         // Operands of the narrower widths do not overflow 64 bits, so that the result says it all.
-        _ if bytes < 8 => {
-            let (low, high) = bounds(&out);
-            !fits(low, bytes) || !fits(high, bytes)
-        }
+        _ if bytes < 8 => any_exceeds(&out, bytes * 8),
         IntegerOp::Add => any(a, b, |a, b| (a ^ a.wrapping_add(b)) & (b ^ a.wrapping_add(b)) < 0),
         IntegerOp::Subtract => any(a, b, |a, b| (a ^ b) & (a ^ a.wrapping_sub(b)) < 0),
         IntegerOp::Multiply => any(a, b, |a, b| a.overflowing_mul(b).1),

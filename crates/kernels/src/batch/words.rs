@@ -16,6 +16,10 @@ enum Place {
 }
 
 impl Words {
+    pub(super) fn are_moderate_floats(&self) -> bool {
+        matches!(&self.0, Place::Vector(vector) if vector.has_only_moderate_floats())
+    }
+
     /// The values of a vector without a copy, of numerics the integers that they are made of; gives it back if they do not have eight bytes each.
     pub fn shared(vector: Rc<Vector>) -> Result<Self, Rc<Vector>> {
         match lying_in(&vector) {
