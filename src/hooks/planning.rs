@@ -9,8 +9,10 @@ use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
+use crate::planner::dependent_keys;
 use crate::planner::{self, one_partition};
 use crate::planner::{alternatives, set_operations};
 
@@ -117,8 +119,15 @@ unsafe extern "C-unwind" fn plan_form(
     // SAFETY: each query tree is planned once, with the hook's other arguments. This frame owns nothing that an error could skip.
     unsafe {
         let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        let is_nested = set_operations::may_concern(query);
+        if (is_nested || dependent_keys::may_concern(Ref::of(query)))
+            && execution::settings::enable_vectorized_execution()
+        {
+            reserve::require();
+            dependent_keys::remove(query);
+        }
         let mut grouped = std::ptr::null_mut();
-        if set_operations::may_concern(query) {
+        if is_nested {
             reserve::require();
             grouped = set_operations::copy_if_any(query);
         }

@@ -4,6 +4,7 @@
 pub mod alternatives;
 mod column_pruning;
 mod cte_inlining;
+pub mod dependent_keys;
 pub mod infallible;
 pub mod join_sizes;
 pub mod joined_subqueries;

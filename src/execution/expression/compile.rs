@@ -156,6 +156,10 @@ impl Compiler {
             return self.case(case);
         } else if let Some(test) = expression.cast() {
             return self.array_test(test, kind);
+        } else if let Some(expanded) =
+            expression.cast().filter(|_| !has_subplans(expression)).and_then(rewrite::expand_rows)
+        {
+            return self.conditional(expanded, kind);
         } else {
             return Ok(None);
         }))

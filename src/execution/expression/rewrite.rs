@@ -1,6 +1,6 @@
 //! Rewrites expressions into equivalent forms that have kernels. The plan's own nodes are not modified.
 
-use crate::pg::node::{NodeRef, Ref, bool_expr, build, children, comparison, list_of};
+use crate::pg::node::{NodeRef, Ref, bool_expr, build, case_when, children, comparison, list_of};
 use crate::pg::pg_sys::{self, BoolExprType, NodeTag, Oid};
 use crate::pg::types::varlena;
 
@@ -39,6 +39,25 @@ pub fn operation(operator: Oid, collation: Oid, operands: [NodeRef; 2]) -> NodeR
     // SAFETY: the node is a new OpExpr.
     unsafe { pg_sys::set_opfuncid(node.raw()) };
     node
+}
+
+/// `(a, b) < (c, d)` as `CASE WHEN a = c THEN b < d ELSE a < c END`.
+pub fn expand_rows(test: Ref<pg_sys::RowCompareExpr>) -> Option<NodeRef> {
+    // SAFETY: these three fields are lists of OIDs.
+    let [operators, families, collations] =
+        [test.opnos, test.opfamilies, test.inputcollids].map(|list| unsafe { crate::pg::compat::oid_list(list) });
+    let (left, right) = (children!(test.largs), children!(test.rargs));
+    let compare = |operator, field: usize| operation(operator, collations[field], [left[field], right[field]]);
+    let last = operators.len().checked_sub(1).filter(|last| *last < MAX_EXPANDED_ELEMENTS as usize)?;
+    // SAFETY: catalog lookups inside the query's transaction, for operators of its plan.
+    (0..last).try_rfold(compare(operators[last], last), |rest, field| unsafe {
+        let (mut left_type, mut right_type) = (Oid::INVALID, Oid::INVALID);
+        pg_sys::op_input_types(operators[field], &mut left_type, &mut right_type);
+        let equality =
+            pg_sys::get_opfamily_member(families[field], left_type, right_type, pg_sys::BTEqualStrategyNumber as i16);
+        let condition = (equality != Oid::INVALID).then(|| compare(equality, field))?;
+        Some(case_when(condition, Some(rest), compare(operators[field], field)))
+    })
 }
 
 /// `value operator ANY (constant array)` as an OR, or ALL as an AND.

@@ -1,0 +1,79 @@
+//! Removes grouping expressions that other keys determine. `GROUP BY day, extract(year FROM day)` groups by `day` alone, and
+//! computes the year once per group.
+
+use crate::columnar::am;
+use crate::pg::OpenRel;
+use crate::pg::compat;
+use crate::pg::node::{NodeRef, Ref, field, items, list_of};
+use crate::pg::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry, SortGroupClause, Var};
+use pgrx::pg_guard;
+
+/// Types whose equal values are identical. A function could tell 1.0 from 1.00, or 0 from -0.
+const EXACT_TYPES: [Oid; 7] = [
+    pg_sys::INT2OID,
+    pg_sys::INT4OID,
+    pg_sys::INT8OID,
+    pg_sys::DATEOID,
+    pg_sys::TIMESTAMPOID,
+    pg_sys::TIMESTAMPTZOID,
+    pg_sys::UUIDOID,
+];
+
+/// Allocates nothing.
+#[inline]
+pub fn may_concern(query: Ref<Query>) -> bool {
+    field!(query.groupClause).is_some_and(|keys| keys.length > 1)
+        && query.groupingSets.is_null()
+        && !query.hasTargetSRFs
+}
+
+/// Changes all levels that group a columnar table.
+///
+/// # Safety
+/// `statement` must be a rewritten query that the planner may modify.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn remove(statement: *mut Query) {
+    // SAFETY: the rewriter returns well-formed trees.
+    for query in unsafe { Ref::of(statement) }.levels().into_iter().filter(|query| may_concern(*query)) {
+        if let Some(keys) = independent_keys(query) {
+            // SAFETY: the planner owns the tree. It removes redundant keys in the same way.
+            unsafe { (*query.raw()).groupClause = list_of(keys) };
+        }
+    }
+}
+
+/// `None` if all keys must stay.
+fn independent_keys(query: Ref<Query>) -> Option<Vec<NodeRef>> {
+    let keys = items!(query.groupClause, SortGroupClause)
+        .map(|clause| Some((clause, expression(query, clause)?)))
+        .collect::<Option<Vec<_>>>()?;
+    let is_exact_key = |column: NodeRef| {
+        EXACT_TYPES.contains(&column.result_type())
+            && keys.iter().any(|(clause, key)| key.equals(column) && clause.eqop.to_u32() < pg_sys::FirstGenbkiObjectId)
+    };
+    let is_dependent = |key: NodeRef| {
+        let mut is_unknown =
+            |node: NodeRef| node.tag() == NodeTag::T_SubLink || node.tag() == NodeTag::T_Var && !is_exact_key(node);
+        key.tag() != NodeTag::T_Var && key.has_columns() && !key.contains(&mut is_unknown) && !key.is_volatile()
+    };
+    let independent: Vec<_> =
+        keys.iter().filter(|(_, key)| !is_dependent(*key)).map(|(clause, _)| clause.node()).collect();
+    let applies = independent.len() < keys.len()
+        && items!(query.rtable, RangeTblEntry).any(is_columnar)
+        && !query.node().contains(&mut |node| node.tag() == NodeTag::T_GroupingFunc);
+    applies.then_some(independent)
+}
+
+/// From PostgreSQL 18 on, the target list refers to grouping expressions through a range table entry.
+fn expression(query: Ref<Query>, clause: Ref<SortGroupClause>) -> Option<NodeRef> {
+    let value = query.target_of(clause)?.value();
+    let column = value.cast::<Var>().filter(|column| column.varlevelsup == 0);
+    column
+        .and_then(|column| compat::group_expressions(query.entry(column.varno)?)?.member(column.varattno.into()))
+        .or(Some(value))
+}
+
+fn is_columnar(entry: Ref<RangeTblEntry>) -> bool {
+    entry.rtekind == RTEKind::RTE_RELATION
+        && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel().raw()))
+}
