@@ -1,6 +1,7 @@
 //! The interface that batch-producing nodes register in addition to their custom scan methods.
 
 use super::custom_node::{self, Methods};
+use super::expression::Input;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, Plan, PlanState, PlannedStmt};
 use orochi_encoding::Selection;
@@ -16,6 +17,19 @@ pub struct Batch {
     pub len: usize,
     /// The node's output.
     pub columns: Vec<Rc<Column>>,
+}
+
+/// Columns and their length, as the input of expressions.
+pub struct Columns<'a>(pub &'a [Rc<Column>], pub usize);
+
+impl Input for Columns<'_> {
+    fn len(&self) -> usize {
+        self.1
+    }
+
+    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
+        self.0.get(number).cloned().ok_or_else(|| OrochiError::Internal(format!("batch has no column {number}")))
+    }
 }
 
 /// Keys that rows are compared with, as far as that matters for where they may be left out.

@@ -4,6 +4,7 @@ use super::appended;
 use super::batch_node::{Batch, batch_giver};
 use super::batch_path::can_project;
 use super::coalescing::Coalescer;
+use super::cte_spool::SpoolReader;
 use super::expression::Gatherer;
 use super::subquery_scan;
 use crate::pg::compat::{list, pointers};
@@ -32,13 +33,23 @@ pub struct Source {
     /// The child of an Append or SubqueryScan that is being read.
     part: Option<Box<Source>>,
     coalescer: Coalescer,
+    /// Replaces `node` if that is the shared producer of a CTE.
+    spool: Option<SpoolReader>,
 }
 
 impl Source {
     /// Nothing of it has been read.
     pub fn new(node: *mut PlanState, kinds: Vec<Option<Kind>>, batches: bool) -> Self {
         page_faults::raise_trim_threshold();
-        Self { node, kinds: kinds.into(), batches, ended: false, part: None, coalescer: Coalescer::default() }
+        Self {
+            node,
+            kinds: kinds.into(),
+            batches,
+            ended: false,
+            part: None,
+            coalescer: Coalescer::default(),
+            spool: None,
+        }
     }
 
     /// For the child of an Append or SubqueryScan, whose expressions the planner may not have checked.
@@ -53,6 +64,15 @@ impl Source {
             batch_giver(node).is_none() || (can_project(plan.qual) && can_project(list(targets)))
         };
         Self::new(node, kinds, batches)
+    }
+
+    /// For one pass over a materialized CTE.
+    ///
+    /// # Safety
+    /// As for [`SpoolReader::open`].
+    pub unsafe fn of_cte(producer: *mut PlanState, kinds: Vec<Option<Kind>>) -> Self {
+        // SAFETY: the arguments are passed on unchanged, and `next_of` never executes the producer itself.
+        Self { spool: Some(unsafe { SpoolReader::open(producer, &kinds) }), ..Self::new(producer, kinds, false) }
     }
 
     /// Like [`Self::next`], but merges sparse batches. The two must not be mixed within a scan.
@@ -98,9 +118,13 @@ impl Source {
             return Ok(None);
         }
         reserve::check()?;
+        if let Some(spool) = &mut self.spool {
+            return spool.next();
+        }
         // SAFETY: the caller's promise.
         unsafe {
-            if !self.batches {
+            // The planner cannot know whether a CTE will be spooled.
+            if !self.batches && (*self.node).type_ != pg_sys::NodeTag::T_CteScanState {
                 return self.next_of_rows();
             }
             if let Some(append) = appended::append(self.node) {

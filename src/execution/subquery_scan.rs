@@ -1,17 +1,17 @@
-//! Passes batches through a SubqueryScan or a projecting Result, evaluating its filter and target list on them.
+//! Passes batches through a SubqueryScan, a CTE Scan or a projecting Result, evaluating its filter and target list on them.
 
-use super::batch_node::Batch;
+use super::batch_node::{Batch, Columns};
 use super::batch_path::{can_project, string_cost};
 use super::batch_source::Source;
+use super::cte_spool;
 use super::custom_node;
-use super::expression::{Compiler, Input, Program, Root, kind_of};
+use super::expression::{Compiler, Program, Root, kind_of};
+use super::node_map::NodeMap;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::ContextOwned;
 use crate::pg::node::{NodeRef, Ref, children, items, list_of};
 use crate::pg::pg_sys::{self, Cost, NodeTag, Path, PlanState};
-use orochi_kernels::batch::{Column, Kind};
+use orochi_kernels::batch::Kind;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The input of a path that is such a node, and the cost of its expressions.
@@ -48,33 +48,7 @@ struct Projection {
 type Compiled = Rc<RefCell<Projection>>;
 
 thread_local! {
-    /// PostgreSQL's nodes have no field for private state.
-    static PROJECTIONS: RefCell<BTreeMap<*mut PlanState, Compiled>> = const { RefCell::new(BTreeMap::new()) };
-}
-
-/// Removes a node's entry when its query ends.
-struct Registration(*mut PlanState);
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        drop(PROJECTIONS.with_borrow_mut(|all| all.remove(&self.0)));
-    }
-}
-
-struct BatchInput<'a>(&'a Batch);
-
-impl Input for BatchInput<'_> {
-    fn len(&self) -> usize {
-        self.0.len
-    }
-
-    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        self.0
-            .columns
-            .get(number)
-            .cloned()
-            .ok_or_else(|| OrochiError::Internal(format!("subquery output has no column {number}")))
-    }
+    static PROJECTIONS: NodeMap<Projection> = const { NodeMap::new() };
 }
 
 /// Invariant: both nodes are initialized and outlive this value.
@@ -98,6 +72,9 @@ impl Passthrough {
                     (*node.cast::<pg_sys::SubqueryScanState>()).subplan,
                     (*plan.cast::<pg_sys::Scan>()).scanrelid as i32,
                 ),
+                NodeTag::T_CteScanState => {
+                    (cte_spool::producer(node.cast())?, (*plan.cast::<pg_sys::Scan>()).scanrelid as i32)
+                }
                 NodeTag::T_ResultState if (*plan.cast::<pg_sys::Result>()).resconstantqual.is_null() => {
                     ((*node).lefttree, pg_sys::OUTER_VAR)
                 }
@@ -127,23 +104,30 @@ impl Passthrough {
         is_supported && self.input_kinds().iter().all(Option::is_some)
     }
 
-    /// The child's column that an output column is.
+    fn is_cte(&self) -> bool {
+        self.plan.type_ == NodeTag::T_CteScan
+    }
+
+    /// The child's column that an output column is, unless other scans share the child's rows.
     pub fn input_column(&self, output: usize) -> Option<usize> {
+        if self.is_cte() {
+            return None;
+        }
         let var = self.outputs().nth(output)?.cast::<pg_sys::Var>().filter(|var| var.varno == self.relation)?;
         usize::try_from(var.varattno).ok()?.checked_sub(1)
     }
 
     fn compiled(&self) -> Option<Compiled> {
-        PROJECTIONS.with_borrow(|all| all.get(&self.node).cloned())
+        NodeMap::get(&PROJECTIONS, self.node)
     }
 
     fn compile(&self) -> Result<Compiled, OrochiError> {
         let plan = self.plan;
         // SAFETY: the expressions are the node's own. Their state is allocated in the query's context, whose end also removes the entry.
-        let projection = unsafe {
+        unsafe {
             let state = (*self.node).state;
             let caller = pg_sys::MemoryContextSwitchTo((*state).es_query_cxt);
-            ContextOwned::bind(Registration(self.node));
+
             let slot = pg_sys::ExecInitExtraTupleSlot(
                 state,
                 (*self.child).ps_ResultTupleDesc,
@@ -154,10 +138,9 @@ impl Passthrough {
                 children!(plan.qual).into_iter().map(|clause| compiler.add(clause.raw())).collect::<Result<_, _>>()?;
             let outputs = self.outputs().map(|output| compiler.add(output.raw())).collect::<Result<_, _>>()?;
             pg_sys::MemoryContextSwitchTo(caller);
-            Rc::new(RefCell::new(Projection { program: compiler.finish(), conditions, outputs, overflow: None, slot }))
-        };
-        PROJECTIONS.with_borrow_mut(|all| all.insert(self.node, projection.clone()));
-        Ok(projection)
+            let projection = Projection { program: compiler.finish(), conditions, outputs, overflow: None, slot };
+            Ok(NodeMap::insert(&PROJECTIONS, self.node, projection))
+        }
     }
 
     /// The next batch. `source` keeps the child's reader between the calls of one scan.
@@ -169,7 +152,8 @@ impl Passthrough {
             let source = source.get_or_insert_with(|| {
                 program.restart();
                 *overflow = None;
-                Box::new(Source::of_child(self.child, self.input_kinds()))
+                let open = if self.is_cte() { Source::of_cte } else { Source::of_child };
+                Box::new(open(self.child, self.input_kinds()))
             });
             let context = (*self.node).ps_ExprContext;
             let search = || loop {
@@ -179,7 +163,7 @@ impl Passthrough {
                     return Ok(None);
                 };
                 (*context).ecxt_outertuple = *slot;
-                let (mut rows, mut input) = (batch.rows, BatchInput(&batch));
+                let (mut rows, mut input) = (batch.rows, Columns(&batch.columns, batch.len));
                 for condition in conditions.iter() {
                     program.filter(*condition, &mut rows, &mut input)?;
                 }

@@ -2,8 +2,8 @@
 
 use super::aggregates::filtered;
 use super::approximate::Approximate;
-use crate::execution::batch_node::Batch;
-use crate::execution::expression::{Input, Program, Root};
+use crate::execution::batch_node::{Batch, Columns};
+use crate::execution::expression::{Program, Root};
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
@@ -41,7 +41,8 @@ impl Inputs {
                 continue;
             }
             let evaluate = if expression.is_summand { Program::evaluate_summands } else { Program::evaluate_prefix };
-            let column = evaluate(&mut self.program, expression.root, &mut rows, &mut ChildInput(batch))?;
+            let column =
+                evaluate(&mut self.program, expression.root, &mut rows, &mut Columns(&batch.columns, batch.len))?;
             if let Some(end) = wanted.and_not(&rows).at_or_after(0) {
                 *selected = selected.and(&Selection::first(end));
             }
@@ -53,19 +54,5 @@ impl Inputs {
         }
         self.program.forget_batch();
         Ok(())
-    }
-}
-
-/// The columns of a batch.
-struct ChildInput<'a>(&'a Batch);
-
-impl Input for ChildInput<'_> {
-    fn len(&self) -> usize {
-        self.0.len
-    }
-
-    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        let missing = || OrochiError::Internal(format!("VectorAggregate input has no column {number}"));
-        self.0.columns.get(number).cloned().ok_or_else(missing)
     }
 }

@@ -212,7 +212,7 @@ impl Aggregation {
     unsafe fn drop_row_aggregations(&self, child: *mut Path) {
         // SAFETY: no other path refers to those of the output relation yet.
         unsafe {
-            if (*child).rows < MANY_ROWS || !gives_batches(child) {
+            if (*child).rows < MANY_ROWS || !(gives_batches(child) || (*child).pathtype == NodeTag::T_CteScan) {
                 return;
             }
             let input = (*child).total_cost + if (*child).parallel_workers > 0 { parallel_setup_cost } else { 0.0 };

@@ -1,7 +1,8 @@
 //! The input batches that window functions can still reach. They are read on demand, and spill above the memory limit.
 
+use crate::execution::batch_node::Columns;
 use crate::execution::expression::{Program, Root};
-use crate::execution::vector_sort::operator::{Child, Columns};
+use crate::execution::vector_sort::operator::Child;
 use crate::execution::vector_sort::storage::{BlockStore, Budget, Extent, compact};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;

@@ -9,7 +9,7 @@ mod output;
 
 pub use child::Child;
 pub use explain::{Explain, explain};
-pub use output::{Columns, next, next_batch};
+pub use output::{next, next_batch};
 
 use super::keys::kind;
 use super::storage::{BlockStore, Budget, Extent, compact};

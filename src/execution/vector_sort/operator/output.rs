@@ -1,29 +1,16 @@
 //! Returns an operator's results as projected batches or as rows.
 
 use super::State;
-use crate::execution::batch_node::Batch;
+use crate::execution::batch_node::{Batch, Columns};
 use crate::execution::batch_path::can_project;
 use crate::execution::custom_node;
-use crate::execution::expression::{Compiler, Datums, Input, Program, Root};
+use crate::execution::expression::{Compiler, Datums, Program, Root};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{NodeRef, Ref, children, items, list_of};
 use crate::pg::pg_sys::{self, CustomScan, CustomScanState, ScanState, TupleTableSlot};
 use orochi_kernels::batch::Column;
 use pgrx::pg_guard;
 use std::rc::Rc;
-
-/// Columns and their length, as the input of expressions.
-pub struct Columns<'a>(pub &'a [Rc<Column>], pub usize);
-
-impl Input for Columns<'_> {
-    fn len(&self) -> usize {
-        self.1
-    }
-
-    fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError> {
-        self.0.get(number).cloned().ok_or_else(|| OrochiError::Internal(format!("batch has no column {number}")))
-    }
-}
 
 pub struct Projection {
     program: Program,
