@@ -1,6 +1,7 @@
 //! Maps the rows of a batch to groups.
 
 use super::OutOfMemory;
+use super::Value;
 use super::changes::Changes;
 use super::clustered::Clustered;
 use super::hash_index::Hashed;
@@ -9,6 +10,7 @@ use super::interner::Equality;
 use super::key::{Key, KeyValue, mix};
 use super::lookup::{self, Rows, hash, is_group};
 use super::members::Run;
+use super::variants::Variants;
 use crate::batch::{Column, Kind, MAX_ROWS, Values};
 use orochi_encoding::Selection;
 use orochi_simd::Level;
@@ -18,6 +20,8 @@ use std::ops::Range;
 #[derive(Debug)]
 pub struct Groups {
     keys: Vec<Key>,
+    /// By key.
+    variants: Vec<Option<Variants>>,
     /// The words of each group: those of its keys, then one whose bits say which of them are NULL.
     words: Vec<u64>,
     index: Index,
@@ -113,6 +117,9 @@ impl Dense {
 impl Groups {
     /// Groups by columns of these kinds; a single group if there are none.
     pub fn new(keys: impl IntoIterator<Item = (Kind, Equality)>) -> Self {
+        let keys = Vec::from_iter(keys);
+        let variants =
+            keys.iter().map(|(kind, equality)| Variants::new(*kind, *equality).filter(|_| keys.len() > 1)).collect();
         let keys: Vec<Key> = keys.into_iter().map(|(kind, equality)| Key::new(kind, equality)).collect();
         let scratch = vec![[0; MAX_ROWS]; if keys.is_empty() { 0 } else { keys.len() + 1 }];
         let count = u32::from(keys.is_empty());
@@ -123,6 +130,7 @@ impl Groups {
         Self {
             clustered: matches!(keys.as_slice(), [key] if key.is_integer()).then(Clustered::default),
             keys,
+            variants,
             words: Vec::new(),
             index,
             count,
@@ -154,7 +162,8 @@ impl Groups {
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        let keys: usize = self.keys.iter().map(Key::memory).sum();
+        let keys: usize =
+            self.keys.iter().map(Key::memory).chain(self.variants.iter().flatten().map(Variants::memory)).sum();
         let index = match &self.index {
             Index::Hashed(hashed) => hashed.memory(),
             Index::Direct(direct) => direct.memory(),
@@ -169,7 +178,10 @@ impl Groups {
         let Some(words) = self.words.get(group * width..(group + 1) * width) else { return KeyValue::Null };
         let (nulls, column) = (words.last().copied().unwrap_or(0), self.keys.get(key));
         match (column, words.get(key)) {
-            (Some(column), Some(word)) if nulls >> key & 1 == 0 => column.value(*word),
+            (Some(column), Some(word)) if nulls >> key & 1 == 0 => self.variants[key]
+                .as_ref()
+                .and_then(|variants| variants.get(group))
+                .unwrap_or_else(|| column.value(*word)),
             _ => KeyValue::Null,
         }
     }
@@ -193,6 +205,7 @@ impl Groups {
             .get(key)?
             .words_used()
             .filter(|used| *used <= MAX_ROWS && used * 8 <= self.len() && !self.has_null_group)?;
+        self.variants[key].as_ref().is_none_or(Variants::is_empty).then_some(())?;
         let (mut entries, mut known) = (Vec::new(), [u16::MAX; MAX_ROWS]);
         let codes = groups
             .map(|group| {
@@ -231,6 +244,7 @@ impl Groups {
     ) -> Result<(), OutOfMemory> {
         self.runs.clear();
         self.short_runs.clear();
+        let known = self.count;
         if let Some(first) = rows.at_or_after(0).filter(|_| columns.iter().all(|column| column.same)) {
             let mut row = Selection::none();
             row.insert(first);
@@ -238,10 +252,38 @@ impl Groups {
             let group = groups[first];
             groups.fill(group);
             self.runs.push((Selection::first(MAX_ROWS), group));
-            return Ok(());
+        } else {
+            self.assign_each(columns, rows, groups)?;
+            self.split_by_group(rows, groups);
         }
-        self.assign_each(columns, rows, groups)?;
-        self.split_by_group(rows, groups);
+        if self.count > known { self.record_variants(columns, rows, groups, known) } else { Ok(()) }
+    }
+
+    /// For the groups from `first_new` on.
+    fn record_variants(
+        &mut self,
+        columns: &[&Column],
+        rows: &Selection,
+        groups: &[u32; MAX_ROWS],
+        first_new: u32,
+    ) -> Result<(), OutOfMemory> {
+        for (key, (variants, column)) in self.variants.iter_mut().zip(columns).enumerate() {
+            let Some(variants) = variants.as_mut().and_then(|variants| variants.can_differ(column).then_some(variants))
+            else {
+                continue;
+            };
+            let mut next = first_new as usize;
+            for row in rows.iter() {
+                if groups[row] as usize == next {
+                    variants.record(
+                        next,
+                        Value::of(column, row),
+                        self.keys[key].value(self.words[next * self.scratch.len() + key]),
+                    )?;
+                    next += 1;
+                }
+            }
+        }
         Ok(())
     }
 
@@ -534,6 +576,17 @@ mod unit {
         let column = words(&(0..1024).map(|row| row / 5).collect::<Vec<i64>>(), &[]);
         groups.assign(&[&column], &Selection::first(1024), &mut out).expect("memory");
         assert!(groups.runs().is_empty() && out[1023] == groups.len() as u32 - 1);
+    }
+
+    #[test]
+    fn groups_keep_their_own_zero() {
+        let mut groups = Groups::new([(Kind::Word(8), Equality::Whole), (Kind::Float8, Equality::Float8)]);
+        let columns = [&words(&[1, 1, 2, 2, 3], &[]), &words(&[0, i64::MIN, i64::MIN, 0, 0], &[4])];
+        groups.assign(&columns, &Selection::first(5), &mut [0; MAX_ROWS]).unwrap();
+        assert_eq!(
+            [0, 1, 2].map(|group| groups.key(group, 1)),
+            [KeyValue::Word(0), KeyValue::Word(i64::MIN), KeyValue::Null]
+        );
     }
 
     #[test]

@@ -27,6 +27,7 @@ mod state;
 mod sum_states;
 mod value;
 mod value_buffer;
+mod variants;
 mod wide_decimal;
 mod wire;
 
