@@ -5,6 +5,7 @@ use std::sync::{Once, OnceLock};
 
 use crate::pg::access::row_scan;
 use crate::pg::pg_sys;
+use crate::pg::transaction::snapshot::Snap;
 
 /// `pg_seclabel` and its index.
 const CATALOG: (u32, u32) = (3596, 3597);
@@ -13,6 +14,8 @@ const CATALOG: (u32, u32) = (3596, 3597);
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";
 /// The provider whose labels say how a table lies on the nodes of a cluster.
 pub const DISTRIBUTED: &CStr = c"orochi_cluster";
+/// The provider whose labels mark the targets of mirrors.
+pub const MIRROR: &CStr = c"orochi_mirror";
 
 /// Decides whether an object may have a label; raises an error if not. `None` removes the label.
 pub type Check = fn(&pg_sys::ObjectAddress, Option<&str>);
@@ -25,12 +28,13 @@ struct Provider {
     known: Once,
 }
 
-static PROVIDERS: [Provider; 5] = [
+static PROVIDERS: [Provider; 6] = [
     provider(check_label::<0>),
     provider(check_label::<1>),
     provider(check_label::<2>),
     provider(check_label::<3>),
     provider(check_label::<4>),
+    provider(check_label::<5>),
 ];
 
 const fn provider(
@@ -101,6 +105,22 @@ pub fn get(relation: pg_sys::Oid, column: i32, provider: &CStr) -> Option<String
         pg_sys::pfree(label.cast());
         Some(text)
     }
+}
+
+/// Whether a relation has this label in a snapshot.
+pub fn is_visible(relation: pg_sys::Oid, provider: &CStr, label: &str, snapshot: Snap) -> bool {
+    let catalog = crate::pg::OpenRel::table(CATALOG.0.into(), pg_sys::AccessShareLock);
+    let keys = [(1, pg_sys::F_OIDEQ, relation.into()), (2, pg_sys::F_OIDEQ, pg_sys::RelationRelationId.into())];
+    // SAFETY: the keys are the index's first columns. Columns 4 and 5 are the provider and the label, which are text and not null.
+    let matches = unsafe {
+        row_scan::catalog_rows_at(Some(snapshot), CATALOG.0.into(), CATALOG.1, &keys, |row| {
+            let value = |column| pg_sys::heap_getattr(row, column, catalog.rel().desc(), &mut false);
+            let text = |column| CStr::from_ptr(pg_sys::text_to_cstring(value(column).cast_mut_ptr()));
+            text(4) == provider && text(5).to_bytes() == label.as_bytes()
+        })
+    };
+    catalog.unlock(pg_sys::AccessShareLock);
+    matches.contains(&true)
 }
 
 /// The relations that have a label of this provider. Needs no snapshot.

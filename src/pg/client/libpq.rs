@@ -65,6 +65,11 @@ functions! {
     PQgetResult: fn(Opaque) -> Opaque;
     PQputCopyData: fn(Opaque, *const c_char, c_int) -> c_int;
     PQputCopyEnd: fn(Opaque, *const c_char) -> c_int;
+    PQgetCopyData: fn(Opaque, *mut *mut c_char, c_int) -> c_int;
+    PQfreemem: fn(Opaque);
+    PQconninfoParse: fn(*const c_char, *mut *mut c_char) -> *mut ConnectionOption;
+    PQconninfoFree: fn(*mut ConnectionOption);
+    PQconnectionUsedPassword: fn(Opaque) -> c_int;
     PQgetCancel: fn(Opaque) -> Opaque;
     PQcancel: fn(Opaque, *mut c_char, c_int) -> c_int;
     PQfreeCancel: fn(Opaque);
@@ -109,6 +114,43 @@ fn text(pointer: *const c_char) -> String {
     // SAFETY: null, or a terminated string that the library keeps for the moment.
     let text = (!pointer.is_null()).then(|| unsafe { CStr::from_ptr(pointer) }.to_string_lossy().trim().to_owned());
     text.unwrap_or_default()
+}
+
+/// `PQconninfoOption`.
+#[repr(C)]
+struct ConnectionOption {
+    keyword: *const c_char,
+    defaults: [*const c_char; 2],
+    value: *const c_char,
+    display: [*const c_char; 2],
+    display_size: c_int,
+}
+
+/// The non-empty options of a connection string or URI; `None` if it is invalid.
+pub fn parse_options(connection: &str) -> Result<Option<Vec<(String, String)>>, OrochiError> {
+    let (library, connection) = (library()?, CString::new(connection).unwrap_or_default());
+    // SAFETY: libpq returns null, or an array that ends with a null keyword. Its strings are copied before it is freed.
+    unsafe {
+        let array = (library.PQconninfoParse)(connection.as_ptr(), null_mut());
+        if array.is_null() {
+            return Ok(None);
+        }
+        let all = (0..).map(|index| &*array.add(index)).take_while(|option| !option.keyword.is_null());
+        let given = all.filter(|option| !option.value.is_null() && *option.value != 0);
+        let options = given.map(|it| (text(it.keyword), CStr::from_ptr(it.value).to_string_lossy().into())).collect();
+        (library.PQconninfoFree)(array);
+        Ok(Some(options))
+    }
+}
+
+/// The outcome of [`Connection::copy_data`].
+pub enum CopyData {
+    Read,
+    /// No whole message has been received yet.
+    Pending,
+    /// The statement's result follows.
+    Ended,
+    Failed,
 }
 
 /// What a connection waits for.
@@ -365,6 +407,31 @@ impl Connection {
         }
     }
 
+    /// Passes the next message of a COPY from the server to `read`.
+    #[inline]
+    pub fn copy_data(&self, read: impl FnOnce(&[u8])) -> CopyData {
+        let mut data = null_mut();
+        // SAFETY: a positive result is the length of a buffer that the caller has to free.
+        unsafe {
+            match (self.library.PQgetCopyData)(self.raw.get(), &mut data, 1) {
+                0 => CopyData::Pending,
+                -1 => CopyData::Ended,
+                ..-1 => CopyData::Failed,
+                length => {
+                    read(std::slice::from_raw_parts(data.cast(), length as usize));
+                    (self.library.PQfreemem)(data.cast());
+                    CopyData::Read
+                }
+            }
+        }
+    }
+
+    /// Whether the server has asked for a password.
+    pub fn used_password(&self) -> bool {
+        // SAFETY: the connection is live or null.
+        unsafe { (self.library.PQconnectionUsedPassword)(self.raw.get()) != 0 }
+    }
+
     /// Ends a COPY, with an error if a reason is given.
     pub fn end_copy(&self, reason: Option<&CStr>) -> Progress {
         // SAFETY: null or a terminated string.
@@ -466,7 +533,8 @@ impl Answer {
             1 => Status::Done,
             2 if self.rows() == 0 => Status::Done,
             2 | 9 => Status::Rows,
-            3 => Status::CopyOut,
+            // PGRES_COPY_OUT, and PGRES_COPY_BOTH for replication
+            3 | 8 => Status::CopyOut,
             4 => Status::CopyIn,
             10 => Status::Synced,
             _ => Status::Failed,

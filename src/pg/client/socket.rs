@@ -34,7 +34,13 @@ pub fn terminate_on_input(socket: c_int, is_enabled: bool) -> bool {
 
 /// Whether data, end of file or an error is waiting.
 pub fn has_input(socket: c_int) -> bool {
-    let mut entry = libc::pollfd { fd: socket, events: libc::POLLIN, revents: 0 };
+    await_ready(socket, false, Duration::ZERO)
+}
+
+/// Whether the socket becomes readable, or writable, in time. Serves no interrupts, so any thread may call it.
+pub fn await_ready(socket: c_int, to_write: bool, timeout: Duration) -> bool {
+    let events = if to_write { libc::POLLOUT } else { libc::POLLIN };
+    let mut entry = libc::pollfd { fd: socket, events, revents: 0 };
     // SAFETY: the array has one entry.
-    unsafe { libc::poll(&mut entry, 1, 0) > 0 }
+    unsafe { libc::poll(&mut entry, 1, timeout.as_millis() as c_int) > 0 }
 }

@@ -52,7 +52,7 @@ impl Statement {
                 condition.cast(),
                 filename,
                 is_program,
-                None,
+                self.source,
                 attlist,
                 options,
             );

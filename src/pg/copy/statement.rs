@@ -22,6 +22,8 @@ pub struct Statement {
     environment: *mut pg_sys::QueryEnvironment,
     /// Replaces the file or client as the input, unless it is null.
     pub(super) feed: *const Feed<'static>,
+    /// Replaces the client as the source of the text.
+    pub(super) source: pg_sys::copy_data_source_cb,
 }
 
 impl Statement {
@@ -32,13 +34,19 @@ impl Statement {
         text: *const c_char,
         environment: *mut pg_sys::QueryEnvironment,
     ) -> Self {
-        Self { raw, text, environment, feed: std::ptr::null() }
+        Self { raw, text, environment, feed: std::ptr::null(), source: None }
     }
 
     /// # Safety
     /// `raw` must be a COPY FROM without options. It and `feed` must outlive the value and its input.
     pub(super) unsafe fn with_feed(raw: *mut pg_sys::CopyStmt, feed: &Feed) -> Self {
-        Self { raw, text: c"".as_ptr(), environment: std::ptr::null_mut(), feed: std::ptr::from_ref(feed).cast() }
+        Self {
+            raw,
+            text: c"".as_ptr(),
+            environment: std::ptr::null_mut(),
+            feed: std::ptr::from_ref(feed).cast(),
+            source: None,
+        }
     }
 
     fn get(&self) -> &pg_sys::CopyStmt {

@@ -5,6 +5,7 @@ pub mod inherited;
 pub mod nested_query;
 pub mod output_styles;
 pub mod owned_values;
+mod query;
 pub mod row_feed;
 pub mod row_queue;
 pub mod select;

@@ -38,6 +38,7 @@ tagged! {
     AlterTableStmt: T_AlterTableStmt,
     AlterTypeStmt: T_AlterTypeStmt,
     CommentStmt: T_CommentStmt,
+    CopyStmt: T_CopyStmt,
     CreateExtensionStmt: T_CreateExtensionStmt,
     CreateFunctionStmt: T_CreateFunctionStmt,
     CreatePLangStmt: T_CreatePLangStmt,

@@ -143,6 +143,18 @@ pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
     unsafe { get_partition_parent(partition, true) }
 }
 
+/// Like [`parent`], but accepts any relation, also one that is put apart or dropped concurrently.
+pub fn attached_to(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    const PG_INHERITS: (u32, u32) = (2611, 2680);
+    super::catalog::relations::class(relation).filter(|class| class.relispartition)?;
+    let keys = [(1, pg_sys::F_OIDEQ, relation.into())];
+    // SAFETY: the key is the index's first column, and a row begins with the child and the parent.
+    unsafe {
+        let parent = |row| (*pg_sys::heap_tuple_get_struct::<[pg_sys::Oid; 2]>(row))[1];
+        super::access::row_scan::catalog_rows(PG_INHERITS.0.into(), PG_INHERITS.1, &keys, parent).pop()
+    }
+}
+
 /// Has PostgreSQL not see a partition among those of its table, which this transaction has made. [`put_back`] has to follow in the same transaction.
 pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
     // SAFETY: nobody else knows the tables.

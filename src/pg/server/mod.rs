@@ -151,6 +151,12 @@ pub fn begin_writing() {
     unsafe { pg_sys::GetCurrentTransactionId() };
 }
 
+/// Makes the transaction's changes so far visible to its next snapshot.
+pub fn next_command() {
+    // SAFETY: it raises an error where it is not allowed.
+    unsafe { pg_sys::CommandCounterIncrement() };
+}
+
 /// The id that the next transaction will get, with its epoch.
 pub fn next_transaction_id() -> u64 {
     // SAFETY: reads shared memory.

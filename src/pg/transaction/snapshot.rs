@@ -31,6 +31,12 @@ impl Snap {
         Self(snapshot)
     }
 
+    /// That of the running statement, for use during it.
+    pub fn active() -> Option<Self> {
+        // SAFETY: the stack of active snapshots is not empty.
+        unsafe { pg_sys::ActiveSnapshotSet().then(|| Self(pg_sys::GetActiveSnapshot())) }
+    }
+
     /// `SnapshotAny`.
     #[inline]
     pub fn any() -> Self {
