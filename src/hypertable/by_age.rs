@@ -4,12 +4,15 @@ use super::continuous::retention::{self, Dependents};
 use super::continuous::storage_or_self;
 use super::created;
 use super::definition::{Definition, TimeColumn};
+use super::horizon::Horizon;
 use super::key::Kind;
 use super::moment;
 use super::span::Span;
 use crate::audit::{self, Effect};
 use crate::cluster::connection::participant;
 use crate::cluster::tables::{here, others};
+use crate::pg::catalog::{label, relations};
+use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::pg_sys::{self, Oid};
@@ -72,13 +75,17 @@ impl Choice {
     /// The times of the chosen chunks on all nodes, in the ticks of aggregates' buckets.
     fn spans(&self, hypertable: Oid) -> Vec<Span> {
         let kind = look_at(hypertable, |_, column| column.kind);
+        self.all_spans(hypertable).into_iter().map(|span| kind.bucket_span(span)).collect()
+    }
+
+    /// The same in the ticks of the time column.
+    fn all_spans(&self, hypertable: Oid) -> Vec<Span> {
         let ticks: Vec<i64> =
             self.on_other_nodes(hypertable, "chunk_bounds").iter().filter_map(|tick| tick.parse().ok()).collect();
         ticks
             .chunks_exact(2)
             .map(|pair| Span { first: pair[0], last: pair[1] })
             .chain(self.local_spans(hypertable))
-            .map(|span| kind.bucket_span(span))
             .collect()
     }
 
@@ -111,6 +118,21 @@ impl Choice {
             None => dependents.invalidate(&spans),
         }
         true
+    }
+
+    /// Tells the hypertable's mirror, if it has one, to ignore the times that will be dropped. False if there are none.
+    fn prepare_mirror(&self, hypertable: Oid) -> bool {
+        if label::get(hypertable, 0, label::MIRROR).is_none() {
+            return true;
+        } else if *self != (Self { older_than: self.older_than, ..Self::default() }) {
+            let what = "only the oldest chunks of a mirrored table can be dropped".into();
+            OrochiError::Unsupported { what, hint: Some("Choose them with older_than alone.") }.raise();
+        } else if self.all_spans(hypertable).is_empty() {
+            return false;
+        }
+        done(Spi::run(&format!("LOCK TABLE {}", relations::sql_name(hypertable))));
+        let end = self.all_spans(hypertable).iter().map(|span| span.last.saturating_add(1)).max();
+        end.map(|end| look_at(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
     }
 
     /// Drops those that this node has, and returns their names. The caller has checked permissions.
@@ -220,7 +242,7 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
         others::take_turn(wanted.hypertable);
         wanted.require_limits().or_raise();
         let mut choice = wanted.choice().or_raise();
-        if !choice.prepare_aggregates(wanted.hypertable) {
+        if !choice.prepare_aggregates(wanted.hypertable) || !choice.prepare_mirror(wanted.hypertable) {
             return Vec::new();
         }
         let mut names = choice.drop(wanted.hypertable);

@@ -4,6 +4,7 @@
 //! - [`key`], [`cuid`], [`definition`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
 //! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
+//! - [`horizon`]: what retention has dropped from the target of a mirror.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
 //! - [`stale_plans`]: replanning for chunks that are newer than a plan. [`plan_notes`]: what plans record for that.
@@ -24,6 +25,7 @@ mod cuid;
 mod definition;
 mod earliest;
 pub mod guard;
+pub mod horizon;
 pub mod interval;
 pub mod key;
 mod length;

@@ -1,0 +1,69 @@
+//! The errors of mirrors, and how a worker classifies them.
+
+use crate::pg::error::OrochiError;
+use crate::pg::error::report::Report;
+use crate::pg::pg_sys::panic::CaughtError;
+use crate::pg::server::worker;
+use pgrx::{PgSqlErrorCode, PgTryBuilder};
+use std::cell::Cell;
+use std::panic::AssertUnwindSafe;
+
+pub const RESYNC_HINT: &str = "Copy the table again with orochi.resync_mirror().";
+const SCHEMA_CHANGED: &str = "the source's schema has changed";
+
+pub fn not_ready(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {
+    let sqlstate = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
+    OrochiError::NotDone { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
+}
+
+pub fn differs(what: String, detail: String) -> OrochiError {
+    OrochiError::NotDone { what, sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION, detail, hint: Some(RESYNC_HINT) }
+}
+
+pub fn diverged(table: &str, detail: impl Into<String>) -> OrochiError {
+    differs(format!("table {table} has diverged from its source"), detail.into())
+}
+
+/// Abandons the uncommitted work. The next session begins with a synchronization.
+pub fn schema_changed() -> OrochiError {
+    OrochiError::NotDone {
+        what: SCHEMA_CHANGED.into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+        detail: "The mirror continues with a new snapshot.".into(),
+        hint: None,
+    }
+}
+
+pub fn protocol(detail: impl Into<String>) -> OrochiError {
+    OrochiError::NotDone {
+        what: "unexpected message from the mirror's source".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_PROTOCOL_VIOLATION,
+        detail: detail.into(),
+        hint: None,
+    }
+}
+
+pub fn is_schema_change(error: &Report) -> bool {
+    error.message == SCHEMA_CHANGED
+}
+
+/// Whether a retry may succeed without a repair: connections, shutdowns, conflicts and locks.
+pub fn is_transient(error: &Report) -> bool {
+    ["08", "40", "57", "53300", "55006", "55P03"].iter().any(|prefix| error.sqlstate.starts_with(prefix))
+}
+
+/// Like [`worker::attempt`], but keeps the hint.
+pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
+    let hint = Cell::new(None);
+    let shared = AssertUnwindSafe(&hint);
+    let keep_hint = |caught: CaughtError| {
+        if let CaughtError::PostgresError(report) | CaughtError::ErrorReport(report) = &caught {
+            shared.set(report.hint().map(str::to_owned));
+        }
+        caught.rethrow()
+    };
+    worker::attempt(|| PgTryBuilder::new(AssertUnwindSafe(body)).catch_others(keep_hint).execute()).map_err(|failure| {
+        let (sqlstate, message, detail) = (worker::sqlstate_text(failure.sqlstate), failure.message, failure.detail);
+        Box::new(Report { sqlstate, message, detail, hint: hint.take(), ..Report::default() })
+    })
+}

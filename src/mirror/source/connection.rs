@@ -1,0 +1,176 @@
+//! A connection to the source. Its waits are interruptible, and its errors are raised with the source's SQLSTATE.
+
+use super::SHARED_SETTINGS;
+use super::endpoint::{self, Endpoint};
+use crate::mirror::errors;
+use crate::pg::client::libpq::{Answer, Connection, CopyData, NoticeHandler, Progress, Status};
+use crate::pg::client::socket;
+use crate::pg::error::report::Report;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::server::process;
+use pgrx::PgSqlErrorCode;
+use serde::de::DeserializeOwned;
+use std::ffi::CString;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Short waits for locks keep the source's own statements from queuing behind ours. Keepalives release our locks if this machine vanishes.
+const SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit = local; SET max_parallel_workers_per_gather = 0;
+    SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5;
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout')";
+static IGNORE_NOTICE: NoticeHandler = |_| {};
+
+/// Statements have no time limit, since a copy can take hours. TCP keepalives detect a lost source.
+pub struct Source {
+    pub(super) connection: Connection,
+}
+
+impl Source {
+    pub fn connect(endpoint: &Endpoint) -> Self {
+        Self::open(endpoint, "false")
+    }
+
+    pub fn connect_for_replication(endpoint: &Endpoint) -> Self {
+        Self::open(endpoint, "database")
+    }
+
+    fn open(endpoint: &Endpoint, replication: &str) -> Self {
+        let given = endpoint.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let all = given.chain([("replication", replication), ("client_encoding", "UTF8")]);
+        let owned = Vec::from_iter(all.map(|(name, value)| (terminated(name), terminated(value))));
+        let parameters = Vec::from_iter(owned.iter().map(|(name, value)| (name.as_c_str(), value.as_c_str())));
+        let source = Self { connection: Connection::start(&parameters).or_raise() };
+        source.connection.on_notice(&IGNORE_NOTICE);
+        let seconds = endpoint.get("connect_timeout").and_then(|seconds| seconds.parse().ok());
+        source.log_in(seconds.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs)).or_raise();
+        if endpoint.needs_password && !source.connection.used_password() {
+            endpoint::password_required().raise();
+        }
+        let shared = SHARED_SETTINGS.iter().map(|(name, value)| {
+            format!("SELECT pg_catalog.set_config('{}', '{}', false);", name.to_string_lossy(), value.to_string_lossy())
+        });
+        source.run(&(String::from_iter(shared) + SETTINGS));
+        source
+    }
+
+    fn log_in(&self, timeout: Duration) -> Result<(), OrochiError> {
+        let failed = |detail| OrochiError::NotDone {
+            what: "could not connect to the mirror's source".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION,
+            detail,
+            hint: Some("Check the source and the connection string, which orochi.alter_mirror() changes."),
+        };
+        let (started, mut progress) = (Instant::now(), Progress::Write);
+        while progress != Progress::Done {
+            let (socket, writes) = (self.connection.socket(), progress == Progress::Write);
+            if progress == Progress::Failed || socket < 0 {
+                return Err(failed(self.connection.message()));
+            } else if started.elapsed() > timeout {
+                return Err(failed(format!("It did not answer within {} seconds.", timeout.as_secs())));
+            }
+            process::wait_for_socket(socket, writes, POLL_INTERVAL);
+            if socket::await_ready(socket, writes, Duration::ZERO) {
+                progress = self.connection.go_on_connecting();
+            }
+        }
+        Ok(())
+    }
+
+    pub fn major_version(&self) -> u32 {
+        let version = self.connection.parameter(c"server_version");
+        version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse().ok()).unwrap_or(0)
+    }
+
+    /// Runs statements or a replication command, and returns the first row of the last result. A COPY is left running.
+    pub fn run(&self, statements: &str) -> Vec<String> {
+        let answer = self.finish(self.connection.send_script(&terminated(statements)));
+        let Some(answer) = answer.filter(|answer| answer.rows() > 0) else { return Vec::new() };
+        (0..answer.columns())
+            .map(|column| answer.value(0, column).unwrap_or_default().to_string_lossy().into())
+            .collect()
+    }
+
+    /// The rows of a query whose only column is JSON.
+    pub fn query<T: DeserializeOwned>(&self, query: &str, parameters: &[&str]) -> Vec<T> {
+        let parameters = Vec::from_iter(parameters.iter().map(|value| Some(terminated(value))));
+        let Some(answer) = self.finish(self.connection.send(&terminated(query), &parameters)) else {
+            return Vec::new();
+        };
+        let values = (0..answer.rows()).filter_map(|row| answer.value(row, 0));
+        let parsed = values.map(|json| serde_json::from_slice(json.to_bytes()));
+        parsed.map(|row| row.map_err(|error| errors::protocol(error.to_string())).or_raise()).collect()
+    }
+
+    /// The value of an expression that is not NULL.
+    pub fn value<T: DeserializeOwned>(&self, expression: &str, parameters: &[&str]) -> T {
+        let found = self.query(&format!("SELECT to_json(({expression}))"), parameters).pop();
+        found.ok_or_else(|| errors::protocol("A query has returned no value.")).or_raise()
+    }
+
+    /// Appends the next row of a running COPY. False once that has ended successfully.
+    pub fn read_row(&self, buffer: &mut Vec<u8>) -> bool {
+        loop {
+            match self.connection.copy_data(|row| buffer.extend_from_slice(row)) {
+                CopyData::Read => return true,
+                CopyData::Pending => {
+                    if !socket::has_input(self.connection.socket()) {
+                        self.wait(Progress::Read);
+                    }
+                    if self.connection.receive() == Progress::Failed {
+                        self.wait(Progress::Failed);
+                    }
+                }
+                CopyData::Failed => self.wait(Progress::Failed),
+                CopyData::Ended => {
+                    self.finish(true);
+                    return false;
+                }
+            }
+        }
+    }
+
+    fn finish(&self, is_sent: bool) -> Option<Answer> {
+        self.drive(|| if is_sent { self.connection.flush() } else { Progress::Failed });
+        let mut last: Option<Answer> = None;
+        loop {
+            self.drive(|| if self.connection.has_result() { Progress::Done } else { self.connection.receive() });
+            match self.connection.result() {
+                Some(answer) if answer.status() == Status::CopyOut => return None,
+                Some(answer) => last = last.filter(|last| last.status() == Status::Failed).or(Some(answer)),
+                None => break,
+            }
+        }
+        if last.as_ref().is_some_and(|answer| answer.status() == Status::Failed) {
+            failure(&self.connection, last).raise();
+        }
+        last
+    }
+
+    fn drive(&self, step: impl Fn() -> Progress) {
+        std::iter::repeat_with(step).take_while(|progress| *progress != Progress::Done).for_each(|it| self.wait(it));
+    }
+
+    fn wait(&self, progress: Progress) {
+        if progress == Progress::Failed || self.connection.socket() < 0 {
+            failure(&self.connection, None).raise();
+        }
+        process::wait_for_socket(self.connection.socket(), progress == Progress::Write, POLL_INTERVAL);
+    }
+}
+
+/// The source's error, or else a lost connection. Any thread may call it.
+pub(super) fn failure(connection: &Connection, answer: Option<Answer>) -> Report {
+    match answer.map(|answer| answer.report()).filter(|report| !report.sqlstate.is_empty()) {
+        Some(report) => Report { message: format!("error on the mirror's source: {}", report.message), ..report },
+        None => Report {
+            sqlstate: "08006".into(),
+            message: "lost the connection to the mirror's source".into(),
+            detail: Some(connection.message()).filter(|message| !message.is_empty()),
+            ..Report::default()
+        },
+    }
+}
+
+fn terminated(text: &str) -> CString {
+    CString::new(text).unwrap_or_default()
+}

@@ -1,0 +1,151 @@
+//! The background worker of a mirror. It connects as the owner, and retries after errors until it is terminated.
+
+use super::catalog::{Mirror, State, Table, TableState};
+use super::session::{self, Session};
+use super::source::{SHARED_SETTINGS, slot};
+use super::{errors, supervisor};
+use crate::pg::error::report::Report;
+use crate::pg::memory::exhaustion::ExitOnExhaustion;
+use crate::pg::pg_sys::{Datum, ExclusiveLock, Oid};
+use crate::pg::server::{self, process, session_settings, worker};
+use pgrx::bgworkers::BackgroundWorker;
+use pgrx::datum::JsonB;
+use pgrx::{PgLogLevel, pg_guard};
+use serde_json::json;
+use std::ffi::CStr;
+use std::time::{Duration, Instant};
+
+/// Its `backend_type` in `pg_stat_activity`.
+pub const KIND: &str = "orochi mirror";
+const TRANSIENT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Each attempt makes the source decode or copy again, so the delay grows.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const SETTINGS: &[(&CStr, &CStr)] = &[
+    // The source has fired the triggers and checked the foreign keys.
+    (c"session_replication_role", c"replica"),
+    (c"orochi.protect_mirrors", c"off"),
+    (c"orochi.ignore_sealed_writes", c"on"),
+    (c"lock_timeout", c"0"),
+];
+
+/// False if `max_worker_processes` is exhausted.
+pub fn start(mirror: i32, owner: Oid) -> bool {
+    let argument = u64::from(server::database::current().to_u32()) << 32 | u64::from(owner.to_u32());
+    worker::WorkerSpec { kind: KIND, function: "orochi_mirror_main", argument }.start_now_with(&mirror.to_string())
+}
+
+#[pg_guard]
+#[unsafe(no_mangle)]
+pub extern "C-unwind" fn orochi_mirror_main(argument: Datum) {
+    let packed = argument.value() as u64;
+    let Ok(id) = BackgroundWorker::get_extra().parse() else { return };
+    process::leave_threads_at_exit();
+    worker::begin_as(Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
+    let _protection = ExitOnExhaustion::enter(None);
+    worker::in_transaction(|| {
+        worker::set(SHARED_SETTINGS);
+        worker::set(SETTINGS);
+        if !session_settings::get(c"transaction_timeout").is_empty() {
+            worker::set(&[(c"transaction_timeout", c"0")]);
+        }
+    });
+    worker::yield_in_deadlocks();
+    if server::transaction(|| claim(id)) {
+        run(id);
+    }
+}
+
+fn claim(id: i32) -> bool {
+    server::begin_writing();
+    let (mirror, lock) = (Mirror::read("mirror_id = $1 FOR NO KEY UPDATE", id.into()), supervisor::worker_lock(id));
+    let Some(mirror) = mirror.filter(|it| it.owner == server::current_user() && !supervisor::mirror_has_worker(id))
+    else {
+        return false;
+    };
+    lock.acquire_for_session(ExclusiveLock);
+    mirror.update("pid = pg_backend_pid()", &[]);
+    true
+}
+
+fn run(id: i32) {
+    let read = || server::transaction(|| Mirror::read("mirror_id = $1", id.into()));
+    let (mut needs_sync, mut failures, memory) = (false, 0, worker::WorkMemory::new());
+    while let Some(before) = read() {
+        let (started, position) = (Instant::now(), before.applied_lsn);
+        let Ok(Err(error)) = memory.guarded(|| errors::attempt(|| work(before, &mut needs_sync))) else { return };
+        let Some(mirror) = read() else { return };
+        failures = if mirror.error.is_none() && mirror.applied_lsn != position && is_copied(&mirror) {
+            1
+        } else {
+            failures + 1
+        };
+        needs_sync |= errors::is_schema_change(&error);
+        // A first error is not reported: concurrent DDL on the source can cause almost any, and the next session follows it.
+        if failures == 1 && mirror.state == State::Running {
+            continue;
+        }
+        if !errors::is_transient(&error) {
+            errors::attempt(|| read().map(abandon_slot)).ok();
+        }
+        report(&mirror, &error);
+        if mirror.state != State::Running {
+            return;
+        }
+        worker::report_activity(None);
+        let backoff = Duration::from_secs(1 << (failures - 2).min(6)).max(started.elapsed()).min(MAX_RETRY_DELAY);
+        let retry = Instant::now() + if errors::is_transient(&error) { TRANSIENT_RETRY_DELAY } else { backoff };
+        while let Some(delay) = retry.checked_duration_since(Instant::now()) {
+            process::wait_or_exit(delay, 0);
+        }
+        worker::reload_settings();
+    }
+}
+
+fn is_copied(mirror: &Mirror) -> bool {
+    server::transaction(|| mirror.tables()).iter().all(|table| table.state != TableState::Copying)
+}
+
+fn work(mirror: Mirror, needs_sync: &mut bool) {
+    if mirror.state != State::Running && (mirror.state == State::Failed || !mirror.owns_slot) {
+        return;
+    }
+    let mut session = Session::open(mirror);
+    if session.mirror.state != State::CutOver {
+        session.check_source();
+    }
+    if session.mirror.state == State::Running {
+        session.run(needs_sync);
+    }
+    if session.mirror.state == State::CutOver {
+        session.applier = None;
+        session::await_durability();
+        slot::clean_up(&session.control, &session.mirror);
+        server::transaction(|| {
+            session.mirror.update("owns_slot = false, retained_wal_bytes = NULL, safe_wal_bytes = NULL", &[])
+        });
+    }
+    server::transaction(|| session.mirror.update("error = NULL", &[]));
+}
+
+/// A mirror that fails before it has copied anything must not retain WAL on the source.
+fn abandon_slot(mirror: Mirror) {
+    let is_unused =
+        mirror.applied_lsn.is_none() || !server::transaction(|| mirror.tables()).iter().any(Table::is_streamed);
+    if is_unused && mirror.state == State::Running && mirror.owns_slot {
+        server::transaction(|| {
+            mirror.update("applied_lsn = NULL, retained_wal_bytes = NULL, safe_wal_bytes = NULL", &[])
+        });
+        let session = Session::open(mirror);
+        slot::drop_slot(&session.control, &session.mirror.slot);
+    }
+}
+
+/// Stores an error for `orochi.mirrors`, and logs it unless it repeats the last one.
+pub fn report(mirror: &Mirror, error: &Report) {
+    server::transaction(|| {
+        if mirror.error.as_ref().is_none_or(|last| last.message != error.message) {
+            Report { context: Some(format!("mirror \"{}\"", mirror.name)), ..error.clone() }.emit(PgLogLevel::LOG);
+        }
+        mirror.update("error = $1, is_waiting = $2", &[JsonB(json!(error)).into(), errors::is_transient(error).into()]);
+    });
+}
