@@ -98,6 +98,14 @@ groups:
           summary: "Pipeline {{ $labels.pipeline }} on {{ $labels.instance }} is far behind"
           description: orochi.pipeline_lag() shows the lag of each partition or file.
 
+      - alert: OrochiMirrorBehind
+        expr: (orochi_mirror_failing == 1 or orochi_mirror_lag_seconds > 900) and on (job, instance) orochi_primary == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} on {{ $labels.instance }} is failing or far behind"
+          description: Its source retains WAL. orochi.mirror_status() has the cause.
+
       - alert: OrochiWorkerDown
         expr: orochi_worker_up == 0 and on (job, instance) orochi_primary == 1
         for: 5m

@@ -10,6 +10,7 @@ mod functions;
 mod hooks;
 mod hypertable;
 mod jobs;
+mod mirror;
 mod monitor;
 mod objects;
 mod partitioning;
@@ -44,6 +45,7 @@ pub extern "C-unwind" fn _PG_init() {
     hypertable::init();
     jobs::init();
     pipelines::init();
+    mirror::init();
     objects::init();
     tiers::init();
     status::init();
@@ -60,6 +62,7 @@ fn define_settings() {
     execution::settings::init();
     hypertable::settings::init();
     jobs::settings::init();
+    mirror::settings::init();
     monitor::health::settings::init();
     objects::settings::init();
     pipelines::settings::init();

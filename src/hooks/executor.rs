@@ -9,6 +9,7 @@ use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
 use pgrx::pg_guard;
 
@@ -16,6 +17,10 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
     // SAFETY: core's arguments.
     unsafe {
         reserve::hold();
+        if flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 && crate::mirror::guard::may_concern(Ref::of(query)) {
+            reserve::require();
+            crate::mirror::guard::check_query(&Ref::of(query));
+        }
         let may_be_distributed = cluster::placement::may_concern(query, flags);
         let is_counted = may_be_distributed && {
             reserve::require();

@@ -196,6 +196,10 @@ impl Call {
                 reserve::require();
                 hypertable::continuous::restore::before_copy(node.cast());
             }
+            if tag == NodeTag::T_CopyStmt {
+                reserve::require();
+                crate::mirror::guard::check_copy(&Ref::of(node.cast()));
+            }
             if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
                 reserve::require();
                 columnar::rewrites::check_copy(node.cast());

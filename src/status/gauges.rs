@@ -1,4 +1,4 @@
-//! Gauges for Raft, replication, shard moves, pipelines and tiers.
+//! Gauges for Raft, replication, shard moves, pipelines, mirrors and tiers.
 
 use super::reports::{self, Report};
 use super::storage;
@@ -12,6 +12,7 @@ struct Gauge(&'static str, &'static str, &'static [&'static str], &'static str);
 
 const MEMBER: &[&str] = &["node", "member"];
 const PIPELINE: &[&str] = &["database", "pipeline"];
+const MIRROR: &[&str] = &["database", "mirror"];
 const TIER: &[&str] = &["database", "table", "tier"];
 
 #[rustfmt::skip]
@@ -48,6 +49,15 @@ const SOURCES: &[(&str, Report, &[Gauge])] = &[
         Gauge("pipeline_lag_bytes", "lag_bytes", PIPELINE, "Bytes of files or S3 objects that the pipeline has yet to load."),
         Gauge("pipeline_rejected_messages", "rejected", PIPELINE, "Messages that the pipeline has rejected as dead letters."),
         Gauge("pipeline_last_message_age_seconds", "idle", PIPELINE, "Time since the pipeline last committed a message."),
+    ]),
+    ("mirrors", reports::mirrors, &[
+        Gauge("mirror_streaming", "streaming", MIRROR, "1 if the mirror has copied all tables, and applies their changes."),
+        Gauge("mirror_failing", "failing", MIRROR, "1 if the mirror's status is waiting, failing or failed."),
+        Gauge("mirror_lag_seconds", "lag_seconds", MIRROR, "Age of the source's state that the mirror shows."),
+        Gauge("mirror_lag_bytes", "lag_bytes", MIRROR, "WAL of the source that the mirror has yet to apply."),
+        Gauge("mirror_retained_wal_bytes", "retained_wal_bytes", MIRROR, "WAL that the mirror's slot retains on the source."),
+        Gauge("mirror_copied_rows", "rows_copied", MIRROR, "Rows that the latest copies of the mirror's tables have loaded."),
+        Gauge("mirror_applied_changes", "changes", MIRROR, "Row changes that the mirror has applied since its creation."),
     ]),
     ("tiers", storage::by_tier, &[
         Gauge("tier_chunks", "chunks", TIER, "Chunks, shards or unpartitioned tables in the tier."),

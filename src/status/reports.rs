@@ -150,6 +150,14 @@ pub fn pipelines() -> Vec<Value> {
     server::as_superuser(|| hosted::locally(|| query(&sql)))
 }
 
+/// Without connection strings and error texts.
+pub fn mirrors() -> Vec<Value> {
+    let sql = "SELECT current_database() AS database, name AS mirror, status, tables, tables_ready, rows_copied, changes, lag_bytes, retained_wal_bytes,
+            extract(epoch FROM lag) AS lag_seconds, date_trunc('second', lag) AS lag, status = 'streaming' AS streaming, status IN ('waiting', 'failing', 'failed') AS failing
+        FROM orochi_internal.local_mirrors WHERE status <> 'cut over' ORDER BY failing DESC, name";
+    if crate::mirror::is_installed() { query(sql) } else { Vec::new() }
+}
+
 pub fn health() -> Vec<Value> {
     query("SELECT * FROM orochi.health() WITH ORDINALITY ORDER BY status = 'ok', status = 'warn', ordinality")
 }

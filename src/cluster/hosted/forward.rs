@@ -1,4 +1,4 @@
-//! Calls a function of schema `orochi` on the host, as the current user and in the current transaction. The host checks privileges.
+//! Calls a function, by default of schema `orochi`, on the host, as the current user and in the current transaction. The host checks privileges.
 
 use super::rows::Rows;
 use crate::cluster::connection;
@@ -32,6 +32,7 @@ fn send(node: NodeId, output: &str, function: &str, arguments: &[DatumWithOid]) 
         casts.push(format!("${number}::pg_catalog.{name}"));
         values.push(text("SELECT $1::text", argument).and_then(|value| CString::new(value).ok()));
     }
-    let statement = format!("SELECT {output} FROM orochi.{function}({}) r", casts.join(", "));
+    let schema = if function.contains('.') { "" } else { "orochi." };
+    let statement = format!("SELECT {output} FROM {schema}{function}({}) r", casts.join(", "));
     connection::to(node).and_then(|link| link.query_user_text(&statement, &values)).and_then(Rows::new).or_raise()
 }

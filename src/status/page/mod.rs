@@ -11,11 +11,12 @@ use table::{Column, escape, text};
 pub const STYLE: &str = include_str!("style.css");
 
 /// In the order of collection. Health is last because it can wait for other nodes; the Raft worker can be slow too.
-pub const REPORTS: [Report; 7] = [
+pub const REPORTS: [Report; 8] = [
     reports::server,
     reports::shard_balance,
     reports::recent_moves,
     reports::pipelines,
+    reports::mirrors,
     storage::by_tier,
     reports::members,
     reports::health,
@@ -102,6 +103,21 @@ const PIPELINES: Section = Section {
         ("Lag", "lag_bytes", Bytes),
     ],
 };
+const MIRRORS: Section = Section {
+    id: "mirrors",
+    title: "Mirrors",
+    scope: "this server",
+    when_empty: "No mirrors.",
+    columns: &[
+        ("Name", "mirror", Name),
+        ("Status", "status", Badge),
+        ("Tables", "tables", Number),
+        ("Ready", "tables_ready", Number),
+        ("Changes", "changes", Number),
+        ("Lag", "lag", Text),
+        ("Retained WAL", "retained_wal_bytes", Bytes),
+    ],
+};
 const TIERS: Section = Section {
     id: "tiers",
     title: "Tiers",
@@ -153,7 +169,7 @@ pub fn query_string(database: &str) -> String {
 /// Takes the results of [`REPORTS`], and does not call PostgreSQL.
 pub fn render(database: &str, databases: &[String], results: [Rows; REPORTS.len()]) -> String {
     let is_complete = results.iter().all(Result::is_ok);
-    let [server, shards, moves, pipelines, tiers, members, health] = results;
+    let [server, shards, moves, pipelines, mirrors, tiers, members, health] = results;
     let has = |rows: &Rows, field: &str, value: &str| rows.iter().flatten().any(|row| row[field] == value);
     let (tone, verdict) = if has(&health, "status", "fail") || has(&members, "state", "unreachable") {
         ("bad", "Degraded")
@@ -177,6 +193,7 @@ pub fn render(database: &str, databases: &[String], results: [Rows; REPORTS.len(
         SHARDS.render(&shards, ""),
         MOVES.render(&moves, ""),
         PIPELINES.render(&pipelines, ""),
+        MIRRORS.render(&mirrors, ""),
         TIERS.render(&tiers, ""),
         COMPRESSION.render(&filter(&tiers, |row| !row["ratio"].is_null() || row["chunks"].is_null()), ""),
     ];

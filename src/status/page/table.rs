@@ -75,7 +75,7 @@ pub fn escape(text: &str) -> String {
 
 fn tone(state: &str) -> &'static str {
     match state {
-        "ok" | "up" | "in sync" | "running" | "done" => "good",
+        "ok" | "up" | "in sync" | "running" | "streaming" | "done" => "good",
         "warn" | "out of sync" | "waiting" | "unavailable" => "warn",
         "fail" | "unreachable" | "failed" | "failing" | "incomplete" => "bad",
         "cold" | "frozen" => "cold",

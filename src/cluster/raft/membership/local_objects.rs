@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 
 pub const QUERY: &str = include_str!("local_objects.sql");
 
-/// The statements that move a node's jobs and pipelines to node `$1`, and whether they pause it. Files may exist on one machine only.
+/// The statements that move a node's jobs, pipelines and mirrors to node `$1`, and whether they pause it. Files may exist on one machine only.
 const MOVES: &CStr = c"SELECT pg_catalog.format('pipeline %I', name), pg_catalog.format($$
             WITH paused AS (UPDATE orochi_internal.pipeline SET state = 'paused', trouble = 'its node was drained, and node %2$s may not have its files'
                 WHERE pipeline_id = %1$s AND source_type = 'file' AND state = 'running' RETURNING 1)
             SELECT orochi.move_pipeline(%1$s, %2$s), pg_catalog.count(*) > 0 FROM paused$$, pipeline_id, $1::int) FROM orochi.pipelines
     UNION ALL SELECT pg_catalog.format('job %s (%s)', job_id, proc), pg_catalog.format('SELECT orochi.move_job(%s, %s), false', job_id, $1::int)
-        FROM orochi_internal.job WHERE hypertable IS NULL";
+        FROM orochi_internal.job WHERE hypertable IS NULL
+    UNION ALL SELECT pg_catalog.format('mirror %I', name), pg_catalog.format('SELECT NULL, false FROM orochi.move_mirror(%L, %s)', name, $1::int) FROM orochi.mirrors";
 const NODE_SCOPE: &CStr = c"SET orochi.job_scope = node";
 /// Each waits up to a minute for its worker.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -104,7 +105,10 @@ pub fn move_local_objects(map: &ClusterMap, node: NodeId) -> Result<(), OrochiEr
         let [Some(name), Some(call)] = &row[..] else { continue };
         let moved = session.query(&CString::new(call.as_str()).unwrap_or_default(), &[], Instant::now() + MOVE_TIMEOUT);
         let moved = moved.map_err(|cause| not_moved(name, cause))?.concat();
-        let [Some(id), Some(is_paused)] = &moved[..] else { continue };
+        let [Some(id), Some(is_paused)] = &moved[..] else {
+            pgrx::notice!("moved {name} to node {heir}");
+            continue;
+        };
         pgrx::notice!("moved {name} to node {heir}, where its ID is {id}");
         if is_paused == "t" {
             pgrx::warning!("{name} is paused: call orochi.resume_pipeline({id}) once node {heir} has its files");
