@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 import data
-from sides import HERE, METHOD, SCHEMAS, TABLES, Sides, show, statements, title
+from sides import HERE, METHOD, SCHEMAS, TABLES, Sides, connect, show, statements, title
 
 CHECKSUM = "SELECT count(*), sum(dep_delay), sum(arr_delay), sum(hashtext(f::text)::bigint) FROM flights f"
 
@@ -66,6 +66,25 @@ def parts(sides):
         sides.table(sql)
 
 
+def mirror(sides, source):
+    """Mirrors the database of the connection `source`, which is on the same server and has no extension."""
+    def run(side, sql):
+        print(f"  {side}=# {sql};")
+        (source.cursor().execute if side == "source" else sides.run)(sql)
+
+    run("source", "CREATE TABLE bookings (id serial PRIMARY KEY, origin text, fare numeric)")
+    run("source", "INSERT INTO bookings (origin, fare) SELECT (ARRAY['EWR', 'JFK', 'LGA'])[i % 3 + 1], 80 + i % 400 FROM generate_series(1, 50000) i")
+    run("demo", f"SELECT orochi.create_mirror('bookings', 'dbname={source.info.dbname}')")
+    run("demo", "CALL orochi.wait_for_mirror('bookings')")
+    run("source", "ALTER TABLE bookings ADD cabin text DEFAULT 'economy'")
+    run("source", "UPDATE bookings SET cabin = 'business' WHERE fare > 450")
+    run("demo", "CALL orochi.verify_mirror('bookings')")
+    print("  " + sides.connection.notices[-1])
+    sides.table("SELECT cabin, count(*) AS bookings, round(avg(fare)) AS fare FROM bookings GROUP BY cabin ORDER BY cabin")
+    print()
+    sides.table("SELECT name, status, rows_copied, changes, lag FROM orochi.mirrors")
+
+
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--socket", required=True, help="directory of the server's socket")
@@ -87,6 +106,10 @@ def main():
     changes(sides)
     title("One example of each other part (demo/parts.sql)")
     parts(sides)
+    title("A live columnar mirror of another database")
+    sides.run("DROP DATABASE IF EXISTS demo_source WITH (FORCE)")
+    sides.run("CREATE DATABASE demo_source")
+    mirror(sides, connect(arguments.socket, "demo_source"))
     title("SELECT * FROM orochi.health()")
     sides.table("SELECT * FROM orochi.health()")
     print("\nmake psql connects (columnar tables in schema public, heaps in schema heap); make stop ends the server.")

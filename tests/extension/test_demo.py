@@ -82,6 +82,16 @@ def test_parts(server, database, tmp_path, monkeypatch, capsys):
     connection.close()
 
 
+@pytest.mark.slow
+def test_mirror(make_server, capsys):
+    server = make_server(config={"max_slot_wal_keep_size": "1GB"})
+    server.query("CREATE EXTENSION orochi")
+    server.query("CREATE DATABASE source")
+    demo.mirror(OwnSides(server.connect()), server.connect("source"))
+    shown = capsys.readouterr().out
+    assert all(text in shown for text in ("rows: 50000", "3625", "streaming"))
+
+
 def _rows(both):
     both.use("columnar")
     return both.run("SELECT count(*) FROM flights")[0][0][0]
