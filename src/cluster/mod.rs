@@ -19,6 +19,7 @@
 //! - [`sequence_home`]: the node with a sequence's counter. [`sequence_values`]: `currval` and `lastval`.
 //! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
 //! - [`statistics`]: planner statistics of unsharded tables.
+//! - [`stream`]: the rows that each node publishes.
 //! - [`removal`]: stops writes on a removed node.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
 //! - [`hosted`]: access to the jobs and pipelines of other nodes.
@@ -51,6 +52,7 @@ mod shard_pruning;
 mod shippable;
 pub mod snapshot;
 mod statistics;
+pub mod stream;
 pub mod tables;
 pub mod transaction;
 pub mod unseen;

@@ -31,7 +31,7 @@ pub fn is_removed() -> bool {
 }
 
 /// Whether it was, and this was its distributed database. With an unreadable map, every database may have been.
-fn is_former_database() -> bool {
+pub fn is_former_database() -> bool {
     let former_map = || serde_json::from_slice::<ClusterMap>(&std::fs::read(map::FORMER_FILE).ok()?).ok();
     is_removed()
         && database::current() != Oid::INVALID

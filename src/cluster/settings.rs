@@ -2,6 +2,7 @@
 
 use crate::pg::server::guc::{boolean, int, text};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
+use std::ffi::CString;
 
 /// How far a feature reaches that PostgreSQL scopes to one server.
 #[derive(Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
@@ -32,9 +33,57 @@ static LARGE_OBJECT_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::C
 static JOB_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// A listener cannot know through which node a sender is connected.
 static NOTIFY_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+static READ_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+/// Twice the time after which a subscriber reconnects.
+static CONSUMER_TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(10_000);
+static IGNORED_SLOTS: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
+/// Off, because subscriptions silently skip the changes of a table that they do not know.
+static DISTRIBUTE_PUBLISHED_ROWS: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+fn define_for_publications() {
+    crate::pg::server::define_enum(
+        (
+            c"orochi.read_scope",
+            c"Whether a query reads a whole table or only the rows that this node publishes.",
+            c"Set it to node for the initial snapshot of a change data capture client.",
+        ),
+        &READ_SCOPE,
+        GucContext::Userset,
+        Some(crate::pg::server::guc::reset_plans),
+    );
+    int(
+        text(
+            c"orochi.consumer_timeout",
+            c"How long a move of published rows waits for logical replication slots to catch up.",
+            c"The tables are locked for part of that time.",
+        ),
+        &CONSUMER_TIMEOUT,
+        100..=3_600_000,
+        GucContext::Userset,
+        GucFlags::UNIT_MS,
+    );
+    GucRegistry::define_string_guc(
+        c"orochi.ignored_slots",
+        c"Logical replication slots whose consumers need no distributed or reference table.",
+        c"A comma-separated list. Moves do not wait for these slots, and other nodes need no counterpart.",
+        &IGNORED_SLOTS,
+        GucContext::Suset,
+        GucFlags::default(),
+    );
+    boolean(
+        text(
+            c"orochi.distribute_published_rows",
+            c"Allows distributing a published local table that has rows.",
+            c"Stop its writers until the subscriptions of all nodes are refreshed.",
+        ),
+        &DISTRIBUTE_PUBLISHED_ROWS,
+        GucContext::Userset,
+    );
+}
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    define_for_publications();
     GucRegistry::define_enum_guc(
         c"orochi.large_object_scope",
         c"Whether a session uses the large objects of all nodes or only those of its own.",
@@ -175,4 +224,20 @@ pub fn job_scope() -> Scope {
 /// `orochi.notify_scope`.
 pub fn notify_scope() -> Scope {
     NOTIFY_SCOPE.get()
+}
+
+pub fn read_scope() -> Scope {
+    READ_SCOPE.get()
+}
+
+pub fn consumer_timeout() -> std::time::Duration {
+    crate::pg::server::guc::milliseconds(&CONSUMER_TIMEOUT)
+}
+
+pub fn is_ignored_slot(name: &str) -> bool {
+    IGNORED_SLOTS.get().is_some_and(|list| list.to_string_lossy().split(',').any(|listed| listed.trim() == name))
+}
+
+pub fn distribute_published_rows() -> bool {
+    DISTRIBUTE_PUBLISHED_ROWS.get()
 }

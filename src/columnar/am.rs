@@ -1,5 +1,6 @@
 //! Table access method callbacks. Each delegates to the module that implements it.
 
+use super::change_log;
 use super::dml::{self, Change};
 use super::index_build::{self, Build, Extent};
 use super::read::scan::{self, Shared};
@@ -305,7 +306,11 @@ unsafe extern "C-unwind" fn tuple_insert(
     _bulk: *mut BulkInsertStateData,
 ) {
     // SAFETY: core's arguments.
-    unsafe { insert::insert(rel(relation), &[slot], cid) }
+    unsafe {
+        let table = rel(relation);
+        insert::insert(table, &[slot], cid);
+        change_log::inserted(table, &[slot]);
+    }
 }
 
 #[pg_guard]
@@ -333,6 +338,9 @@ unsafe extern "C-unwind" fn tuple_complete_speculative(
         if let Some(row) = tid::from_tid((*slot).tts_tid) {
             insert::complete_speculative(rel(relation), row, succeeded);
         }
+        if succeeded {
+            change_log::inserted(rel(relation), &[slot]);
+        }
     }
 }
 
@@ -348,7 +356,9 @@ unsafe extern "C-unwind" fn multi_insert(
     // SAFETY: core's arguments.
     unsafe {
         let table = rel(relation);
-        insert::insert(table, std::slice::from_raw_parts(slots, count as usize), cid);
+        let slots = std::slice::from_raw_parts(slots, count as usize);
+        insert::insert(table, slots, cid);
+        change_log::inserted(table, slots);
     }
 }
 

@@ -1,5 +1,6 @@
 //! UPDATE and DELETE (docs/internals/storage.md, "Writing").
 
+use super::change_log;
 use super::read::{by_number, last_found, lookup};
 use super::row_state::{self, By, Handle, Holders, Resolved};
 use super::store::key::{Item, RowNumber};
@@ -231,6 +232,7 @@ fn deleted(table: Rel, row: RowNumber) {
     heap::check_serializable_write(table, Some(tid::to_tid(row)));
     // SAFETY: the table is open.
     unsafe { pg_sys::pgstat_count_heap_delete(table.raw()) };
+    change_log::deleted(table, row);
 }
 
 /// Finishes the deletion of the version behind `handle`.
@@ -263,7 +265,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     let in_bulk = || unsafe { bulk::update(table, old, new, change.cid) };
     if let Some(next) = change.crosscheck.is_null().then(in_bulk).flatten() {
         // SAFETY: as above.
-        unsafe { updated(table, old, (next.row, new), pg_sys::InvalidTransactionId, change.cid) };
+        unsafe { updated(table, old, (next.row, new), pg_sys::InvalidTransactionId, change.cid, next.keeps_key) };
         unique_keys::note_update(table, old, next.row, next.keeps_key);
         let lock_mode =
             if next.keeps_key { LockTupleMode::LockTupleNoKeyExclusive } else { LockTupleMode::LockTupleExclusive };
@@ -303,7 +305,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
             row::insert_rest(&store, number, image, change.cid);
             retire(&store, old, handle, change.cid);
             // SAFETY: the caller's promise.
-            unsafe { updated(table, old, (number, new), xmax, change.cid) };
+            unsafe { updated(table, old, (number, new), xmax, change.cid, key_intact) };
             unique_keys::adopt_all(table);
             unique_keys::note_update(table, old, number, key_intact);
         } else {
@@ -323,6 +325,7 @@ unsafe fn updated(
     (number, new): (RowNumber, *mut pg_sys::TupleTableSlot),
     xmax: pg_sys::TransactionId,
     cid: pg_sys::CommandId,
+    keeps_keys: bool,
 ) {
     heap::check_serializable_write(table, Some(tid::to_tid(old)));
     // SAFETY: the caller's promise; the table is open.
@@ -331,6 +334,7 @@ unsafe fn updated(
         (*new).tts_tableOid = table.oid();
         slot::set_system(new, slot::System { xmin: pg_sys::GetCurrentTransactionId(), xmax, cid });
         crate::pg::compat::count_update(table.raw());
+        change_log::updated(table, old, new, keeps_keys);
     }
 }
 

@@ -30,17 +30,6 @@ pub fn check(rows: &mut Vec<HealthRow>) {
             ),
         }
     }
-    for (_, publication) in query::<pg_sys::Oid>(PUBLICATIONS) {
-        rows.push(
-            HealthRow::new(
-                "publication",
-                Status::Warn,
-                "The publication includes columnar tables, whose changes are not replicated.",
-            )
-            .object(format!("publication \"{publication}\""))
-            .hint("Publish only heap tables, with FOR TABLE."),
-        );
-    }
     holders::check(rows);
     surroundings::check(rows);
 }
@@ -51,19 +40,6 @@ const TABLES: &str = "SELECT c.oid, c.oid::pg_catalog.regclass::text FROM pg_cat
 const OURS: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table_is_visible(c.oid))";
 /// What a standby has the files of.
 const PERMANENT: &str = "AND c.relpersistence = 'p'";
-/// Publications with columnar tables, whatever brings them in: all tables, a schema, a partitioned table above them, or a table
-/// whose access method was changed. PostgreSQL's function for this locks each table.
-const PUBLICATIONS: &str = "WITH RECURSIVE published AS (
-    (SELECT r.prpubid AS publication, r.prrelid AS relation FROM pg_catalog.pg_publication_rel r
-        UNION ALL SELECT n.pnpubid, c.oid FROM pg_catalog.pg_publication_namespace n
-            JOIN pg_catalog.pg_class c ON c.relnamespace = n.pnnspid AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p')
-    UNION SELECT p.publication, i.inhrelid FROM published p JOIN pg_catalog.pg_class c ON c.oid = p.relation AND c.relkind = 'p'
-        JOIN pg_catalog.pg_inherits i ON i.inhparent = c.oid),
-    columnar AS (SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam
-        WHERE a.amname = 'columnar' AND c.relkind = 'r' AND c.relpersistence = 'p')
-    SELECT p.oid, p.pubname::text FROM pg_catalog.pg_publication p
-    WHERE (p.puballtables AND EXISTS (SELECT FROM columnar))
-        OR p.oid IN (SELECT r.publication FROM published r JOIN columnar c ON c.oid = r.relation) ORDER BY p.pubname";
 
 /// A row if too many rows of a table wait for the mover.
 fn backlog(oid: pg_sys::Oid, name: &str) -> Option<HealthRow> {

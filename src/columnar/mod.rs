@@ -2,6 +2,7 @@
 
 pub mod am;
 pub mod bulk;
+mod change_log;
 pub mod copy;
 mod dml;
 mod health;

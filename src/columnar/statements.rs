@@ -2,49 +2,8 @@
 
 use super::{am, options, rewrites, storage};
 use crate::pg::catalog::label;
-use crate::pg::error::OrochiError;
+use crate::pg::compat;
 use crate::pg::pg_sys::*;
-use crate::pg::{OpenRel, compat};
-
-/// Refuses to publish columnar tables: their changes are not decoded.
-///
-/// # Safety
-/// `node` must be a CREATE or ALTER PUBLICATION statement.
-pub unsafe fn check_publication(node: *mut Node) {
-    // SAFETY: the caller's promise; lists hold what the grammar puts there.
-    unsafe {
-        let (objects, dropping) = if (*node).type_ == NodeTag::T_CreatePublicationStmt {
-            ((*node.cast::<CreatePublicationStmt>()).pubobjects, false)
-        } else {
-            let alter = &*node.cast::<AlterPublicationStmt>();
-            (alter.pubobjects, alter.action == AlterPublicationAction::AP_DropObjects)
-        };
-        if dropping {
-            return;
-        }
-        for object in compat::pointers::<PublicationObjSpec>(objects) {
-            if (*object).pubtable.is_null() {
-                continue;
-            }
-            let relation = (*(*object).pubtable).relation;
-            let oid = RangeVarGetRelidExtended(
-                relation,
-                NoLock as i32,
-                RVROption::RVR_MISSING_OK,
-                None,
-                std::ptr::null_mut(),
-            );
-            if oid != InvalidOid && is_columnar_table(oid) {
-                let table = OpenRel::table(oid, AccessShareLock);
-                OrochiError::Unsupported {
-                    what: format!("cannot add columnar table \"{}\" to a publication", table.rel().name()),
-                    hint: Some("Columnar tables do not support logical decoding. Publish a heap table instead."),
-                }
-                .raise();
-            }
-        }
-    }
-}
 
 fn is_columnar_table(oid: Oid) -> bool {
     // SAFETY: opened and closed here; relations of other kinds have no table access method.

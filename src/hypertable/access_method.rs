@@ -2,9 +2,7 @@
 
 use super::definition::{Definition, Options};
 use crate::cluster::tables::here;
-use crate::partitioning::obstacles;
 use crate::partitioning::parts::{FollowUp, Stage};
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{relation, string};
 use crate::pg::node::{NodeRef, field, items};
 use crate::pg::pg_sys::{self, AlterTableType::AT_SetAccessMethod};
@@ -17,9 +15,6 @@ pub fn set(table: Rel, options: Options, method: Option<&str>) {
         let name = CString::new(method).unwrap_or_default();
         // SAFETY: the name is terminated; an unknown one is an error.
         unsafe { pg_sys::get_table_am_oid(name.as_ptr(), false) };
-        if method == "columnar" {
-            done(server::with_system_names(|| obstacles::warn_of_columnar_chunks(table.oid())));
-        }
     }
     Options { method: method.map(str::to_owned), ..options }.set(table);
 }

@@ -1,6 +1,7 @@
 -- What pg_dump keeps of jobs. The roles who call it must not see what others tell their jobs, and tables with row security it refuses to dump. So this table is always empty:
 -- its data is what a function tells the role that asks, and a row that is written to it becomes a job. Dumps by version 0.1.0 have rows of orochi_internal.job instead.
 CREATE TABLE orochi_internal.dumped_job (job text);
+ALTER TABLE orochi_internal.dumped_job REPLICA IDENTITY FULL;
 GRANT SELECT, INSERT ON orochi_internal.dumped_job TO PUBLIC;
 SELECT pg_catalog.pg_extension_config_dump('orochi_internal.dumped_job', 'WHERE false UNION ALL SELECT orochi_internal.jobs_to_dump()');
 

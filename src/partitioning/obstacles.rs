@@ -5,6 +5,7 @@ use super::convert::one;
 use crate::pg::OpenRel;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
+use crate::pg::logical::publication::{self, Publication};
 use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
@@ -42,7 +43,7 @@ pub const KINDS: [Obstacle; 3] = [
     },
 ];
 
-const OBSTACLES: [Obstacle; 10] = [
+const OBSTACLES: [Obstacle; 9] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class c WHERE oid = $1 AND $2 > 0 AND (reloptions IS NOT NULL
             OR EXISTS (SELECT FROM pg_catalog.pg_class t WHERE t.oid = c.reltoastrelid AND t.reloptions IS NOT NULL))",
@@ -94,14 +95,7 @@ const OBSTACLES: [Obstacle; 10] = [
         query: "SELECT pubname::text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid
             WHERE r.prrelid = $1 AND $2 > 0 AND NOT p.pubviaroot ORDER BY 1",
         problem: "is a publication that would publish changes under partition names unknown to subscribers",
-        hint: "Use ALTER PUBLICATION ... SET (publish_via_partition_root = true) to publish changes under the table's name.",
-    },
-    Obstacle {
-        query: "SELECT pubname::text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid
-            JOIN pg_catalog.pg_class c ON c.oid = r.prrelid WHERE r.prrelid = $1 AND $2 > 0
-            AND c.relam = (SELECT oid FROM pg_catalog.pg_am WHERE amname = 'columnar') ORDER BY 1",
-        problem: "is a publication of the table, and columnar partitions do not support logical decoding",
-        hint: "Remove the table from the publication.",
+        hint: publication::VIA_ROOT_HINT,
     },
 ];
 
@@ -113,9 +107,26 @@ const NOT_VALID_KEY: Obstacle = Obstacle {
     hint: "Validate the constraint with ALTER TABLE ... VALIDATE CONSTRAINT, or drop it.",
 };
 
-/// A publication of everything, or of a schema, that publishes partitions by their own names. It may have no subscriber who knows the table.
-const WIDE_PUBLICATION: &str = "SELECT pubname::text FROM pg_catalog.pg_publication p WHERE NOT pubviaroot AND (puballtables OR EXISTS (
-    SELECT FROM pg_catalog.pg_publication_namespace n JOIN pg_catalog.pg_class c ON c.relnamespace = n.pnnspid WHERE n.pnpubid = p.oid AND c.oid = $1)) ORDER BY 1";
+/// Under a publication of all tables or of a schema, the first change of a partition would stop a subscriber.
+fn check_wide_publications(table: Oid, aim: &Aim) -> Result<(), spi::Error> {
+    const SLOT: &str = "SELECT slot_name::text FROM pg_catalog.pg_replication_slots WHERE plugin = 'pgoutput' AND database = current_database() ORDER BY 1";
+    let Some(Publication { name, .. }) = publication::including(table).into_iter().find(|found| !found.is_via_root)
+    else {
+        return Ok(());
+    };
+    if let Some(slot) = one(SLOT, &[])? {
+        OrochiError::NotDone {
+            what: format!("cannot make table {} {}", sql_name(table), aim.table),
+            sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail: format!("Publication \"{name}\" would publish its changes under partition names, which the consumer of slot \"{slot}\" may not know."),
+            hint: Some(publication::VIA_ROOT_HINT),
+        }.raise();
+    }
+    pgrx::warning!(
+        "publication \"{name}\" will publish the table's changes under partition names unless publish_via_partition_root is set"
+    );
+    Ok(())
+}
 
 /// Raises an error if a table has one of the obstacles.
 pub fn check_all<'a>(
@@ -155,12 +166,7 @@ pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), sp
 pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
     let applies = |obstacle: &&Obstacle| column != 0 || !obstacle.problem.contains("COLUMN");
     check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
-    if let Some(name) = one(WIDE_PUBLICATION, &[table.into()])? {
-        pgrx::warning!(
-            "publication \"{name}\" will publish the table's changes under partition names unless publish_via_partition_root is set"
-        );
-    }
-    Ok(())
+    check_wide_publications(table, aim)
 }
 
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
@@ -171,15 +177,4 @@ pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &Aim) -> R
     partitions.iter().try_for_each(|part| {
         check_relation([ordinary, method].into_iter().chain(&OBSTACLES), table, *part, number(*part), aim)
     })
-}
-
-/// Says that subscribers will miss what happens to chunks, if a hypertable is published by name.
-pub fn warn_of_columnar_chunks(table: Oid) -> Result<(), spi::Error> {
-    let query = "SELECT pubname::pg_catalog.text FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid WHERE r.prrelid = $1 ORDER BY 1";
-    if let Some(name) = one(query, &[table.into()])? {
-        pgrx::warning!(
-            "publication \"{name}\" will omit changes to columnar chunks, which do not support logical decoding"
-        );
-    }
-    Ok(())
 }

@@ -14,6 +14,7 @@ pub mod executor;
 pub mod ffi;
 pub mod fmgr;
 pub mod index;
+pub mod logical;
 pub mod memory;
 pub mod node;
 pub mod parallel;

@@ -1,6 +1,7 @@
 -- What pg_dump keeps of pipelines, as it keeps jobs: the table is always empty, its data is what a function tells the role that asks, and a row that is written to it becomes a
 -- pipeline. How far it is belongs to the same snapshot as the rows of its target.
 CREATE TABLE orochi_internal.dumped_pipeline (pipeline text);
+ALTER TABLE orochi_internal.dumped_pipeline REPLICA IDENTITY FULL;
 GRANT SELECT, INSERT ON orochi_internal.dumped_pipeline TO PUBLIC;
 SELECT pg_catalog.pg_extension_config_dump('orochi_internal.dumped_pipeline', 'WHERE false UNION ALL SELECT orochi_internal.pipelines_to_dump()');
 

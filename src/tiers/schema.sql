@@ -26,6 +26,7 @@ CREATE TABLE orochi_internal.object_holder (
     place      text NOT NULL,
     tokens     bigint[] NOT NULL
 );
+ALTER TABLE orochi_internal.object_holder REPLICA IDENTITY FULL;
 
 CREATE TABLE orochi_internal.tier_transition (
     transition_id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,

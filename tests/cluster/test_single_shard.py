@@ -247,15 +247,3 @@ def test_moves_under_load(two):
     assert not load.errors
     for server in two.servers:
         load.verify(server)
-
-
-@pytest.mark.slow
-def test_subscription_needs_the_owner(two, make_server):
-    source = make_server()
-    source.query("CREATE TABLE t (id int); INSERT INTO t VALUES (1); CREATE PUBLICATION p FOR TABLE t")
-    two.query(f"{DEFAULT}; CREATE TABLE t (id int)")
-    other = 3 - moves.placement(two.servers[0], "t", 0)
-    two.query("CREATE SUBSCRIPTION s CONNECTION %s PUBLICATION p", (source.dsn(),), node=other)
-    process.wait_until(lambda: "cannot replicate into single-shard" in two.servers[other - 1].log_path.read_text(), 60, "the copy fails")
-    two.query("SELECT orochi.move_shard('t', 0, %s)", (other,))
-    process.wait_until(lambda: two.query("TABLE t", node=3 - other) == [("1",)], 60, "the copy succeeds")

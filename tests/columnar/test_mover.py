@@ -231,16 +231,6 @@ def _after(cursor, statement):
     return [tuple(map(int, row)) for row in cursor.fetchall()]
 
 
-@pytest.mark.parametrize("form", ["ALL TABLES", "TABLES IN SCHEMA public", "TABLE root", "TABLE later"])
-def test_publications_that_bring_columnar_tables_in(server, form):
-    """health() warns of them, however the tables came to be published."""
-    server.psql("CREATE TABLE root (i int) PARTITION BY LIST (i); CREATE TABLE leaf PARTITION OF root DEFAULT USING columnar;"
-                " CREATE TABLE later (i int)", database="mover")
-    server.psql(f"CREATE PUBLICATION p FOR {form}; ALTER TABLE later SET ACCESS METHOD columnar", database="mover")
-    rows = server.query("""SELECT object FROM orochi.health() WHERE "check" = 'publication' AND status = 'warn'""", database="mover")
-    assert [tuple(row) for row in rows] == [('publication "p"',)]
-
-
 def test_options_go_with_the_access_method(server):
     """A table that becomes a heap keeps no options that pg_dump would write and a restore refuse."""
     server.psql("CREATE TABLE t (i int) USING columnar; SELECT orochi.columnar_set_options('t'::regclass, compression => 'zstd');"

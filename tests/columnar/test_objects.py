@@ -105,21 +105,6 @@ def test_extension_cannot_go(session):
     assert ok(session, "SELECT to_regclass('t')") == [(None,)]
 
 
-@columnar_only
-def test_publications(session):
-    """A columnar table cannot be published, for its changes are not decoded; health() warns of FOR ALL TABLES."""
-    ok(session, "CREATE TABLE t (a int PRIMARY KEY) USING columnar", "CREATE TABLE h (a int PRIMARY KEY) USING heap")
-    for sql in ("CREATE PUBLICATION p FOR TABLE t", "CREATE PUBLICATION p FOR TABLE h, t"):
-        outcome = perform(session, sql)
-        assert outcome.error and outcome.error[0] in ("0A000", "22023"), f"{sql}: {outcome}"
-    ok(session, "CREATE PUBLICATION p FOR TABLE h")
-    outcome = perform(session, "ALTER PUBLICATION p ADD TABLE t")
-    assert outcome.error and outcome.error[0] in ("0A000", "22023"), outcome
-    ok(session, "CREATE PUBLICATION everything FOR ALL TABLES")
-    assert ok(session, "SELECT 1 FROM orochi.health() WHERE status = 'warn' AND concat(\"check\", object, detail) ~* 'publi'")
-    ok(session, "DROP PUBLICATION everything")
-
-
 def test_toast_option_and_storage_parameters(session):
     """Storage parameters of heaps are accepted or refused, never ignored in silence by a crash."""
     ok(session, f"CREATE TABLE t (a int) USING {AM} WITH (autovacuum_enabled = off, fillfactor = 70)",

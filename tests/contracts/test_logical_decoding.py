@@ -1,4 +1,4 @@
-"""Logical slots beside columnar tables: whatever is done to these, heaps are decoded, and columnar tables are not; and a columnar table as a subscriber's."""
+"""Logical slots beside columnar tables: whatever is done to these, heaps are decoded, and unpublished columnar tables are not; and a columnar table as a subscriber's."""
 
 import pytest
 
@@ -74,7 +74,7 @@ def session_with_tables(server, database):
     session = server.connect(database)
     ok(session, "CREATE TABLE h (id int PRIMARY KEY, t text)")
     ok(session, "CREATE TABLE c (id int PRIMARY KEY, t text) USING columnar")
-    ok(session, 'CREATE PUBLICATION "all" FOR ALL TABLES')
+    ok(session, 'CREATE PUBLICATION "all" FOR TABLE h')
     yield session
     session.close()
 

@@ -1,4 +1,4 @@
-"""Logical slots that are read beside the tests: decoding must never fail, and never give a change of a columnar table."""
+"""Logical slots that are read beside the tests: decoding must never fail, and never give a change of a columnar table unless there is a publication."""
 
 import psycopg2
 
@@ -8,7 +8,7 @@ _CHANGES = """WITH changes AS MATERIALIZED (SELECT lsn, xid::text::bigint, subst
         FROM pg_logical_slot_get_changes(%s, NULL, NULL)),
     tables AS MATERIALIZED (SELECT format('%%s.%%I', c.relnamespace::regnamespace, c.relname) AS name, coalesce(d.xmin, c.xmin)::text::bigint AS since
         FROM pg_class c LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_am'::regclass
-        WHERE c.relam IN (SELECT oid FROM pg_am WHERE amname = 'columnar'))
+        WHERE c.relam IN (SELECT oid FROM pg_am WHERE amname = 'columnar') AND pg_relation_size('pg_publication') = 0)
     SELECT min(c.data) FROM (SELECT names, xid, max(lsn) AS lsn, min(data) AS data FROM changes WHERE names IS NOT NULL GROUP BY 1, 2) c
         CROSS JOIN string_to_table(c.names, ', ') n (name) JOIN tables t USING (name)
         LEFT JOIN changes made ON made.xid = t.since AND made.data LIKE 'COMMIT%%'

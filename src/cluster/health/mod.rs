@@ -1,7 +1,7 @@
 //! Extends `orochi.health()` to the whole cluster (docs/reference/health-checks.md).
 //!
 //! The coordinator logs in to every other server ([`login`], [`probe`]), collects its findings ([`report`]) and compares the catalogs
-//! ([`drift`]), the [`managed_settings`] and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
+//! ([`drift`]), the [`managed_settings`], the [`streams`] and the [`tablespaces`]. [`node`] has the local checks that only matter in a cluster.
 
 mod drift;
 mod duplicates;
@@ -11,6 +11,7 @@ mod managed_settings;
 mod node;
 mod probe;
 mod report;
+mod streams;
 mod tablespaces;
 
 use super::fence::peers::{Peer, Peers, Role};
@@ -69,6 +70,7 @@ fn run() -> Vec<HealthRow> {
         let mut sessions = login::check(&cluster, &cluster.others, &mut rows);
         report::collect(&cluster, &mut sessions, &mut rows);
         index_builds::exclude(&mut sessions, &mut rows);
+        streams::check(&mut sessions, &mut rows);
         drift::check(&cluster, sessions, &mut rows);
     }
     rows

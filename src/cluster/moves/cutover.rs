@@ -3,6 +3,7 @@
 //! [`crate::cluster::placement::cutover`] is the side of the statements that meet it.
 
 use super::progress::{self, Phase};
+use super::published;
 use super::request::Request;
 use super::transfer::Transfer;
 use super::{catalog, now, restart, settings};
@@ -52,9 +53,9 @@ pub fn run(running: &Move) -> Result<Instant, OrochiError> {
         let _scratch = ScratchContext::enter();
         progress::enter(Phase::CatchingUp);
         worker::reload_settings();
-        // A long transaction would make the cutover block others in vain.
-        let is_quiet =
-            within(quiet_wait(), || Request::AwaitTransactions { group: running.group.clone() }.broadcast(&nodes));
+        // A lagging consumer or a long transaction would make the cutover block others in vain.
+        let is_quiet = within(quiet_wait(), || published::hand_over(running))
+            && within(quiet_wait(), || Request::AwaitTransactions { group: running.group.clone() }.broadcast(&nodes));
         catch_up(&mut transfers)?;
         if map::current()?.is_none_or(|map| map.moves.running() != Some(running)) || running.is_overdue(now()) {
             return Err(restart("The move was still waiting for transactions that use its tables."));
@@ -112,7 +113,8 @@ fn switch(running: &Move, nodes: &[NodeId], transfers: Vec<Transfer>) -> Result<
             Request::PlaceUnsharded { group: group(), is_here: node == running.target }.run(node)?;
         }
     }
-    Ok(())
+    // Last, when even the writers that name a shard directly are locked out.
+    published::hand_over(running)
 }
 
 /// Prepares this node for a long transaction. Its statements must know of the move before the cutover.

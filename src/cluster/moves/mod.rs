@@ -4,7 +4,7 @@
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch.
 //! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
-//! - [`unsharded`]: single-shard tables that have no shard.
+//! - [`unsharded`]: single-shard tables that have no shard. [`published`]: logical replication.
 
 mod audit;
 pub mod capture;
@@ -14,6 +14,7 @@ mod cutover;
 mod mover;
 mod planner;
 mod progress;
+mod published;
 mod rebalance;
 mod replay;
 mod request;

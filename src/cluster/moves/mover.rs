@@ -150,6 +150,7 @@ fn attempt(running: &Move) -> Duration {
             .flat_map(|(_, shard)| catalog::leaves(shard))
             .collect::<Vec<_>>()
     };
+    server::transaction(|| super::published::check(running).or_raise());
     for leaf in server::transaction(leaves) {
         server::transaction(|| {
             capture::prepare_to_lock(leaf);

@@ -21,13 +21,14 @@ pub enum Phase {
     Copying,
     Indexing,
     CatchingUp,
+    AwaitingConsumers,
     Switching,
     Committing,
     Retrying,
 }
 
-const PHASE_NAMES: [&str; 7] =
-    ["preparing", "copying", "indexing", "catching up", "switching", "committing", "retrying"];
+const PHASE_NAMES: [&str; 8] =
+    ["preparing", "copying", "indexing", "catching up", "waiting for consumers", "switching", "committing", "retrying"];
 
 fn update(change: impl FnOnce(&Progress)) {
     if let Some(progress) = AREA.get() {
@@ -62,6 +63,14 @@ pub fn begin(move_id: u64) {
 
 pub fn enter(phase: Phase) {
     update(|progress| progress.phase.store(phase as usize, SeqCst));
+}
+
+/// Shows a phase while `body` runs.
+pub fn during<R>(phase: Phase, body: impl FnOnce() -> R) -> R {
+    let before = AREA.get().map_or(0, |progress| progress.phase.swap(phase as usize, SeqCst));
+    let result = body();
+    update(|progress| progress.phase.store(before, SeqCst));
+    result
 }
 
 pub fn add_rows(rows: u64) {

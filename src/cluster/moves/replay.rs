@@ -8,6 +8,7 @@ use crate::cluster::tables::relocation::{self, Loader};
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
+use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::snapshot::LatestMvcc;
@@ -84,7 +85,9 @@ fn remove(table: Rel, rows: DatumWithOid, copies: Vec<i64>) -> Result<(), Orochi
     let (found, snapshot) = (tids.len(), LatestMvcc::take());
     for mut tid in tids {
         // SAFETY: the table is locked for writing, and the rows are this transaction's own, so nobody else can have changed them.
-        unsafe { pg_sys::simple_table_tuple_delete(table.raw(), &mut tid, snapshot.snap().raw()) };
+        logical::unpublished(|| unsafe {
+            pg_sys::simple_table_tuple_delete(table.raw(), &mut tid, snapshot.snap().raw())
+        });
     }
     if found == expected {
         return Ok(());

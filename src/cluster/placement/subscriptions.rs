@@ -1,16 +1,18 @@
-//! Logical replication writes below the planner. On a node that does not own an unsharded table, no query would ever see such rows.
+//! Logical replication writes below the planner, and so to one node only. This stops subscriptions that predate the checks in DDL.
 
 use crate::cluster::map;
+use crate::cluster::stream;
 use crate::pg::catalog::invalidation::Listener;
-use crate::pg::catalog::{label, relations, unsharded};
+use crate::pg::catalog::relations;
 use crate::pg::compat::locks;
 use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::logical::subscription;
 use crate::pg::pg_sys::{self, Oid, XactEvent};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 
 thread_local! {
-    /// The unsharded tables of other nodes, as of a count of invalidations.
+    /// The subscribed tables that span other nodes, as of a count of invalidations.
     static REMOTE_TABLES: Cell<Option<(u64, Vec<Oid>)>> = const { Cell::new(None) };
 }
 
@@ -35,18 +37,23 @@ unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut
 extern "C-unwind" fn check_writes() {
     static INVALIDATIONS: Listener = Listener::new(drop);
     let count = INVALIDATIONS.count();
-    let list =
-        || label::relations(label::DISTRIBUTED).into_iter().filter(|table| unsharded::is_remote(*table)).collect();
+    let list = || {
+        subscription::tables()
+            .into_iter()
+            .map(|[_, table]| table)
+            .filter(|table| stream::spans_other_nodes(*table))
+            .collect()
+    };
     let tables = REMOTE_TABLES.take().filter(|(then, _)| *then == count).map_or_else(list, |(_, tables)| tables);
     let written = tables.iter().copied().find(|table| locks::holds_row_exclusive(*table));
     REMOTE_TABLES.set(Some((count, tables)));
     let Some(table) = written else { return };
     error_fields::keep(|| {
         OrochiError::NotDone {
-            what: format!("cannot replicate into single-shard table {} on this node", relations::sql_name(table)),
+            what: format!("cannot replicate into table {} on this node", relations::sql_name(table)),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
-            detail: "Its rows are on another node.".into(),
-            hint: Some("Move the table to this node with orochi.move_shard()."),
+            detail: "It has rows on other nodes.".into(),
+            hint: Some(stream::SUBSCRIPTION_HINT),
         }
         .raise()
     })

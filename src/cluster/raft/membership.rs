@@ -52,6 +52,8 @@ pub struct Tables {
     pub reconcile: fn() -> Result<(), OrochiError>,
     /// Preserves the sequence positions of a node that is about to be removed.
     pub retire: fn(NodeId) -> Result<(), OrochiError>,
+    /// Lets another node publish the reference tables of one that is about to be removed. The flag says that their writers are paused.
+    pub hand_over_stream: fn(NodeId, bool) -> Result<(), OrochiError>,
     /// Keeps all nodes from changing tables until the end of the transaction.
     pub hold: fn() -> Result<(), OrochiError>,
 }
@@ -429,6 +431,7 @@ pub fn remove(node: i32) -> Result<(), OrochiError> {
         // With an unreachable node, writes to reference tables fail anyway.
         is_paused = is_held
             && subtransaction::attempt(|| tables().and_then(|tables| (tables.pause_writes)(None)).or_raise()).is_ok();
+        (tables()?.hand_over_stream)(number, is_paused)?;
     }
     match client::propose(Command::RemoveNode { node: number }, MEMBERSHIP_CHANGE_TIMEOUT)? {
         Outcome::Done if is_paused && is_other => {

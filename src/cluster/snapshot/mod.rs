@@ -163,6 +163,10 @@ pub struct Start {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> Start {
     let enclosing = STARTING.with_borrow(Vec::len);
+    // CREATE_REPLICATION_SLOT may have set the snapshot.
+    if crate::pg::logical::is_replication_connection() {
+        note_import();
+    }
     // SAFETY: the caller's promise.
     error_fields::keep(|| unsafe {
         if PLANNED_PART.get() {

@@ -20,6 +20,8 @@ pub enum Scope {
     Cluster,
     /// The same, but version 0.3.0 ran it locally, so programs may repeat it with `run_on_nodes` ([`super::repeated`]).
     Repeatable,
+    /// Other nodes get its result, without local tables ([`super::replication`]). Programs may repeat it too.
+    Publication,
     Refused,
 }
 
@@ -103,9 +105,10 @@ fn of_kind(kind: ObjectType::Type) -> Scope {
         OBJECT_COLUMN | OBJECT_INDEX | OBJECT_POLICY | OBJECT_RULE | OBJECT_SEQUENCE | OBJECT_STATISTIC_EXT
         | OBJECT_MATVIEW | OBJECT_TABCONSTRAINT | OBJECT_TABLE | OBJECT_TRIGGER | OBJECT_VIEW => Scope::Relation,
 
+        OBJECT_PUBLICATION => Scope::Publication,
         // An event trigger on every node would fire once per node for propagated DDL.
         OBJECT_EVENT_TRIGGER | OBJECT_FOREIGN_SERVER | OBJECT_FOREIGN_TABLE | OBJECT_LARGEOBJECT
-        | OBJECT_PUBLICATION | OBJECT_SUBSCRIPTION | OBJECT_TABLESPACE | OBJECT_USER_MAPPING => Scope::Node,
+        | OBJECT_SUBSCRIPTION | OBJECT_TABLESPACE | OBJECT_USER_MAPPING => Scope::Node,
 
         _ => Scope::Refused,
     }

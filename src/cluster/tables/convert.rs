@@ -3,6 +3,7 @@
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::Elsewhere;
 use super::group::GroupRequest;
+use super::replication::Handover;
 use super::unsharded::{self, Rows};
 use super::{
     AIM, SYSTEM, attachments, dependents, grantors, here, hypertable, key, pending_keys, sequences, shard, storage,
@@ -136,6 +137,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     } else if layout.is_unsharded {
         members = unsharded::hierarchy(table)?;
     }
+    let handover = Handover::begin(&members).or_raise();
     // Partitions may have different owners.
     let prepare = |member: &Oid| owner_code::confine_table(*member, || prepare(*member, layout));
     let restore: Vec<_> = here(|| members.iter().map(prepare).collect::<Result<_, _>>())?;
@@ -156,6 +158,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
         nodes.run(&attachments::statements(&members)?, SYSTEM).or_raise();
         grantors::restore_on_others(members.iter().copied().flat_map(sequences::used_by).collect());
     }
+    handover.finish().or_raise();
     waiting::guard()?;
     dependents::share(&members)
 }

@@ -30,13 +30,7 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
         }
         };
         let is_unsharded = |name| unsharded::is(named::relation(name));
-        let published = |objects| {
-            let tables = pointers::<pg_sys::PublicationObjSpec>(objects)
-                .into_iter()
-                .filter_map(|object| (*object).pubtable.as_ref());
-            let mut tables = tables.filter(|table| Kind::named(table.relation) == Some(Kind::Table));
-            tables.try_for_each(|table| refuse(table.relation, "publish"))
-        };
+
         match (*node).type_ {
             NodeTag::T_CreateStmt if partitions::parent_of_new(node).is_some() => Ok(()),
             NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
@@ -67,15 +61,6 @@ pub unsafe fn check(node: *mut Node) -> Result<(), OrochiError> {
                     }
                     _ => Ok(()),
                 })
-            }
-            NodeTag::T_CreatePublicationStmt => published((*node.cast::<pg_sys::CreatePublicationStmt>()).pubobjects),
-            NodeTag::T_AlterPublicationStmt => {
-                let alter = &*node.cast::<pg_sys::AlterPublicationStmt>();
-                if alter.action == pg_sys::AlterPublicationAction::AP_DropObjects {
-                    Ok(())
-                } else {
-                    published(alter.pubobjects)
-                }
             }
             NodeTag::T_SecLabelStmt => {
                 let provider = (*node.cast::<pg_sys::SecLabelStmt>()).provider;

@@ -20,7 +20,7 @@
 //!   tables handle differently; also [`identity_columns`]. [`inherited_expressions`]: ATTACH.
 //! - [`error_names`], [`trigger_names`], [`introspection`]: keep shards out of errors, triggers and the catalog queries of migration tools.
 //! - [`extension_tables`]: reference tables that belong to an extension.
-//! - [`local_use`]: inheritance and publications, which would see one node only.
+//! - [`local_use`]: inheritance, which would see one node only. [`replication`]: publications and subscriptions.
 //! - [`others`]: propagation of function calls from other subsystems. [`maintenance`], [`indexes`]: non-transactional
 //!   statements.
 //! - [`dump`]: pg_dump support. [`database`]: protects the database's name.
@@ -71,6 +71,7 @@ mod pending_keys;
 mod reference;
 pub mod relocation;
 pub mod repeated;
+pub mod replication;
 mod retyped;
 mod schema_sync;
 pub mod sequence_parking;
@@ -104,6 +105,7 @@ pub fn register() {
     crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
     crate::monitor::health::register(health::check);
     new_tables::register();
+    replication::register();
     sequences::register();
     error_names::register();
 }

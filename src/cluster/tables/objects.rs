@@ -70,7 +70,7 @@ fn is_propagated(statement: NodeRef, named: &Named) -> bool {
                 && named.local.iter().copied().any(named::is_installed)
                 && !repeated::is_addressed_to_node()
         }
-        Scope::Session | Scope::Node => false,
+        Scope::Session | Scope::Node | Scope::Publication => false,
         Scope::Refused => OrochiError::Unsupported {
             what: "this statement is not supported on a cluster".into(),
             hint: Some("To run it on this node only, set orochi.enable_ddl_propagation to off."),

@@ -22,8 +22,8 @@ const OBSTACLES: [Obstacle; 3] = [
     },
     Obstacle {
         query: "SELECT p.pubname::text FROM pg_catalog.pg_publication_rel r JOIN pg_catalog.pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = $1 AND $2 >= 0 ORDER BY 1",
-        problem: "is a publication of the table, which would publish only one node's rows",
-        hint: "Remove the table from the publication.",
+        problem: "is a publication of the table, which nodes of version 0.3.0 do not support",
+        hint: "Call orochi.finalize_upgrade() first.",
     },
 ];
 
@@ -72,11 +72,11 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
 /// Raises an error if a table has something that other nodes could not have.
 pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
     super::column_types::check(table).or_raise();
-    let [.., published] = &OBSTACLES;
+    super::replication::publications::check_table(table).or_raise();
     if unsharded::is(table) {
-        check_all(UNSHARDED.iter().chain([published]), table, column, aim)
+        check_all(&UNSHARDED, table, column, aim)
     } else if map::cluster_version() >= map::Version::V2 {
-        check_all([&RULE_IN_CASCADE, published], table, column, aim)
+        check_all([&RULE_IN_CASCADE], table, column, aim)
     } else {
         check_all(&OBSTACLES, table, column, aim)
     }

@@ -2,6 +2,7 @@
 
 use super::ddl_propagation::AllNodes;
 use super::elsewhere::label;
+use super::replication::Handover;
 use super::table_ddl::{self, TableDdl};
 use super::{
     SYSTEM, attachments, convert, dependents, extension_tables, grantors, obstacles, pending_keys, relocation,
@@ -26,8 +27,10 @@ pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
         Distribution::Reference.set(table);
         return Ok(());
     };
+    let handover = Handover::begin(&[table]).or_raise();
     waiting::release(table)?;
     pending_keys::around(&[table], Some(nodes), false, |table| replicate(table, nodes))?;
+    handover.finish().or_raise();
     dependents::share(&[table])
 }
 

@@ -32,6 +32,7 @@ fn errors_when_done(tag: NodeTag) -> &'static [PgSqlErrorCode] {
         | T_CreateOpClassStmt
         | T_CreateOpFamilyStmt
         | T_CreatePLangStmt
+        | T_CreatePublicationStmt
         | T_CreateTransformStmt
         | T_DefineStmt => &[ERRCODE_DUPLICATE_OBJECT, ERRCODE_UNIQUE_VIOLATION],
         _ => &[],
@@ -49,7 +50,8 @@ pub unsafe extern "C-unwind" fn may_be_done(statement: *mut pg_sys::Node) -> boo
     (is_addressed_to_node() || ddl_propagation::is_for_user())
         && !is_in_script
         && statement.is_some_and(|statement| {
-            !errors_when_done(statement.tag()).is_empty() && classification::of(statement) == Scope::Repeatable
+            !errors_when_done(statement.tag()).is_empty()
+                && matches!(classification::of(statement), Scope::Repeatable | Scope::Publication)
         })
 }
 

@@ -3,6 +3,7 @@
 use super::ddl_propagation::{AllNodes, here};
 use super::dependents::Dependents;
 use super::gather::Shards;
+use super::replication::Handover;
 use super::sequences::{self, Sequence};
 use super::{SYSTEM, convert, key, pending_keys, table_ddl, unsharded, waiting};
 use crate::cluster::definition::{self, Distribution, PROVIDER};
@@ -35,6 +36,7 @@ pub fn undistribute(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Err
 
 fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     let tables = lock(table, nodes)?;
+    let handover = Handover::begin(&tables).or_raise();
     // The attachments of each table can refuse, and stop their workers.
     tables.iter().try_for_each(|table| convert::run_confined(Conversion::ToLocal, *table, || Ok(())))?;
     let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
@@ -52,6 +54,7 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
             .or_raise();
         Ok(())
     })?;
+    handover.finish().or_raise();
     waiting::release_referencing(&tables)?;
     here(|| server::with_portable_text(|| Spi::run(&unshare)))
 }

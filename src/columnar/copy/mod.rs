@@ -11,6 +11,7 @@ mod output;
 mod worker;
 
 use super::am;
+use super::change_log;
 use super::write::{insert, ordering, route, write_buffer};
 use crate::columnar::settings;
 use crate::pg::copy::{self, CopyInput, RowTarget, Statement};
@@ -59,6 +60,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
             write_buffer::settle_all();
             if let Some(loaded) = leader::load(table, columns, &mut input, target.is_constrained(), rows, cid) {
                 rows += loaded.rows;
+                change_log::loaded(table, &loaded.stripes).or_raise();
                 if target.is_indexed() {
                     indexing::index(table, &mut target, &loaded.stripes).or_raise();
                 }
@@ -71,6 +73,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
         // SAFETY: the slot holds a row of the table, and learns its place.
         unsafe {
             insert::insert(table, &[target.slot()], cid);
+            change_log::inserted(table, &[target.slot()]);
             target.index(target.slot());
         }
         rows += 1;

@@ -15,6 +15,7 @@ use crate::pg::node::{Ref, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
 use crate::pg::{OpenRel, qualified_name, server};
 use pgrx::spi::{quote_identifier, quote_literal};
+use std::cell::Cell;
 use std::ffi::{CStr, CString};
 
 /// The storage's chunks are this many times as long as the hypertable's, or as a bucket.
@@ -25,6 +26,23 @@ const ADD_DEFAULT_POLICY: &str = r#"SELECT orochi_internal.add_refresh_policy($1
 /// The type of a row of `pg_attribute`, as in a column definition.
 pub const COLUMN_TYPE: &str =
     "concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation)";
+
+thread_local! {
+    /// The storage that is being set up. No view names it yet.
+    static NEW_PART: Cell<Option<Oid>> = const { Cell::new(None) };
+}
+
+fn as_new_part(storage: Oid, body: impl FnOnce()) {
+    // An error rolls the table back, so a stale OID matches nothing.
+    NEW_PART.set(Some(storage));
+    body();
+    NEW_PART.set(None);
+}
+
+/// Whether a table stores the rows or the state of a continuous aggregate. Reads only catalogs.
+pub fn is_part(table: Oid) -> bool {
+    NEW_PART.get() == Some(table) || Aggregate::of_part(table).is_some()
+}
 
 pub struct NewAggregate<'a> {
     pub schema: Oid,
@@ -117,7 +135,7 @@ impl NewAggregate<'_> {
             oid_of(&name)
         };
         let storage = create(c"data", &column_definitions(definition).join(", "));
-        self.partition_storage(storage, shape);
+        as_new_part(storage, || self.partition_storage(storage, shape));
         let parts =
             [storage, definition, create(c"state", state::COLUMNS), create(c"log", "buckets int8multirange NOT NULL")];
         let view = qualified_name(self.schema, self.name);

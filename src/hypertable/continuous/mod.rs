@@ -62,6 +62,7 @@ pub(super) fn register() {
         ..Attachment::DEFAULT
     });
     replicated_truncate::register();
+    crate::pg::logical::publication::set_work_tables(create::is_part);
 }
 
 fn run(statement: &str, arguments: &[DatumWithOid]) {

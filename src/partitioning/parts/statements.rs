@@ -38,6 +38,8 @@ pub fn may_concern(tag: NodeTag) -> bool {
         || matches!(tag, T_AlterTableStmt | T_RenameStmt | T_AlterObjectSchemaStmt | T_CommentStmt | T_GrantStmt)
         || matches!(tag, T_RefreshMatViewStmt | T_TruncateStmt | T_DropStmt)
         || matches!(tag, T_DropRoleStmt | T_DropOwnedStmt | T_ReassignOwnedStmt)
+        || matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt | T_AlterOwnerStmt)
+        || matches!(tag, T_CreateSubscriptionStmt | T_AlterSubscriptionStmt)
 }
 
 /// Returns the statement that PostgreSQL is to execute; null if an attachment has executed it.

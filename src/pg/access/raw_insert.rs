@@ -1,4 +1,5 @@
 //! Multi-row inserts below the executor. Indexes are maintained, but no trigger, policy, check constraint or generation expression runs.
+//! The rows are not published.
 
 use crate::pg::compat::copy::insert_index_entries;
 use crate::pg::pg_sys::{self, Datum, EState, ResultRelInfo, TupleTableSlot};
@@ -88,7 +89,9 @@ impl RawInsert {
         server::as_user(table.owner(), || unsafe {
             let previous = pg_sys::MemoryContextSwitchTo(self.row_memory());
             let command = (*self.estate).es_output_cid;
-            pg_sys::table_multi_insert(table.raw(), self.slots.as_mut_ptr(), count as i32, command, 0, self.bulk);
+            crate::pg::logical::unpublished(|| {
+                pg_sys::table_multi_insert(table.raw(), self.slots.as_mut_ptr(), count as i32, command, 0, self.bulk);
+            });
             pg_sys::MemoryContextSwitchTo((*self.estate).es_query_cxt);
             for slot in &self.slots[..count] {
                 if (*self.relation).ri_NumIndices > 0 {

@@ -9,6 +9,7 @@ pub mod expressions;
 pub mod invalidation;
 pub mod label;
 pub mod large_object;
+pub mod memo;
 pub mod object_access;
 pub mod operator_schemas;
 pub mod options;

@@ -100,14 +100,6 @@ pub fn watches_function_calls() -> bool {
     CALL_WATCHER.get().is_some()
 }
 
-/// Whether anything but [`watch_function_calls`] uses the hook.
-pub fn has_listeners() -> bool {
-    // SAFETY: only the main thread uses the hook.
-    unsafe { pg_sys::object_access_hook }.is_some_and(|hook| {
-        hook as *const () != on_any_access as *const () || CALL_WATCHER.get().is_some_and(|(_, next)| next.is_some())
-    })
-}
-
 #[inline(never)]
 unsafe extern "C-unwind" fn on_any_access(
     access: ObjectAccessType::Type,

@@ -7,6 +7,7 @@ pub mod alter_table;
 pub mod copy;
 pub mod custom_scan;
 mod dead_rows;
+pub mod decoding;
 pub mod executor_run;
 pub mod locks;
 mod nodes;
@@ -444,26 +445,6 @@ pub unsafe fn log_removal(relation: pg_sys::Relation, xid: u64) {
         pg_sys::XLogBeginInsert();
         pg_sys::XLogRegisterData((&raw mut record).cast(), REUSE_PAGE_LEN as _);
         pg_sys::XLogInsert(pg_sys::RmgrIds::RM_BTREE_ID as u8, INFO);
-    }
-}
-
-/// Empties tables that are open, and names `logged` for logical decoding.
-///
-/// # Safety
-/// `open` must be the relations whose OIDs are in `tables`, locked exclusively.
-pub unsafe fn truncate(
-    open: *mut pg_sys::List,
-    tables: *mut pg_sys::List,
-    logged: *mut pg_sys::List,
-    behavior: pg_sys::DropBehavior::Type,
-    restart_sequences: bool,
-) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        #[cfg(feature = "pg15")]
-        pg_sys::ExecuteTruncateGuts(open, tables, logged, behavior, restart_sequences);
-        #[cfg(not(feature = "pg15"))]
-        pg_sys::ExecuteTruncateGuts(open, tables, logged, behavior, restart_sequences, false);
     }
 }
 

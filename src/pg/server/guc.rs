@@ -42,3 +42,9 @@ pub fn mebibytes(setting: &GucSetting<i32>) -> usize {
 pub fn milliseconds(setting: &GucSetting<i32>) -> Duration {
     Duration::from_millis(size(setting) as u64)
 }
+
+/// The assign hook of an enum setting that changes what a query means.
+pub extern "C-unwind" fn reset_plans(_value: i32, _extra: *mut std::ffi::c_void) {
+    // SAFETY: it only marks the cached plans of this process as invalid, and raises nothing.
+    unsafe { crate::pg::pg_sys::ResetPlanCache() };
+}

@@ -81,6 +81,18 @@ pub fn define_enum<T: GucEnum>(
     };
 }
 
+/// Whether a source text is the one that the client has sent, and not that of a nested query.
+pub fn is_client_statement(text: &CStr) -> bool {
+    // SAFETY: the variable is null or a terminated string.
+    unsafe { !pg_sys::debug_query_string.is_null() && CStr::from_ptr(pg_sys::debug_query_string) == text }
+}
+
+/// `statement_timestamp()`.
+pub fn statement_start() -> i64 {
+    // SAFETY: it reads a variable.
+    unsafe { pg_sys::GetCurrentStatementStartTimestamp() }
+}
+
 /// Process id of this process.
 pub fn my_pid() -> i32 {
     // SAFETY: set once at process start.

@@ -195,7 +195,7 @@ def refusal(s):
     statements = {
         f"ALTER TABLE {s.table} SET (fillfactor = 11), SET UNLOGGED": s.kind != "single-shard",
         f"ALTER TABLE {s.table} CLUSTER ON main": s.kind not in ("single-shard", "reference"),
-        f"CREATE PUBLICATION refused FOR TABLE {s.table}": s.kind == "single-shard",
+        "CREATE PUBLICATION refused FOR TABLE orochi_internal.job": s.kind == "single-shard",
         f"SELECT create_hypertable('{s.table}', 'at')": s.kind == "reference",
         "ALTER VIEW daily SET (security_invoker)": s.has_aggregate,
         _create_aggregate(s): s.is_hypertable and s.is_secured and not s.has_aggregate,

@@ -3,13 +3,17 @@
 //! `ONLY t` means the whole table, as it did before the table was distributed. PostgreSQL's own foreign key checks mean the local shards:
 //! referencing and referenced rows are co-located, and every node checks its own.
 
+use crate::cluster::connection::participant;
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::ClusterMap;
 use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
+use crate::cluster::stream;
 use crate::cluster::tables::alter_table;
 use crate::pg::OpenRel;
 use crate::pg::catalog::unsharded;
+use crate::pg::error::OrRaise;
+use crate::pg::node::build;
 use crate::pg::node::{NodeRef, Ref, child, field, items};
 use crate::pg::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
 use std::ffi::{CStr, CString};
@@ -34,6 +38,9 @@ fn is_partitioned(entry: &Ref<RangeTblEntry>) -> bool {
 pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> bool {
     // SAFETY: reads the security context of this process.
     let is_integrity_check = unsafe { pg_sys::InNoForceRLSOperation() };
+    if stream::is_initial_copy() && text.is_some_and(crate::pg::server::is_client_statement) {
+        restrict_to_stream(statement);
+    }
     let text = text.unwrap_or_default().to_bytes();
     // DETACH PARTITION looks for rows that reference the partition. The validation of an unsharded table's foreign key begins likewise.
     let checks_all_rows = alter_table::is_on_all_nodes()
@@ -76,6 +83,25 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
         }
     }
     has_whole && !has_part && !is_integrity_check && is_encoding_supported()
+}
+
+/// Restricts the first table of a SELECT to the rows that this node publishes. Policies and joins still read whole tables.
+fn restrict_to_stream(query: Ref<Query>) {
+    let entry = query
+        .entry(1)
+        .filter(|entry| entry.rtekind == RTEKind::RTE_RELATION && Distribution::of(entry.relid).is_some());
+    let Some((entry, from)) = entry.zip(field!(query.jointree)) else { return };
+    if query.commandType != pg_sys::CmdType::CMD_SELECT || is_local(entry) || participant::is_active() {
+        return;
+    }
+    rename(entry, part::HERE);
+    // SAFETY: the planner may change its query, and the condition is a well-formed expression.
+    unsafe {
+        (*entry.raw()).inh |= definition::has_own_shards(entry.relid);
+        if stream::is_published_elsewhere(entry.relid).or_raise() {
+            (*from.raw()).quals = build::constant(pg_sys::BOOLOID, false).raw();
+        }
+    }
 }
 
 fn rename(entry: Ref<RangeTblEntry>, name: &CStr) {

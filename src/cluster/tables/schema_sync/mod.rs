@@ -10,6 +10,7 @@ use super::ddl_propagation::{AllNodes, run_on};
 use super::definitions::Definitions;
 use super::elsewhere::label;
 use super::extension_tables;
+use super::replication::{self, publications, subscriptions};
 use super::sequences::Sequence;
 use super::table_ddl;
 use super::table_ddl::TableDdl;
@@ -48,6 +49,7 @@ pub fn register() {
         pause_writes: |joining| server::with_system_names(|| pause_writes(joining)),
         copy_schema: |node| server::with_system_names(|| copy_schema(node)),
         reconcile: || server::with_portable_settings(reconcile::restored_node),
+        hand_over_stream: replication::before_node_removal,
         retire: |node| server::with_system_names(|| reconcile::leaving_node(node)),
     });
 }
@@ -76,6 +78,7 @@ fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
 fn check_tables() {
     const AIM: Aim = Aim { table: "available on several nodes", column: "the distribution column" };
     refresh_snapshot();
+    subscriptions::check_before_second_node().or_raise();
     for (table, _) in done(tables()) {
         let column = HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column());
         done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
@@ -153,6 +156,7 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     if let Some(policies) = done(server::with_portable_settings(|| hosted::locally(|| one(POLICIES, &[])))) {
         run_on(&link, &policies, SYSTEM)?;
     }
+    publications::copy_to(node)?;
     definitions.report(node);
     Ok(())
 }

@@ -18,6 +18,7 @@ use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::logical;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
@@ -169,7 +170,7 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
     unsafe { pg_sys::CommandCounterIncrement() };
     server::with_setting(c"session_replication_role", Some(c"replica"), || {
         disable.iter().for_each(|statements| done(Spi::run(statements)));
-        done(owner_code::restricted_statement(|| Spi::run(&format!("DELETE FROM {name}"))));
+        done(owner_code::restricted_statement(|| logical::unpublished(|| Spi::run(&format!("DELETE FROM {name}")))));
         enable.iter().for_each(|statements| done(Spi::run(statements)));
     });
     relocation::fetch_table(source, table).or_raise();

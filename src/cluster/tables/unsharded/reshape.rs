@@ -8,6 +8,7 @@ use crate::cluster::definition::{self, Distribution};
 use crate::cluster::tables::convert::split_rows;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::obstacles::OBJECT_OF_PARTITION;
+use crate::cluster::tables::replication::subscriptions;
 use crate::cluster::tables::{
     hypertable, key, obstacles as cluster_obstacles, others, relocation, shard, storage as parameters, table_ddl,
 };
@@ -43,6 +44,7 @@ pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &Aim) -> Resu
     Request::AddShard.run_everywhere(table, nodes.as_ref());
     if nodes.is_some() {
         cluster_obstacles::check(table, 0, aim)?;
+        subscriptions::check_tables(&[table]).or_raise();
     }
     restore.as_deref().map_or(Ok(()), Spi::run)
 }

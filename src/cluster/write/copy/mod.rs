@@ -274,7 +274,8 @@ pub unsafe extern "C-unwind" fn as_query(statement: *mut PlannedStmt) -> *mut Pl
         // PostgreSQL refuses to copy from a partitioned table.
         let is_left_to_postgres =
             unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
-        if is_left_to_postgres || !matches!(Distribution::of(table.oid()), Some(Distribution::Hash { .. })) {
+        let needs_planner = |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy();
+        if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
             return nothing;
         }
         let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();

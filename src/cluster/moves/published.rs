@@ -1,0 +1,31 @@
+//! Moves of published shards, whose changes continue in the target's stream.
+
+use super::catalog;
+use super::progress::{self, Phase};
+use crate::cluster::map::moves::Move;
+use crate::cluster::stream;
+use crate::cluster::tables::replication::{consumers, subscriptions};
+use crate::pg::error::OrochiError;
+use crate::pg::logical::publication;
+use pgrx::PgSqlErrorCode;
+
+/// Fails unless logical replication can follow the move, and waits for the source's consumers.
+pub fn hand_over(running: &Move) -> Result<(), OrochiError> {
+    let tables = catalog::tables(&running.group);
+    subscriptions::check_departure(&tables)?;
+    let Some(map) = stream::cluster().filter(|_| tables.into_iter().any(publication::is_published)) else {
+        return Ok(());
+    };
+    consumers::check_route(&map, running.source, running.target)?;
+    progress::during(Phase::AwaitingConsumers, || consumers::await_confirmation(&map, running.source))
+}
+
+/// The same before anything is copied. A stopped consumer fails the move, which would otherwise block DDL for hours.
+pub fn check(running: &Move) -> Result<(), OrochiError> {
+    hand_over(running).map_err(|mut error| {
+        if let OrochiError::NotDone { sqlstate: code @ PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, .. } = &mut error {
+            *code = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
+        }
+        error
+    })
+}

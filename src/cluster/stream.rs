@@ -1,0 +1,57 @@
+//! A node's *stream*: the changes that its logical replication slots deliver. Each row of the cluster is in exactly one stream.
+
+use super::definition::{self, Distribution};
+use super::map::{self, ClusterMap, NodeId, Version};
+use super::settings;
+use crate::pg::catalog::{memo::Memo, unsharded};
+use crate::pg::error::OrochiError;
+use crate::pg::logical;
+use crate::pg::pg_sys::Oid;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+pub const SUBSCRIPTION_HINT: &str =
+    "Use orochi.create_mirror(), which writes to all nodes, or subscribe with a local table.";
+
+/// The map, if there are several streams. Version 0.3.0 has no rules for them.
+pub fn cluster() -> Option<Rc<ClusterMap>> {
+    map::current().ok()?.filter(|map| map.nodes.len() > 1 && map.cluster_version >= Version::V2)
+}
+
+/// The node that publishes reference tables. A new node never has the lowest ID.
+pub fn first_node(map: &ClusterMap) -> NodeId {
+    map.nodes.iter().map(|node| node.id).min().unwrap_or(map.me)
+}
+
+/// The nodes that publish a table of this node.
+pub fn nodes_of(map: &ClusterMap, table: Oid) -> BTreeSet<NodeId> {
+    match Distribution::of(table) {
+        None => [map.me].into(),
+        Some(Distribution::Reference) => [first_node(map)].into(),
+        Some(Distribution::Hash { group, .. }) => map.groups.get(&group).into_iter().flatten().copied().collect(),
+    }
+}
+
+/// Whether another node publishes all of a table.
+pub fn is_published_elsewhere(table: Oid) -> Result<bool, OrochiError> {
+    thread_local!(static IS_REFERENCE: Memo<bool> = const { Memo::new() });
+    if !IS_REFERENCE.with(|known| known.get(table, || Distribution::of(table) == Some(Distribution::Reference))) {
+        return Ok(unsharded::is_remote(table));
+    }
+    // A removed node may still have undecoded changes, which the first node has published.
+    Ok(map::current()?.map_or_else(super::removal::is_former_database, |map| {
+        map.cluster_version >= Version::V2 && map.me != first_node(&map)
+    }))
+}
+
+/// Whether this session reads the initial contents of this node's stream.
+pub fn is_initial_copy() -> bool {
+    logical::is_replication_connection() || settings::read_scope() == settings::Scope::Node
+}
+
+/// Whether a write below the planner, as by a subscription, would miss some of a table's nodes.
+pub fn spans_other_nodes(table: Oid) -> bool {
+    let is_spread = || Distribution::of(definition::table_of_shard(table).unwrap_or(table)).is_some();
+    matches!(map::current(), Ok(Some(map)) if map.nodes.len() > 1)
+        && unsharded::rows(table).map_or_else(is_spread, |rows| rows == unsharded::Rows::Elsewhere)
+}

@@ -1,0 +1,55 @@
+//! Refuses subscriptions to tables that have rows on other nodes. Apply workers bypass the planner, and write only their own node.
+
+use crate::cluster::definition::{self, Distribution};
+use crate::cluster::stream;
+use crate::partitioning::parts::{FollowUp, Stage};
+use crate::pg::catalog::{relations::sql_name, unsharded};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::logical::subscription;
+use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{NodeTag, Oid};
+use pgrx::PgSqlErrorCode;
+use std::collections::HashSet;
+
+/// The tables are known only once the statement has asked the publisher.
+pub(super) fn follow(statement: NodeRef, work: &mut FollowUp) {
+    if matches!(statement.tag(), NodeTag::T_CreateSubscriptionStmt | NodeTag::T_AlterSubscriptionStmt) {
+        let before: HashSet<_> = subscription::tables().into_iter().collect();
+        work.after(Stage::ThisNode, move || {
+            let checked = refuse(|pair @ [_, table]| !before.contains(&pair) && stream::spans_other_nodes(table));
+            checked.inspect_err(|_| statement.cast().into_iter().for_each(subscription::drop_new_slot)).or_raise();
+        });
+    }
+}
+
+/// After a conversion of these tables.
+pub fn check_tables(tables: &[Oid]) -> Result<(), OrochiError> {
+    refuse(|[_, table]| tables.contains(&table) && stream::spans_other_nodes(table))
+}
+
+/// Before these tables move to another node.
+pub fn check_departure(tables: &[Oid]) -> Result<(), OrochiError> {
+    refuse(|[_, table]| tables.contains(&table))
+}
+
+pub fn check_before_second_node() -> Result<(), OrochiError> {
+    refuse(|[_, table]| {
+        !unsharded::is(table) && Distribution::of(definition::table_of_shard(table).unwrap_or(table)).is_some()
+    })
+}
+
+fn refuse(is_affected: impl Fn([Oid; 2]) -> bool) -> Result<(), OrochiError> {
+    let Some([subscription, table]) = subscription::tables().into_iter().find(|pair| is_affected(*pair)) else {
+        return Ok(());
+    };
+    Err(OrochiError::NotDone {
+        what: format!(
+            "table {} cannot be in subscription \"{}\" and have rows on other nodes",
+            sql_name(table),
+            subscription::name(subscription)
+        ),
+        sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+        detail: "A subscription writes only to its own node.".into(),
+        hint: Some(stream::SUBSCRIPTION_HINT),
+    })
+}

@@ -1,0 +1,97 @@
+//! Withholds the changes of some tables from output plugins. The catalog is read as of the change.
+
+use crate::pg::Rel;
+use crate::pg::error::error_fields;
+use crate::pg::memory::reserve;
+use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
+use std::sync::OnceLock;
+
+/// Whether to withhold a table's change. The flag is true for TRUNCATE. It may read only catalogs, and lock no table.
+pub type Rule = fn(Rel, bool) -> bool;
+
+/// PostgreSQL's callbacks for committed and for streamed transactions, which are the same in every reorder buffer.
+struct Callbacks {
+    change: [pg_sys::ReorderBufferApplyChangeCB; 2],
+    truncate: [pg_sys::ReorderBufferApplyTruncateCB; 2],
+}
+
+static RULE: OnceLock<Rule> = OnceLock::new();
+static PREVIOUS: OnceLock<Callbacks> = OnceLock::new();
+
+/// Once, in `_PG_init`.
+pub fn set_rule(rule: Rule) {
+    RULE.get_or_init(|| rule);
+}
+
+/// Raises nothing.
+///
+/// # Safety
+/// `buffer` must belong to a decoding context that has been set up.
+pub(super) unsafe fn attach(buffer: *mut ReorderBuffer) {
+    // SAFETY: nothing else uses the buffer while a record is dispatched.
+    let buffer = unsafe { &mut *buffer };
+    PREVIOUS.get_or_init(|| Callbacks {
+        change: [buffer.apply_change, buffer.stream_change],
+        truncate: [buffer.apply_truncate, buffer.stream_truncate],
+    });
+    buffer.apply_change = Some(on_change::<0>);
+    buffer.stream_change = Some(on_change::<1>);
+    buffer.apply_truncate = Some(on_truncate::<0>);
+    buffer.stream_truncate = Some(on_truncate::<1>);
+}
+
+/// `table` must be open.
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn is_withheld(table: Relation, is_truncate: bool) -> bool {
+    reserve::hold();
+    // SAFETY: the reorder buffer keeps the table open during its callbacks.
+    let table = unsafe { Rel::new(table) };
+    error_fields::keep(|| RULE.get().is_some_and(|rule| rule(table, is_truncate)))
+}
+
+unsafe extern "C-unwind" fn on_change<const STREAMED: usize>(
+    buffer: *mut ReorderBuffer,
+    transaction: *mut ReorderBufferTXN,
+    table: Relation,
+    change: *mut ReorderBufferChange,
+) {
+    // SAFETY: the arguments are passed on unchanged, from a frame that owns nothing.
+    unsafe {
+        if let Some(next) = PREVIOUS.get().and_then(|previous| previous.change[STREAMED])
+            && !is_withheld(table, false)
+        {
+            next(buffer, transaction, table, change);
+        }
+    }
+}
+
+unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
+    buffer: *mut ReorderBuffer,
+    transaction: *mut ReorderBufferTXN,
+    count: i32,
+    tables: *mut Relation,
+    change: *mut ReorderBufferChange,
+) {
+    // SAFETY: the array has `count` open tables. It is only permuted, so the caller still closes each once.
+    unsafe {
+        let count =
+            move_to_front(std::slice::from_raw_parts_mut(tables, count as usize), |table| !is_withheld(table, true));
+        if let Some(next) = PREVIOUS.get().and_then(|previous| previous.truncate[STREAMED])
+            && count > 0
+        {
+            next(buffer, transaction, count as i32, tables, change);
+        }
+    }
+}
+
+/// Returns the number of wanted items, which keep their order.
+pub(super) fn move_to_front<T: Copy>(items: &mut [T], mut is_wanted: impl FnMut(T) -> bool) -> usize {
+    let mut count = 0;
+    for position in 0..items.len() {
+        if is_wanted(items[position]) {
+            items.swap(count, position);
+            count += 1;
+        }
+    }
+    count
+}
