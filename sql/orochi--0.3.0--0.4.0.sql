@@ -823,3 +823,17 @@ CREATE FUNCTION orochi_internal.brin_desummarize_range(regclass, bigint) RETURNS
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_storage_wrapper';
 CREATE FUNCTION orochi_internal.gin_clean_pending_list(regclass) RETURNS bigint
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'redirected_storage_wrapper';
+
+-- pg_get_publication_tables() without internal tables, in its signatures for PostgreSQL 15 and for later versions.
+CREATE FUNCTION orochi_internal.publication_tables(pubname text, OUT relid oid, OUT attrs int2vector, OUT qual pg_node_tree) RETURNS SETOF record
+    LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'orochi_publication_tables';
+CREATE FUNCTION orochi_internal.publication_tables(VARIADIC pubname text[], OUT pubid oid, OUT relid oid, OUT attrs int2vector, OUT qual pg_node_tree) RETURNS SETOF record
+    LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'orochi_publication_tables';
+GRANT EXECUTE ON FUNCTION orochi_internal.publication_tables(text), orochi_internal.publication_tables(text[]) TO PUBLIC;
+
+CREATE FUNCTION orochi_internal.flush_wal() RETURNS text LANGUAGE c AS 'MODULE_PATHNAME', 'flush_wal_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.flush_wal FROM PUBLIC;
+
+ALTER TABLE orochi_internal.dumped_job REPLICA IDENTITY FULL;
+ALTER TABLE orochi_internal.dumped_pipeline REPLICA IDENTITY FULL;
+ALTER TABLE orochi_internal.object_holder REPLICA IDENTITY FULL;

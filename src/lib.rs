@@ -16,6 +16,7 @@ mod partitioning;
 mod pg;
 mod pipelines;
 mod planner;
+mod replication;
 mod status;
 mod summaries;
 mod tiers;
@@ -46,6 +47,7 @@ pub extern "C-unwind" fn _PG_init() {
     pipelines::init();
     objects::init();
     tiers::init();
+    replication::init();
     status::init();
     hooks::init();
     // Last, because it discards the configured values of settings that are not defined yet.

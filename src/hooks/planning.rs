@@ -8,6 +8,7 @@ use crate::functions::gapfill;
 use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::ffi::unguarded;
+use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::*;
 use crate::pg::server::restored;
@@ -77,6 +78,10 @@ unsafe fn plan_here(
     unsafe {
         let next = plan_form;
         reserve::hold();
+        if listing::may_concern(query) {
+            reserve::require();
+            listing::redirect(query);
+        }
         if cluster::tables::introspection::may_concern(query) {
             reserve::require();
             cluster::tables::introspection::hide_shards(query);

@@ -10,11 +10,10 @@ use crate::cluster::tables::{
 };
 use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
-use crate::columnar::{self, am};
+use crate::columnar::{self};
 use crate::hypertable::{self, guard};
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
-use crate::pg::commands::truncate;
 use crate::pg::compat;
 use crate::pg::copy::Statement;
 use crate::pg::error::OrRaise;
@@ -290,9 +289,7 @@ impl Call {
                     }
                 }
                 NodeTag::T_TruncateStmt => {
-                    if !truncates(node.cast()) {
-                        self.run_keeping_parts(statement);
-                    }
+                    self.run_keeping_parts(statement);
                     if (*node.cast::<TruncateStmt>()).restart_seqs && !write::is_alone() {
                         sequence_parking::after_restart_identity();
                     }
@@ -437,31 +434,6 @@ unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
     }
 }
 
-/// Executes a TRUNCATE in place of PostgreSQL, unless an earlier library hooks utility statements; true if it is done.
-///
-/// # Safety
-/// `statement` must be valid.
-unsafe fn truncates(statement: *mut TruncateStmt) -> bool {
-    let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
-    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
-    unsafe {
-        if alone {
-            reserve::require();
-        }
-        alone && truncate_hidden(statement)
-    }
-}
-
-/// Columnar tables are not decoded, so nobody is told that they are empty.
-///
-/// # Safety
-/// `statement` must be valid.
-#[pg_guard]
-unsafe extern "C-unwind" fn truncate_hidden(statement: *mut TruncateStmt) -> bool {
-    // SAFETY: the utility hook has checked the statement's tag.
-    error_fields::keep(|| unsafe { truncate::execute(statement, am::is_columnar) })
-}
-
 /// Executes a COPY in place of PostgreSQL; true if it is done. Libraries that were loaded earlier then do not see the statement.
 /// If there are any, parallel COPY is therefore off, and an auditing library also gets COPY into local hypertables.
 ///
@@ -548,8 +520,7 @@ unsafe extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: boo
 /// True for the kinds of statement that [`before_utility`] does something about.
 fn concerns_us(tag: NodeTag) -> bool {
     use NodeTag::*;
-    let publishes = matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt);
-    publishes || matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
+    matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
 }
 
 /// # Safety
@@ -560,9 +531,7 @@ unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
     unsafe {
         match (*node).type_ {
             NodeTag::T_SecLabelStmt => label::before_statement(node.cast()),
-            NodeTag::T_CreatePublicationStmt | NodeTag::T_AlterPublicationStmt => {
-                columnar::statements::check_publication(node)
-            }
+
             NodeTag::T_VacuumStmt => compat::stop_prefetch(),
             NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
             _ => workers::hold_for_statement(node),
