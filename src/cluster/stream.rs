@@ -3,10 +3,10 @@
 use super::definition::{self, Distribution};
 use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings;
-use crate::pg::catalog::{memo::Memo, unsharded};
+use crate::pg::catalog::{memo::Memo, relations::sql_name, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::logical;
 use crate::pg::pg_sys::Oid;
+use crate::pg::{logical, server};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -44,6 +44,29 @@ pub fn is_published_elsewhere(table: Oid) -> Result<bool, OrochiError> {
     }))
 }
 
+/// Refuses to decode a published table of the cluster on a standby.
+pub fn check_decoding(table: Oid) -> Result<(), OrochiError> {
+    thread_local!(static IS_PUBLISHED: Memo<bool> = const { Memo::new() });
+    let compute = || is_shared(table) && logical::publication::is_published(table);
+    if !server::in_recovery() || !IS_PUBLISHED.with(|known| known.get(table, compute)) || cluster().is_none() {
+        return Ok(());
+    }
+    Err(OrochiError::NotDone {
+        what: format!(
+            "cannot decode the changes of table {} on a standby",
+            sql_name(definition::table_of_shard(table).unwrap_or(table))
+        ),
+        sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+        detail: "Shard moves wait only for the slots of primaries, so changes could arrive out of order.".into(),
+        hint: Some("Connect the consumer to the node's primary."),
+    })
+}
+
+/// Whether a relation is a distributed or reference table, or a part of one.
+pub fn is_shared(table: Oid) -> bool {
+    Distribution::of(definition::table_of_shard(table).unwrap_or(table)).is_some()
+}
+
 /// Whether this session reads the initial contents of this node's stream.
 pub fn is_initial_copy() -> bool {
     logical::is_replication_connection() || settings::read_scope() == settings::Scope::Node
@@ -51,7 +74,6 @@ pub fn is_initial_copy() -> bool {
 
 /// Whether a write below the planner, as by a subscription, would miss some of a table's nodes.
 pub fn spans_other_nodes(table: Oid) -> bool {
-    let is_spread = || Distribution::of(definition::table_of_shard(table).unwrap_or(table)).is_some();
     matches!(map::current(), Ok(Some(map)) if map.nodes.len() > 1)
-        && unsharded::rows(table).map_or_else(is_spread, |rows| rows == unsharded::Rows::Elsewhere)
+        && unsharded::rows(table).map_or_else(|| is_shared(table), |rows| rows == unsharded::Rows::Elsewhere)
 }

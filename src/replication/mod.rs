@@ -26,6 +26,7 @@ pub fn init() {
 }
 
 fn is_withheld(table: Rel, is_truncate: bool) -> bool {
+    stream::check_decoding(table.oid()).or_raise();
     publication::is_internal(table.oid())
         || stream::is_published_elsewhere(table.oid()).or_raise()
         // Its other changes are not logged.

@@ -13,6 +13,10 @@ FROM pg_subscription s JOIN pg_stat_subscription_stats e ON e.subid = s.oid,
             format('The initial copy of table %s has not finished. Copy errors: %s.', uncopied, e.sync_error_count), see_log),
         (NOT s.subenabled AND s.subdisableonerr AND e.apply_error_count + e.sync_error_count > 0, true,
             'The subscription is disabled after an error, and its publisher retains WAL.', format('%s Run: ALTER SUBSCRIPTION %I ENABLE;', see_log, s.subname)),
+        (EXISTS (SELECT FROM pg_stat_subscription w JOIN pg_locks USING (pid) WHERE w.subid = s.oid AND locktype <> 'applytransaction'
+                AND waitstart < clock_timestamp() - interval '10 s'), false,
+            'The subscription has been waiting for a lock for more than 10 s.',
+            format('End the blocking transaction. Run: SELECT pg_blocking_pids(pid) FROM pg_stat_subscription WHERE subid = %s;', s.oid)),
         (s.subenabled AND e.apply_error_count = 0 AND is_running IS NOT TRUE, false, 'The subscription has no apply worker.',
             'Check that the publisher is reachable and has the slot, and that max_worker_processes and max_logical_replication_workers leave room.')
     ) findings (is_found, is_failure, detail, hint)

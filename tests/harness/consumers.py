@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from . import process
@@ -14,6 +15,8 @@ CONFIG = {"wal_retrieve_retry_interval": "200ms", "max_worker_processes": 24, "m
           "logical_decoding_work_mem": "64kB"}
 COLUMNS = "(id int, at int, v int, body text, PRIMARY KEY (id, at))"
 VIA_ROOT = "WITH (publish_via_partition_root)"
+#: A value that a heap stores out of line.
+LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 3000) i)"
 TIMEOUT = 60
 
 
@@ -25,6 +28,13 @@ def await_equal(expected, actual, what):
     found = collections.Counter(actual())
     missing, extra = list(expected - found)[:3], list(found - expected)[:3]
     assert not missing and not extra, what
+
+
+def create_slot_on_standby(primary, standby, name):
+    with ThreadPoolExecutor() as pool:
+        created = pool.submit(standby.query, "SELECT pg_create_logical_replication_slot(%s, 'test_decoding')", (name,))
+        process.wait_until(lambda: primary.query("SELECT pg_log_standby_snapshot()") and created.done(), TIMEOUT, "the slot exists", 0.2)
+        created.result()
 
 
 class Subscriber:
@@ -78,7 +88,7 @@ class Debezium:
                 # The settings of docs/guides/logical-replication.md.
                 "plugin.name": "pgoutput", "publication.name": "p", "publication.autocreate.mode": "disabled", "skipped.operations": "none",
                 "table.include.list": ",".join(f"public.{table}" for table in self.tables), "database.initial.statements": "SET orochi.read_scope = node",
-                "lsn.flush.mode": "connector_and_driver", "heartbeat.interval.ms": 200, "offset.flush.interval.ms": 0, "status.update.interval.ms": 200}
+                "lsn.flush.mode": "connector_and_driver", "heartbeat.interval.ms": 200, "offset.flush.interval.ms": 200, "status.update.interval.ms": 200}
             print(json.dumps(properties), file=self.process.stdin, flush=True)
         streaming = "SELECT FROM pg_stat_replication WHERE application_name LIKE 'Debezium%' AND state = 'streaming'"
         process.wait_until(lambda: all(source.query(streaming) for source in sources), 3 * TIMEOUT, "Debezium streams", 0.5)

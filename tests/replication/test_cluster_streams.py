@@ -4,7 +4,7 @@ import pytest
 
 from harness import change_capture, health, moves
 from harness.cluster import Cluster
-from harness.consumers import COLUMNS, CONFIG, VIA_ROOT, Subscriber, await_equal
+from harness.consumers import COLUMNS, CONFIG, LARGE, VIA_ROOT, Subscriber, await_equal
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.slow
@@ -84,18 +84,19 @@ def test_changes_of_distribution(two, make_server, method, options):
     db, first = two.connect(), two.servers[0]
     ok(db, f"CREATE TABLE t {COLUMNS} USING {method}; {DISTRIBUTE}; {FILL}; {PUBLISH}")
     subscriber = Subscriber(make_server, "t", options).follow(*two.servers)
-    assert sqlstate(db, "UPDATE t SET v = 1; SELECT orochi.undistribute_table('t')") == "55000"
+    for write in ("UPDATE t SET v = 1", "TRUNCATE t"):
+        assert sqlstate(db, f"{write}; SELECT orochi.undistribute_table('t')") == "55000"
     for number, call in enumerate(["create_distributed_table('t', 'id', 5)", "create_reference_table('t')", "create_distributed_table('t', NULL)", "move_shard('t', 0, 2)",
                                    "create_distributed_table('t', 'id', 3)", "create_hypertable('t', 'at', 2, migrate_data => true)", "undistribute_table('t')"]):
         two.query(f"SELECT orochi.{call}", node=number % 2 + 1)
         ok(db, f"UPDATE t SET v = v + 1; DELETE FROM t WHERE id % 20 = {number}")
         subscriber.verify(first, "t")
-        ok(db, f"TRUNCATE t; {FILL}")
+        ok(db, f"UPDATE t SET id = -id; TRUNCATE t; {FILL}; UPDATE t SET body = {LARGE} WHERE id < 9")
     subscriber.verify(first, "t")
 
 
 def test_distributing_a_published_table(two, make_server):
-    db = two.connect()
+    db = two.connect(2)
     ok(db, f"CREATE TABLE t {COLUMNS}; {FILL}; CREATE PUBLICATION p FOR ALL TABLES {VIA_ROOT}")
     subscriber = Subscriber(make_server, ["t", "later"]).follow(*two.servers)
     assert sqlstate(db, DISTRIBUTE) == "55000"
@@ -107,6 +108,10 @@ def test_distributing_a_published_table(two, make_server):
     ok(db, "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)")
     subscriber.alter("REFRESH PUBLICATION")
     ok(db, "UPDATE t SET v = 1; UPDATE later SET v = 2")
+    for statement in ("CREATE ROLE analyst SUPERUSER; ALTER MATERIALIZED VIEW sums OWNER TO analyst", "SELECT orochi.create_distributed_table('later', 'id', 3)",
+                      "TRUNCATE later; INSERT INTO later TABLE t", "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)", "DROP MATERIALIZED VIEW sums",
+                      "UPDATE later SET v = 3"):
+        ok(db, statement)
     subscriber.verify(two.servers[0], "t", "later")
 
 
@@ -164,7 +169,7 @@ def test_moves_need_consumers(two):
 def test_read_scope(two):
     two.query(f"CREATE TABLE t {COLUMNS}; {DISTRIBUTE}; {FILL}; CREATE TABLE kinds AS SELECT 0 AS v; SELECT orochi.create_reference_table('kinds')")
     for query in ("SELECT id FROM t", "SELECT id FROM ONLY t JOIN kinds USING (v)", "SELECT v FROM kinds", "SELECT v FROM t WHERE id = 7"):
-        parts = [row for node in (1, 2) for row in ok(two.connect(node, options="-c orochi.read_scope=node"), query)]
+        parts = [row for node in (1, 2) for row in ok(two.connect(node, options={"orochi.read_scope": "node"}), query)]
         assert sorted(parts) == sorted(two.query(query)), query
 
 
@@ -189,7 +194,7 @@ def test_subscriptions_are_refused(two, make_server):
     await_equal(source.query("TABLE t"), lambda: two.query("TABLE t", node=2), "the owner subscribes")
     for statement in (*conversions, "SELECT orochi.move_shard('t', 0, 2)", "SELECT orochi.create_hypertable('t', 'at', 2, migrate_data => true)"):
         assert sqlstate(db, statement) == "0A000", statement
-        assert sqlstate(two.connect(2), statement), statement
+        assert sqlstate(two.connect(2), statement) == "0A000", statement
 
 
 def test_add_node_checks_the_first_server(make_server):

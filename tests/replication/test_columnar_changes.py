@@ -6,12 +6,12 @@ import threading
 import pytest
 
 from harness import process, settings
+from harness.consumers import LARGE
 from harness.copying import SMALL, copy
 from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 
-LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 3000) i)"
 WRITES = [
     "INSERT INTO {t} SELECT i, i, 0, 'a' || i FROM generate_series(1, 1500) i",
     "INSERT INTO {t} VALUES (1, 1), (-1, -1) ON CONFLICT DO NOTHING",

@@ -3,7 +3,7 @@
 import pytest
 
 from harness import health, process
-from harness.consumers import COLUMNS, CONFIG, TIMEOUT, VIA_ROOT, Subscriber, await_equal
+from harness.consumers import COLUMNS, CONFIG, LARGE, TIMEOUT, VIA_ROOT, Subscriber, await_equal, create_slot_on_standby
 from harness.copying import copy, write
 from harness.session import ok, perform
 
@@ -38,7 +38,8 @@ def test_conversions_and_maintenance(source, make_server, method, tables, identi
         "SELECT orochi.create_distributed_table('t', 'id', 2)", "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)",
         "DROP MATERIALIZED VIEW sums", f"TRUNCATE t; {FILL.format(1, 100)}",
     ]):
-        ok(db, step)
+        change = f"UPDATE t SET body = {LARGE} || v WHERE id = 99"
+        ok(db, step if step.startswith(("CALL", "VACUUM")) else f"{change}; {step}; {change}")
         copy(db, "COPY t FROM STDIN", f"{-number}\t{number}\t0\tcopied\n")
         ok(db, f"UPDATE t SET v = v + 1; UPDATE t SET at = at + 2 WHERE id % 20 = {number}; DELETE FROM t WHERE id % 50 = {number + 1}")
         subscriber.alter("REFRESH PUBLICATION WITH (copy_data = false)")
@@ -83,6 +84,17 @@ def test_origins_prevent_loops(source):
     for only_local, count in (("0", 2), ("1", 1)):
         assert len(source.query("SELECT FROM pg_logical_slot_peek_changes('s', NULL, NULL, 'only-local', %s) WHERE data ~ 'INSERT'", (only_local,))) == count
     source.query("SELECT pg_replication_slot_advance('s', pg_current_wal_lsn())")
+
+
+def test_decoding_on_a_standby(source, copies):
+    if source.installation.major < 16:
+        pytest.skip("standbys decode from PostgreSQL 16")
+    source.query(f"CREATE TABLE t {COLUMNS} USING columnar; CREATE PUBLICATION p FOR TABLE t")
+    copies.append(standby := source.replica(config={"hot_standby_feedback": "on"}))
+    create_slot_on_standby(source, standby, "s")
+    source.query(FILL.format(1, 100))
+    source.wait_for_replay(standby)
+    assert len(standby.query("SELECT FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'INSERT'")) == 100
 
 
 def test_internal_tables(source):

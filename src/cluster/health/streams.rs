@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn check(sessions: &mut [Session], rows: &mut Vec<HealthRow>) {
     let Some(map) = stream::cluster().filter(|_| !server::in_recovery()) else { return };
-    let definitions = collect::<Definition>(map.me, sessions, definition::QUERY);
+    let definitions = collect::<Definition>(map.me, sessions, &definition::outline_query());
     if definitions.values().flatten().any(Definition::spans_nodes) {
         compare_definitions(&definitions, rows);
         let publishers = publications::published_tables().into_iter().flat_map(|table| stream::nodes_of(&map, table));

@@ -4,7 +4,9 @@ use crate::pg::Rel;
 use crate::pg::error::error_fields;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
-use std::sync::OnceLock;
+use crate::pg::{OpenRel, partition, server};
+use std::ffi::CStr;
+use std::sync::{LazyLock, OnceLock};
 
 /// Whether to withhold a table's change. The flag is true for TRUNCATE. It may read only catalogs, and lock no table.
 pub type Rule = fn(Rel, bool) -> bool;
@@ -15,6 +17,7 @@ struct Callbacks {
     truncate: [pg_sys::ReorderBufferApplyTruncateCB; 2],
 }
 
+static HAS_ASSERTIONS: LazyLock<bool> = LazyLock::new(|| server::replication::setting(c"debug_assertions") == "on");
 static RULE: OnceLock<Rule> = OnceLock::new();
 static PREVIOUS: OnceLock<Callbacks> = OnceLock::new();
 
@@ -61,6 +64,9 @@ unsafe extern "C-unwind" fn on_change<const STREAMED: usize>(
             && !is_withheld(table, false)
         {
             next(buffer, transaction, table, change);
+            if *HAS_ASSERTIONS {
+                close_leaked_references(buffer, &[table]);
+            }
         }
     }
 }
@@ -74,12 +80,38 @@ unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
 ) {
     // SAFETY: the array has `count` open tables. It is only permuted, so the caller still closes each once.
     unsafe {
-        let count =
-            move_to_front(std::slice::from_raw_parts_mut(tables, count as usize), |table| !is_withheld(table, true));
+        let all = std::slice::from_raw_parts_mut(tables, count as usize);
+        let count = move_to_front(all, |table| !is_withheld(table, true));
         if let Some(next) = PREVIOUS.get().and_then(|previous| previous.truncate[STREAMED])
             && count > 0
         {
-            next(buffer, transaction, count as i32, tables, change);
+            next(buffer, transaction, count as i32, all.as_mut_ptr(), change);
+            if *HAS_ASSERTIONS {
+                close_leaked_references(buffer, all);
+            }
+        }
+    }
+}
+
+/// pgoutput leaves the tables that it looks up open until the decoded transaction ends. If that transaction then partitions
+/// one in place, the relation cache rebuilds the entry correctly, but asserts that its kind is unchanged.
+///
+/// `tables` must be those that the reorder buffer has open.
+#[pgrx::pg_guard]
+#[allow(improper_ctypes_definitions, reason = "only Rust calls it")]
+unsafe extern "C-unwind" fn close_leaked_references(buffer: *mut ReorderBuffer, tables: &[Relation]) {
+    // SAFETY: a table that this process has not locked is open only for decoding, and pgoutput keeps no pointer to it.
+    unsafe {
+        let context = &*(*buffer).private_data.cast::<pg_sys::LogicalDecodingContext>();
+        if CStr::from_ptr((*context.slot).data.plugin.data.as_ptr()) != c"pgoutput" {
+            return;
+        }
+        let lineages = tables.iter().flat_map(|table| partition::ancestors((**table).rd_id).chain([(**table).rd_id]));
+        for open in
+            lineages.filter_map(OpenRel::again).filter(|open| !open.rel().is_locked_by_me(pg_sys::AccessShareLock))
+        {
+            let entry = open.rel().raw();
+            (1 + i32::from(tables.contains(&entry))..(*entry).rd_refcnt).for_each(|_| pg_sys::RelationClose(entry));
         }
     }
 }

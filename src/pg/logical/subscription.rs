@@ -13,6 +13,8 @@ const CATALOG: (u32, u32) = (6102, 6117);
 guarded! {
     /// Also drops the slot on the publisher (commands/subscriptioncmds.h).
     fn DropSubscription(statement: *mut DropSubscriptionStmt, is_top_level: bool);
+    /// Not in the bindings of 15 (catalog/pg_subscription.h).
+    fn get_subscription_name(subscription: Oid, missing_ok: bool) -> *mut std::ffi::c_char;
 }
 
 /// Each subscription with each of its tables. Needs no snapshot.
@@ -23,7 +25,7 @@ pub fn tables() -> Vec<[Oid; 2]> {
 
 pub fn name(subscription: Oid) -> String {
     // SAFETY: the result is terminated; an unknown OID is an error.
-    unsafe { CStr::from_ptr(pg_sys::get_subscription_name(subscription, false)) }.to_string_lossy().into_owned()
+    unsafe { CStr::from_ptr(get_subscription_name(subscription, false)) }.to_string_lossy().into_owned()
 }
 
 /// Drops the slot that a statement has just created on the publisher, which a rollback would leave behind. An error must follow.

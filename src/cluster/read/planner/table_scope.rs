@@ -10,6 +10,7 @@ use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::stream;
 use crate::cluster::tables::alter_table;
+use crate::cluster::tables::dump;
 use crate::pg::OpenRel;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrRaise;
@@ -91,7 +92,11 @@ fn restrict_to_stream(query: Ref<Query>) {
         .entry(1)
         .filter(|entry| entry.rtekind == RTEKind::RTE_RELATION && Distribution::of(entry.relid).is_some());
     let Some((entry, from)) = entry.zip(field!(query.jointree)) else { return };
-    if query.commandType != pg_sys::CmdType::CMD_SELECT || is_local(entry) || participant::is_active() {
+    if query.commandType != pg_sys::CmdType::CMD_SELECT
+        || is_local(entry)
+        || participant::is_active()
+        || dump::has_begun()
+    {
         return;
     }
     rename(entry, part::HERE);

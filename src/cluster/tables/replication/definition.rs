@@ -9,6 +9,11 @@ use std::collections::BTreeMap;
 /// Returns a [`Definition`] for each publication.
 pub const QUERY: &str = include_str!("definition.sql");
 
+/// The same without locking tables. All row filters look alike, which suits comparisons: their text depends on the session.
+pub fn outline_query() -> String {
+    QUERY.replace("pg_get_expr(prqual, prrelid)", "left(prqual, 0)")
+}
+
 #[derive(Deserialize)]
 pub struct Definition {
     pub name: String,
@@ -37,11 +42,11 @@ impl Definition {
         self.has_local_tables && !self.spans_nodes()
     }
 
-    /// Whether both publish the same. The text of a row filter depends on the session, so only its presence counts.
+    /// Whether both publish the same.
     pub fn is_equivalent(&self, other: &Self) -> bool {
-        let [own, theirs] = [self, other]
-            .map(|it| it.members.iter().map(|(member, (columns, filter))| (member, columns, filter.is_empty())));
-        self.is_for_all_tables == other.is_for_all_tables && self.options == other.options && own.eq(theirs)
+        self.is_for_all_tables == other.is_for_all_tables
+            && self.options == other.options
+            && self.members == other.members
     }
 
     /// The statements that create or update a copy. The copy keeps its local tables.

@@ -10,7 +10,7 @@ use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
 use crate::pg::logical::publication;
-use crate::pg::pg_sys::{NoLock, Oid};
+use crate::pg::pg_sys::{AccessShareLock, NoLock, Oid};
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
@@ -36,6 +36,7 @@ pub struct Handover {
 impl Handover {
     /// Before the conversion. The tables must be locked exclusively on all their nodes.
     pub fn begin(tables: &[Oid]) -> Result<Self, OrochiError> {
+        subscriptions::check_owner(tables)?;
         let mut handover = Self { tables: tables.to_vec(), sources: BTreeSet::new(), newcomer: None, written: None };
         let published = Vec::from_iter(tables.iter().copied().filter(|table| publication::is_published(*table)));
         let Some((map, &first)) = stream::cluster().zip(published.first()) else { return Ok(handover) };
@@ -53,7 +54,8 @@ impl Handover {
         } else {
             GATHERED.set((now, published.iter().copied().collect()));
         }
-        handover.written = published.iter().copied().find(|table| holds_row_exclusive(*table));
+        handover.written =
+            published.iter().copied().find(|table| partition::family(*table, NoLock).into_iter().any(is_written));
         handover.sources = stream::nodes_of(&map, first);
         handover.sources.iter().try_for_each(|node| consumers::await_confirmation(&map, *node))?;
         Ok(handover)
@@ -75,7 +77,7 @@ impl Handover {
         if let Some((table, has_rows)) = self.newcomer
             && !consumers::slots(&map, map.me)?.is_empty()
         {
-            let option = if has_rows { " WITH (copy_data = false)" } else { "" };
+            let option = if has_rows { ", with copy_data = false if the subscriber has its rows" } else { "" };
             pgrx::warning!(
                 "subscriptions to other nodes skip table {} until ALTER SUBSCRIPTION ... REFRESH PUBLICATION{option}",
                 sql_name(table)
@@ -108,13 +110,23 @@ impl Handover {
     }
 }
 
+/// Whether this transaction may have changed or truncated a locked table.
+fn is_written(table: Oid) -> bool {
+    holds_row_exclusive(table)
+        || has_replaced_file(table) && OpenRel::table(table, AccessShareLock).rel().is_new_in_transaction()
+}
+
+fn has_replaced_file(table: Oid) -> bool {
+    relations::class(table).is_some_and(|class| ![table, Oid::INVALID].contains(&class.relfilenode))
+}
+
 /// False for a locked table of which no change can be on its way to a consumer. VACUUM and TRUNCATE also leave empty files.
 fn has_had_rows(table: Oid) -> bool {
     const INSERTED: &str = "SELECT pg_catalog.pg_stat_get_tuples_inserted($1)";
     let open = OpenRel::table(table, NoLock);
     !open.rel().is_foreign()
         && (open.rel().has_blocks()
-            || relations::class(table).is_some_and(|class| class.relfilenode != table)
+            || has_replaced_file(table)
             || done(select::one::<i64>(INSERTED, &[table.into()])) != Some(0))
 }
 

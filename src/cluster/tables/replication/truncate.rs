@@ -6,6 +6,7 @@ use super::publications::is_sharded;
 use crate::cluster::definition::Distribution;
 use crate::cluster::stream;
 use crate::cluster::tables::ddl_propagation::{is_for_user, is_here};
+use crate::cluster::tables::named;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::truncate;
 use crate::pg::error::{OrochiError, done};
@@ -26,8 +27,8 @@ pub fn before(statement: Ref<TruncateStmt>) -> Result<(), OrochiError> {
     }
     server::forbid_if_read_only(c"TRUNCATE TABLE");
     let all = truncate::tables(statement);
-    // A coordinator is about to replace this copy of a table.
-    if is_here() && !is_for_user() {
+    // A coordinator is about to replace this copy of an extension's table.
+    if is_here() && !is_for_user() && all.iter().copied().all(named::is_installed) {
         record::log_omitted_truncate(&all);
         return Ok(());
     }

@@ -44,7 +44,6 @@ pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &Aim) -> Resu
     Request::AddShard.run_everywhere(table, nodes.as_ref());
     if nodes.is_some() {
         cluster_obstacles::check(table, 0, aim)?;
-        subscriptions::check_tables(&[table]).or_raise();
     }
     restore.as_deref().map_or(Ok(()), Spi::run)
 }
@@ -55,6 +54,7 @@ pub(super) fn add_shard_here(table: Oid) -> Result<(), spi::Error> {
     obstacles::check_all(&obstacles::KINDS, table, 1, &AIM)?;
     let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable")?;
     distribution.set(table);
+    subscriptions::check_tables(&[table]).or_raise();
     if rows == Rows::Here {
         let part = shard::create(table, if before.is_columnar { "columnar" } else { "heap" }, 0);
         shard::attach(table, part, 1, 0)?;
