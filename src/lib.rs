@@ -17,6 +17,7 @@ mod partitioning;
 mod pg;
 mod pipelines;
 mod planner;
+mod replication;
 mod status;
 mod summaries;
 mod tiers;
@@ -48,6 +49,7 @@ pub extern "C-unwind" fn _PG_init() {
     mirror::init();
     objects::init();
     tiers::init();
+    replication::init();
     status::init();
     hooks::init();
     // Last, because it discards the configured values of settings that are not defined yet.

@@ -8,6 +8,7 @@ use crate::cluster::definition::{self, Distribution};
 use crate::cluster::tables::convert::split_rows;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::obstacles::OBJECT_OF_PARTITION;
+use crate::cluster::tables::replication::subscriptions;
 use crate::cluster::tables::{
     hypertable, key, obstacles as cluster_obstacles, others, relocation, shard, storage as parameters, table_ddl,
 };
@@ -53,6 +54,7 @@ pub(super) fn add_shard_here(table: Oid) -> Result<(), spi::Error> {
     obstacles::check_all(&obstacles::KINDS, table, 1, &AIM)?;
     let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable")?;
     distribution.set(table);
+    subscriptions::check_tables(&[table]).or_raise();
     if rows == Rows::Here {
         let part = shard::create(table, if before.is_columnar { "columnar" } else { "heap" }, 0);
         shard::attach(table, part, 1, 0)?;
