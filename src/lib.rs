@@ -10,12 +10,14 @@ mod functions;
 mod hooks;
 mod hypertable;
 mod jobs;
+mod mirror;
 mod monitor;
 mod objects;
 mod partitioning;
 mod pg;
 mod pipelines;
 mod planner;
+mod replication;
 mod status;
 mod summaries;
 mod tiers;
@@ -44,8 +46,10 @@ pub extern "C-unwind" fn _PG_init() {
     hypertable::init();
     jobs::init();
     pipelines::init();
+    mirror::init();
     objects::init();
     tiers::init();
+    replication::init();
     status::init();
     hooks::init();
     // Last, because it discards the configured values of settings that are not defined yet.
@@ -60,6 +64,7 @@ fn define_settings() {
     execution::settings::init();
     hypertable::settings::init();
     jobs::settings::init();
+    mirror::settings::init();
     monitor::health::settings::init();
     objects::settings::init();
     pipelines::settings::init();
