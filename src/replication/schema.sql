@@ -5,5 +5,5 @@ CREATE FUNCTION orochi_internal.publication_tables(VARIADIC pubname text[], OUT 
     LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'orochi_publication_tables';
 GRANT EXECUTE ON FUNCTION orochi_internal.publication_tables(text), orochi_internal.publication_tables(text[]) TO PUBLIC;
 
-CREATE FUNCTION orochi_internal.flush_wal() RETURNS text LANGUAGE c AS 'MODULE_PATHNAME', 'flush_wal_wrapper';
-REVOKE EXECUTE ON FUNCTION orochi_internal.flush_wal FROM PUBLIC;
+CREATE FUNCTION orochi_internal.flush_stream() RETURNS text LANGUAGE c AS 'MODULE_PATHNAME', 'flush_stream_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.flush_stream FROM PUBLIC;

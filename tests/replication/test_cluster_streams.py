@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness import change_capture, health, moves
+from harness import change_capture, health, moves, process, trio
 from harness.cluster import Cluster
-from harness.consumers import COLUMNS, CONFIG, LARGE, VIA_ROOT, Subscriber, await_equal
+from harness.consumers import COLUMNS, CONFIG, LARGE, TIMEOUT, VIA_ROOT, Subscriber, await_equal, create_slot_on_standby
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.slow
@@ -164,6 +164,42 @@ def test_moves_need_consumers(two):
         ok(db, "SELECT pg_drop_replication_slot('s')")
         two.query("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots", node=2)
         ok(db, "SELECT orochi.drain_node(2)")
+
+
+def test_reference_table_outlives_its_publisher(two, make_server):
+    """The second node has skipped the earlier changes, and must not decode them again after a crash."""
+    second, remove = two.servers[1], "SELECT orochi.remove_node(1)"
+    two.query(f"CREATE TABLE t {COLUMNS}; SELECT orochi.create_reference_table('t'); {PUBLISH}")
+    subscriber = Subscriber(make_server, "t").follow(*two.servers)
+    second.query(FILL)
+    assert sqlstate(two.connect(), remove) == "55006"
+    second.query(remove)
+    second.crash()
+    trio.await_true(second.start(), "WITH changed AS (UPDATE t SET v = 1) SELECT true")
+    subscriber.verify(second, "t")
+
+
+def test_failover(installation, copies, make_server):
+    if installation.major < 17:
+        pytest.skip("slots survive a failover from PostgreSQL 17")
+    primary, standby, _ = trio.start_standby(trio.create_trio(installation, copies, CONFIG))
+    second = make_server(config={**primary.config, "orochi.machine": "d"}, name="second")
+    second.query("CREATE EXTENSION orochi")
+    primary.query("SELECT orochi.add_node('127.0.0.1', %s)", (second.port,))
+    primary.query(f"DROP TABLE t; CREATE TABLE t {COLUMNS} USING columnar; {DISTRIBUTE}; {FILL}; {PUBLISH}")
+    subscriber = Subscriber(make_server, "t", "failover").follow(primary, second)
+    synchronized = "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary"
+    process.wait_until(lambda: primary.query("SELECT pg_log_standby_snapshot()") and standby.query(synchronized), TIMEOUT, "the standby has the slot", 0.3)
+    create_slot_on_standby(primary, standby, "own")
+    subscriber.server.query("ALTER SUBSCRIPTION from_a DISABLE")
+    second.query("UPDATE t SET v = v + 1")
+    primary.wait_for_replay(standby)
+    assert trio.attempt(standby, "SELECT FROM pg_logical_slot_get_changes('own', NULL, NULL)").error[0] == "0A000"
+    standby.query("SELECT pg_drop_replication_slot('own')")
+    primary.crash()
+    trio.await_true(standby, "WITH changed AS (DELETE FROM t WHERE id % 3 = 0) SELECT true")
+    subscriber.server.query("ALTER SUBSCRIPTION from_a CONNECTION %s; ALTER SUBSCRIPTION from_a ENABLE", (standby.dsn(),))
+    subscriber.verify(standby, "t")
 
 
 def test_read_scope(two):

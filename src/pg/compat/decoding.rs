@@ -1,4 +1,4 @@
-//! Changes in the reorder buffer of logical decoding.
+//! Logical decoding and its slots.
 
 use crate::pg::Rel;
 use crate::pg::access::tuple::IMAGE_SKIP;
@@ -62,5 +62,16 @@ pub unsafe fn row_change(
             allocated
         });
         change
+    }
+}
+
+/// Writes the replication slots that are marked as dirty.
+pub fn checkpoint_slots() {
+    // SAFETY: it locks each slot against concurrent writes and drops.
+    unsafe {
+        pg_sys::CheckPointReplicationSlots(
+            #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+            false,
+        )
     }
 }

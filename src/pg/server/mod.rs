@@ -87,6 +87,12 @@ pub fn is_client_statement(text: &CStr) -> bool {
     unsafe { !pg_sys::debug_query_string.is_null() && CStr::from_ptr(pg_sys::debug_query_string) == text }
 }
 
+/// True during the script of CREATE EXTENSION or ALTER EXTENSION UPDATE.
+pub fn in_extension_script() -> bool {
+    // SAFETY: only the main thread uses the variable.
+    unsafe { pg_sys::creating_extension }
+}
+
 /// `statement_timestamp()`.
 pub fn statement_start() -> i64 {
     // SAFETY: it reads a variable.

@@ -81,3 +81,20 @@ pub fn remove(name: &str) {
     // SAFETY: the name is terminated, and this process holds no slot.
     unsafe { pg_sys::ReplicationSlotDrop(CString::new(name).unwrap_or_default().as_ptr(), true) };
 }
+
+/// Makes the confirmed positions of all slots durable. PostgreSQL saves them only together with other changes.
+pub fn save_all() {
+    // SAFETY: the array has `max_replication_slots` entries, whose flags their spinlocks protect.
+    unsafe {
+        for index in 0..pg_sys::max_replication_slots as usize {
+            let slot =
+                (&raw mut (*pg_sys::ReplicationSlotCtl).replication_slots).cast::<pg_sys::ReplicationSlot>().add(index);
+            pg_sys::SpinLockAcquire(&raw mut (*slot).mutex);
+            if (*slot).in_use {
+                ((*slot).dirty, (*slot).just_dirtied) = (true, true);
+            }
+            pg_sys::SpinLockRelease(&raw mut (*slot).mutex);
+        }
+    }
+    crate::pg::compat::decoding::checkpoint_slots();
+}

@@ -86,11 +86,13 @@ pub fn await_confirmation(map: &ClusterMap, node: NodeId) -> Result<(), OrochiEr
         return Ok(());
     }
     let deadline = Instant::now() + settings::consumer_timeout();
-    let end: Option<Lsn> = super::ask(map, node, "SELECT orochi_internal.flush_wal()")?.pop();
+    let flush = || super::ask::<Lsn>(map, node, "SELECT orochi_internal.flush_stream()");
+    let end = flush()?.pop();
     loop {
         let _scratch = ScratchContext::enter();
         let Some(slot) = slots(map, node)?.into_iter().find(|slot| !slot.is_copying && slot.confirmed < end) else {
-            return Ok(());
+            // A crash must not rewind the slots to changes that another stream has superseded.
+            return flush().map(drop);
         };
         if Instant::now() > deadline {
             let detail = format!(
@@ -104,10 +106,11 @@ pub fn await_confirmation(map: &ClusterMap, node: NodeId) -> Result<(), OrochiEr
     }
 }
 
-/// Makes asynchronous commits available to consumers, and returns a position after them.
+/// Saves the slots and flushes the WAL. Returns a position after all commits, including asynchronous ones.
 #[pg_extern(sql = false)]
-fn flush_wal() -> String {
-    server::forbid_in_recovery(c"orochi_internal.flush_wal()");
+fn flush_stream() -> String {
+    server::forbid_in_recovery(c"orochi_internal.flush_stream()");
+    server::slots::save_all();
     replication::flush_wal();
     replication::position().to_string()
 }

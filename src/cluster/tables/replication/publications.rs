@@ -19,7 +19,8 @@ use pgrx::spi::quote_identifier;
 use std::collections::BTreeSet;
 
 pub(super) fn follow(statement: NodeRef, work: &mut FollowUp) -> Result<(), OrochiError> {
-    let is_propagated = settings::ddl_propagation() && !repeated::is_addressed_to_node();
+    let is_propagated =
+        settings::ddl_propagation() && !repeated::is_addressed_to_node() && !server::in_extension_script();
     for (old_name, name) in publication::changed_by(statement).into_iter().filter(|_| !is_here()) {
         if matches!(statement.tag(), NodeTag::T_CreatePublicationStmt | NodeTag::T_AlterPublicationStmt) {
             let name = name.clone();
