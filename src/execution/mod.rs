@@ -5,6 +5,7 @@
 //! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`]: parallel coordination and spill files.
+//! - [`subquery_scan`], [`cte_spool`]: batches through PostgreSQL's own nodes, with their state in a [`node_map`].
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod appended;
