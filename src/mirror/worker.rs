@@ -109,6 +109,8 @@ fn work(mirror: Mirror, needs_sync: &mut bool) {
     if mirror.state != State::Running && (mirror.state == State::Failed || !mirror.owns_slot) {
         return;
     }
+    // A crash must not lose a mirror whose slot exists.
+    session::await_durability();
     let mut session = Session::open(mirror);
     if session.mirror.state != State::CutOver {
         session.check_source();
@@ -135,6 +137,7 @@ fn abandon_slot(mirror: Mirror) {
         server::transaction(|| {
             mirror.update("applied_lsn = NULL, retained_wal_bytes = NULL, safe_wal_bytes = NULL", &[])
         });
+        session::await_durability();
         let session = Session::open(mirror);
         slot::drop_slot(&session.control, &session.mirror.slot);
     }

@@ -66,7 +66,7 @@ class Workload:
                 action()
 
     def run(self, faults):
-        self.pair.call("create_mirror", self.pair.dsn)
+        self.pair.here("SET synchronous_commit = on; SELECT orochi.create_mirror('m', %s)", (self.pair.dsn,))
         with ThreadPoolExecutor(3) as pool:
             self.clients = [pool.submit(self.repeat, *client) for client in ((self.pgbench, 0.1), (self.write, 0.1), (self.read, 0.3))]
             try:
