@@ -230,7 +230,7 @@ unsafe extern "C-unwind" fn index_fetch_tuple(
     unsafe {
         *call_again = false;
         let is_replaced = Snap::new(snapshot).kind() == Kind::Dirty
-            && tid::from_tid(*item).is_some_and(|row| bulk::has_just_updated(Rel::new((*data).rel), row));
+            && tid::from_tid(*item).is_some_and(|row| bulk::has_ended(Rel::new((*data).rel), row));
         let found = !is_replaced && fetch::fetch(data, *item, snapshot, slot);
         (*fetch::progress(data)).has_found = found;
         if !all_dead.is_null() {

@@ -30,6 +30,9 @@ const MAX_TABLES: usize = 16;
 /// New versions that a bulk tombstone has room for at least.
 const MIN_SUCCESSORS: usize = 8;
 
+/// Entries of [`DELETED`], some 40 bytes each; beyond that all are forgotten.
+const MAX_DELETED_WORDS: usize = 200_000;
+
 /// What a statement knows of a table. All of it can be found out again.
 struct Statement {
     file: FileId,
@@ -69,6 +72,8 @@ tracked_local! {
 thread_local! {
     /// The row that has been updated last.
     static UPDATED: Cell<Option<(FileId, RowNumber)>> = const { Cell::new(None) };
+    /// Rows that this transaction has deleted in bulk, as bitmaps of 64 row numbers.
+    static DELETED: RefCell<hashbrown::HashMap<(FileId, u64), u64>> = RefCell::default();
 }
 
 /// Whether there is anything to forget.
@@ -85,6 +90,7 @@ pub fn forget_command(cid: pg_sys::CommandId) {
 
 /// The transaction is over, or a part of it has been rolled back.
 pub fn forget() {
+    DELETED.take();
     UPDATED.set(None);
     STATEMENTS.with_borrow_mut(Vec::clear);
 }
@@ -129,7 +135,16 @@ pub fn delete(table: Rel, row: RowNumber, cid: pg_sys::CommandId) -> bool {
         statement.finder.find(store, row).or_raise()?;
         statement.end(store, row, None)
     };
-    route::deletes_many(table, cid) && with_statement(table, cid, delete).is_some()
+    let is_deleted = route::deletes_many(table, cid) && with_statement(table, cid, delete).is_some();
+    if is_deleted {
+        DELETED.with_borrow_mut(|deleted| {
+            if deleted.len() >= MAX_DELETED_WORDS {
+                deleted.clear();
+            }
+            *deleted.entry((table.file(), row.0 / 64)).or_default() |= 1 << (row.0 % 64);
+        });
+    }
+    is_deleted
 }
 
 /// Replaces a row by the one in `new`, which goes into a stripe; `None` if that is still to be done.
@@ -160,10 +175,12 @@ pub unsafe fn update(
     Some(successor)
 }
 
-/// Whether a row has just been replaced: unique checks of the new version meet the old one.
+/// Whether this transaction is known to have replaced or deleted a row. The unique check of its next version meets it.
 #[inline]
-pub fn has_just_updated(table: Rel, row: RowNumber) -> bool {
+pub fn has_ended(table: Rel, row: RowNumber) -> bool {
     UPDATED.get().is_some_and(|(file, updated)| updated == row && file == table.file())
+        || DELETED
+            .with_borrow(|all| all.get(&(table.file(), row.0 / 64)).is_some_and(|bits| bits >> (row.0 % 64) & 1 == 1))
 }
 
 /// Fetches a version, whoever sees it, of a table of which many rows are being changed; false if that is still to be done.

@@ -276,3 +276,13 @@ def test_crash_with_minimal_wal(make_server, begin):
     server.crash()
     server.start()
     assert server.scalar("SELECT (count(*), sum(v)) FROM t", database="b") == "(4001,2007)"
+
+
+@pytest.mark.slow
+def test_deleted_keys_are_free_until_a_rollback(connect):
+    session = connect("columnar", **BULK)
+    fill(session, 500)
+    delete = "DELETE FROM t WHERE id % 2 = 0"
+    for before, key, error in ((delete, 400, None), (delete, 401, "23505"), ("SELECT", 400, "23505"), (f"SAVEPOINT s; {delete}; ROLLBACK TO s", 400, "23505")):
+        assert told(perform(session, f"BEGIN; {before}; INSERT INTO t VALUES ({key})"))[2] == error
+        ok(session, "ROLLBACK")
