@@ -34,6 +34,11 @@ impl Writer<'_> {
         let (mut spool, completed) = self.complete(&partial);
         self.delete_keys(&Vec::from_iter(batch.deleted.iter().map(|key| &**key)));
         self.delete_images(&mut Vec::from_iter(batch.rows.iter_mut().filter(|row| row.copies < 0)));
+        if let Some(&key) = self.definition.key_positions().first().filter(|_| self.definition.slice_column().is_some())
+        {
+            // For the locality of index insertions, and for narrow zone maps.
+            batch.rows.sort_by_cached_key(|row| line::fields(&row.line).nth(key).and_then(|it| it.parse::<i64>().ok()));
+        }
         let mut lines = batch.rows.iter().flat_map(|row| (0..row.copies).map(|_| row.line.as_bytes())).peekable();
         if lines.peek().is_some() || completed > 0 {
             self.target.copy(self.definition, |buffer| {
