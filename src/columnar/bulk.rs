@@ -82,6 +82,11 @@ pub fn is_active() -> bool {
     STATEMENTS.is_used() && STATEMENTS.with_borrow(|statements| !statements.is_empty())
 }
 
+/// Whether a rollback has to call [`forget`] even between statements.
+pub fn has_deleted() -> bool {
+    DELETED.with_borrow(|deleted| !deleted.is_empty())
+}
+
 /// A command is over, and with it the snapshot that has kept its stripes.
 pub fn forget_command(cid: pg_sys::CommandId) {
     UPDATED.set(None);

@@ -71,7 +71,7 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
         last_found::forget();
     }
-    if !write_buffer::is_empty() || bulk::is_active() {
+    if !write_buffer::is_empty() || bulk::is_active() || bulk::has_deleted() {
         // SAFETY: core's arguments.
         unsafe { end_subtransaction(event, id, parent, argument) };
     }
