@@ -183,7 +183,8 @@ fn check_read(Protection { table, is_ready }: Protection, snapshot: Option<Snap>
     }
 }
 
-fn forbid(action: &str, relation: Oid) {
+/// Raises an error if a relation is a target, or part of one.
+pub fn forbid(action: &str, relation: Oid) {
     if let Some(Protection { table, .. }) = protection(relation).filter(|found| applies(found.table)) {
         errors::not_ready(
             format!("cannot {action} table {} because it is mirrored", relations::sql_name(table)),

@@ -107,6 +107,7 @@ fn provide_target(mirror: &Mirror, definition: &Definition) -> Oid {
     others::take_turn(target);
     let obstacle = "SELECT CASE WHEN relkind NOT IN ('r', 'p') OR relispartition THEN 'It is a partition, or not a table.'
         WHEN relpersistence <> 'p' THEN 'It is unlogged, so a crash would empty it.'
+        WHEN oid IN (SELECT srrelid FROM pg_subscription_rel) THEN 'A subscription writes to it.'
         WHEN relforcerowsecurity AND row_security_active(oid) THEN 'It has FORCE ROW LEVEL SECURITY.' END FROM pg_class WHERE oid = $1";
     let mut obstacles = Vec::from_iter(local::value::<String>(obstacle, &[target.into()]));
     if obstacles.is_empty() {

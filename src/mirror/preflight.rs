@@ -1,7 +1,7 @@
 //! Checks a source and adds tables to a mirror. It only reads the source: the worker publishes them after the commit.
 
 use super::catalog::{Mirror, TableState};
-use super::schema::Name;
+use super::schema::{Name, inheritance};
 use super::source::catalog::Selection;
 use super::source::slot::History;
 use super::source::{Endpoint, Source};
@@ -143,13 +143,11 @@ impl<'a> Preflight<'a> {
                 (table.source, table.source_oid) = (name.clone(), oid);
                 self.problems.extend(membership::adopt(mirror, &mut table, definition));
                 table.save();
-                if definition.has_children {
-                    pgrx::warning!(
-                        "the copy of table {name} does not include the rows of the tables that inherit from it"
-                    );
-                }
             }
         }
+        let tables = mirror.tables();
+        let added = definitions.iter().filter(|definition| !excluded.matches(&definition.version.name));
+        self.problems.extend(added.filter_map(|definition| inheritance::problem(definition, &tables)));
         if !self.problems.is_empty() {
             let hint = "Nothing was changed. Repair these problems or leave the tables out, and repeat the call.";
             errors::not_ready(

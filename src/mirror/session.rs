@@ -11,6 +11,7 @@ use super::source::{Endpoint, Lsn, Source};
 use super::target::Target;
 use super::{cutover, errors, membership, sync, verify};
 use crate::cluster::connection::standby;
+use crate::cluster::fence;
 use crate::pg::error::OrRaise;
 use crate::pg::server::{self, worker};
 use std::collections::HashMap;
@@ -239,5 +240,6 @@ impl Session {
 
 /// Waits until this node's commits would survive a crash or a failover. Only then may the source forget their changes.
 pub fn await_durability() {
+    fence::check().or_raise();
     standby::await_flush(u64::MAX, None).or_raise();
 }

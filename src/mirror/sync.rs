@@ -4,7 +4,7 @@ use super::apply::Lane;
 use super::catalog::{Table, TableState};
 use super::schema::diff::{self, Damage};
 use super::schema::tables::Migration;
-use super::schema::{Definition, types};
+use super::schema::{Definition, inheritance, types};
 use super::session::{Session, report_activity};
 use super::source::catalog::Selection;
 use super::source::{Snapshot, Source, slot};
@@ -40,6 +40,10 @@ pub fn synchronize(session: &mut Session) -> Snapshot {
     let lanes = Vec::from_iter(steps.iter().filter_map(Step::lane));
     let applier = (!lanes.is_empty()).then(|| session.open_stream(lanes, Some(snapshot.position)));
     server::transaction(|| {
+        let altered = steps.iter().filter(|step| step.old.columns != step.table.definition.columns);
+        let altered = Vec::from_iter(altered.filter_map(|step| step.table.target));
+        let all = session.tables.iter().filter_map(|table| table.target).collect();
+        inheritance::unlink(all, &Vec::from_iter(steps.iter().map(|step| &step.table)), &altered);
         steps.iter_mut().for_each(Step::begin);
         let changes = applier.map_or(0, |mut applier| {
             while applier.position < snapshot.position {
@@ -53,6 +57,7 @@ pub fn synchronize(session: &mut Session) -> Snapshot {
         });
         steps.iter_mut().for_each(|step| step.finish(session, &snapshot));
         session.tables = session.mirror.tables();
+        inheritance::link(&Vec::from_iter(session.mirrored()));
         label_targets(&session.tables);
         session.checkpoint(snapshot.position, Some(snapshot.taken.elapsed()), changes);
     });
@@ -84,18 +89,16 @@ fn publish(session: &mut Session) {
     definitions
         .iter()
         .filter(|it| session.mirrored().any(|table| table.source_oid == it.version.oid))
-        .for_each(require_sound);
+        .for_each(|it| require_sound(session, it));
 }
 
-fn require_sound(definition: &Definition) {
-    if !definition.problems.is_empty() {
+fn require_sound(session: &Session, definition: &Definition) {
+    let problems =
+        Vec::from_iter(definition.problems.iter().cloned().chain(inheritance::problem(definition, &session.tables)));
+    if !problems.is_empty() {
         let hint = "Repair the source table, or call orochi.remove_mirror_tables().";
-        errors::not_ready(
-            format!("cannot mirror table {}", definition.version.name),
-            definition.problems.join("\n"),
-            hint,
-        )
-        .raise();
+        errors::not_ready(format!("cannot mirror table {}", definition.version.name), problems.join("\n"), hint)
+            .raise();
     }
 }
 
@@ -115,7 +118,7 @@ fn plan(session: &Session, snapshot: &Snapshot) -> Vec<Step> {
                 && latest.iter().any(|now| (now.oid, &now.fingerprint) == (it.version.oid, &it.version.fingerprint))
         };
         let new = definitions.iter().find(is_usable).unwrap_or_else(|| errors::schema_changed().raise());
-        require_sound(new);
+        require_sound(session, new);
         let is_streamed = table.is_streamed() && session.mirror.applied_lsn.is_some();
         let damage = if is_streamed { diff::damage(&table.definition, new) } else { Damage::All };
         let (old, fingerprint) = (table.definition.clone(), Some(new.version.fingerprint.clone()));

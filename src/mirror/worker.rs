@@ -25,6 +25,7 @@ const SETTINGS: &[(&CStr, &CStr)] = &[
     (c"session_replication_role", c"replica"),
     (c"orochi.protect_mirrors", c"off"),
     (c"orochi.ignore_sealed_writes", c"on"),
+    (c"orochi.read_frozen", c"on"),
     (c"lock_timeout", c"0"),
 ];
 

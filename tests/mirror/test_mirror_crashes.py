@@ -134,3 +134,22 @@ def test_three_nodes(installation, copies):
 
         victims = itertools.islice(itertools.cycle([*machines.primaries, pair.source, machines.primaries[0], pair.source]), KILLS)
         workload.run([*(lambda victim=victim: kill(victim) for victim in victims), machines.add_standbys, fail_over])
+
+
+def test_isolated_primary_gives_up_the_slot(installation, pair):
+    """It still reaches the source, but must neither acknowledge changes nor keep its successor out."""
+    pair.there("CREATE TABLE t (id serial PRIMARY KEY)")
+    with Machines(installation) as machines:
+        machines.add_standbys()
+        old, new = (Pair(pair.source, pair.source_database, server, "postgres") for server in machines.servers[::3])
+        old.dsn += " hostaddr=127.0.0.1"
+        old.create()
+        with machines.partition(1):
+            def is_promoted():
+                pair.there("INSERT INTO t DEFAULT VALUES")
+                with contextlib.suppress(psycopg2.Error):
+                    return new.here("SELECT txid_current()")
+
+            process.wait_until(is_promoted, 120, "the standby is promoted", 0.3)
+            new.check("t")
+            new.call("drop_mirror")

@@ -117,6 +117,28 @@ def test_tables_come_and_go(pair):
     assert not pair.there("SELECT FROM pg_publication_tables WHERE tablename = 'old'") and not pair.health()
 
 
+def test_inheritance(pair):
+    child = "CREATE TABLE {0} (own text, PRIMARY KEY (id)) INHERITS ({1}); INSERT INTO {0} VALUES (2), (3)".format
+    pair.there(f"CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1); {child('a', 't')}")
+    assert "public.a inherits from" in pair.fails("55000", "SELECT orochi.create_mirror('m', %s, '{t}')", (pair.dsn,))
+    pair.create()
+    follows(pair, [
+        (child("b", "a"), False),
+        ("ALTER TABLE t ADD w int NOT NULL DEFAULT 5; ALTER TABLE t RENAME v TO x", False),
+        ("ALTER TABLE t DROP x, ALTER w TYPE bigint", True),
+        ("DROP TABLE b", False),
+        ("TRUNCATE ONLY t", True),
+        ("ALTER TABLE a NO INHERIT t", True),
+    ])
+
+
+def test_table_that_was_a_partition_for_a_while(pair):
+    pair.there("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY RANGE (id)")
+    pair.create()
+    follows(pair, [("ALTER TABLE parent ATTACH PARTITION t DEFAULT; INSERT INTO t VALUES (1); ALTER TABLE parent DETACH PARTITION t", True)])
+    pair.check("parent")
+
+
 def test_gaps_in_the_publication(pair):
     pair.there("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)")
     pair.create()

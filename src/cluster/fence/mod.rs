@@ -136,6 +136,15 @@ pub fn is_closed() -> bool {
     is_closed
 }
 
+/// Returns a test of whether this primary has lost its lease, which any thread may call.
+pub fn watch() -> impl Fn() -> bool + Send {
+    let word = AREA.get().filter(|_| settings::FENCING.get());
+    move || match word.map(|word| unpack(word.load(Ordering::SeqCst))) {
+        Some((Mode::Leased | Mode::Draining, deadline)) => now() >= deadline,
+        other => matches!(other, Some((Mode::Unconfirmed | Mode::Superseded | Mode::Detached, _))),
+    }
+}
+
 /// Waits while the fence may still open, then fails. Background workers wait without limit, so that jobs and pipelines pause.
 pub fn check() -> Result<(), OrochiError> {
     while let Some((mode, until)) = closure() {

@@ -74,6 +74,8 @@ impl Applier {
             }
             Message::Change(table, change) => {
                 let partition = self.described.take().filter(|described| *described != table);
+                // A mirrored table was attached for a while, and its changes were sent as its parent's.
+                partition.and_then(|oid| self.lanes.get_mut(&oid)).into_iter().for_each(|lane| lane.needs_copy = true);
                 if let Some(lane) = self.lanes.get_mut(&table) {
                     partition.into_iter().for_each(|partition| lane.check_partition(partition));
                     self.bytes -= lane.batch.bytes;

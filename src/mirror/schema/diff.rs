@@ -22,6 +22,7 @@ pub fn damage(old: &Definition, new: &Definition) -> Damage {
     let partitions = Vec::from_iter(unmatched(old, new).chain(unmatched(new, old)));
     let is_altered = !added.is_empty() || kept.clone().any(|(before, after)| before.version != after.version);
     let is_unknown = (old.version.oid, &old.membership, &old.key) != (new.version.oid, &new.membership, &new.key)
+        || old.is_partitioned != new.is_partitioned
         // A volatile default or a USING expression rewrites the table.
         || is_altered && (old.version.file != new.version.file || !partitions.is_empty())
         || added.len() as i16 != new.last_column - old.last_column

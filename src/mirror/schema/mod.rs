@@ -1,8 +1,9 @@
 //! The definitions of source tables, as `source/definitions.sql` returns them and the catalog stores them.
 //!
-//! [`diff`] decides what a change means for the rows. [`tables`] and [`types`] run the local DDL.
+//! [`diff`] decides what a change means for the rows. [`tables`], [`inheritance`] and [`types`] run the local DDL.
 
 pub mod diff;
+pub mod inheritance;
 pub mod tables;
 pub mod types;
 
@@ -56,8 +57,8 @@ pub struct Definition {
     /// Changes if the publication may have omitted changes of the table.
     pub membership: Option<String>,
     pub is_partitioned: bool,
-    /// By inheritance.
-    pub has_children: bool,
+    /// The OIDs and names of the tables that inherit from it.
+    pub children: Vec<(u32, String)>,
     /// The highest column number, including dropped columns.
     pub last_column: i16,
     pub columns: Vec<Column>,

@@ -1,6 +1,7 @@
 -- Follows versions.sql, and returns a Definition for each table.
 SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.membership, 'is_partitioned', c.relkind = 'p', 'last_column', c.relnatts,
-    'has_children', c.relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid),
+    'children', ARRAY(SELECT json_build_array(i.oid::bigint, i.oid::regclass) FROM pg_inherits JOIN pg_class i ON i.oid = inhrelid
+        WHERE inhparent = c.oid AND c.relkind = 'r' AND i.relpersistence <> 't'),
     'key', k.key, 'primary_key', pk.columns, 'is_deferrable', NOT pk.indimmediate,
     'estimated_rows', (SELECT sum(greatest(reltuples, 0)::bigint) FROM pg_class WHERE oid = ANY (c.members) AND relkind = 'r'),
     'columns', (

@@ -119,14 +119,14 @@ fn await_release(control: &Source, name: &str) {
     }
 }
 
-/// Drops a slot if it exists. A WAL sender that is still creating it does not notice that its client is gone, and is terminated.
+/// Drops a slot if it exists. A busy WAL sender does not notice that its client is gone, and is terminated.
 pub fn drop_slot(control: &Source, name: &str) {
     let call = |function: &str, condition: &str| {
         let slots =
             format!("pg_replication_slots WHERE slot_name = $1 AND database = current_database() AND {condition}");
         control.value::<u32>(&format!("SELECT count({function}) FROM {slots}"), &[name]);
     };
-    call("pg_terminate_backend(active_pid)", "(temporary OR confirmed_flush_lsn IS NULL)");
+    call("pg_terminate_backend(active_pid)", "active");
     await_release(control, name);
     call("pg_drop_replication_slot(slot_name)", "NOT temporary");
 }

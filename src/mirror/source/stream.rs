@@ -2,6 +2,7 @@
 
 use super::connection::{Source, failure};
 use super::{Lsn, pgoutput};
+use crate::cluster::fence;
 use crate::pg::client::libpq::{Connection, CopyData, Progress};
 use crate::pg::client::socket;
 use crate::pg::error::report::Report;
@@ -42,10 +43,11 @@ pub struct Stream {
 impl Stream {
     /// Takes a connection that has run START_REPLICATION.
     pub(super) fn new(source: Source, acknowledged: Lsn) -> Self {
+        let is_fenced = fence::watch();
         let shared = Arc::new(Shared { acknowledged: acknowledged.0.into(), ..Shared::default() });
         let ((sender, chunks), state) = (mpsc::channel(), shared.clone());
         let thread = process::spawn_thread("mirror receiver", move || {
-            if let Err(error) = receive(&source.connection, &state, &sender) {
+            if let Err(error) = receive(&source.connection, &state, &sender, is_fenced) {
                 sender.send(Err(error)).ok();
             }
         });
@@ -84,9 +86,22 @@ impl Drop for Stream {
     }
 }
 
-fn receive(connection: &Connection, shared: &Shared, chunks: &mpsc::Sender<Chunk>) -> Result<(), Box<Report>> {
+fn receive(
+    connection: &Connection,
+    shared: &Shared,
+    chunks: &mpsc::Sender<Chunk>,
+    is_fenced: impl Fn() -> bool,
+) -> Result<(), Box<Report>> {
     let mut next_reply = Instant::now();
     while !shared.is_closed.load(Relaxed) {
+        // The worker may be stuck in a commit, while the new primary needs the slot.
+        if is_fenced() {
+            return Err(Box::new(Report {
+                sqlstate: "57P03".into(),
+                message: "this server is fenced".into(),
+                ..Report::default()
+            }));
+        }
         if Instant::now() >= next_reply {
             next_reply = Instant::now() + REPLY_INTERVAL;
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64 - POSTGRES_EPOCH_SECONDS * 1_000_000;

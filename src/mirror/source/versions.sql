@@ -25,7 +25,8 @@ WITH RECURSIVE publication AS (
 ), versions AS (
     SELECT c.*, m.members, p.membership, json_build_object('oid', c.oid::bigint, 'file', c.relfilenode::bigint,
         'name', json_build_object('schema', c.nspname, 'name', c.relname),
-        'fingerprint', encode(sha256(convert_to(concat_ws('|', c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, c.relpersistence,
+        'fingerprint', encode(sha256(convert_to(concat_ws('|', c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, c.relpersistence, c.relam,
+            ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = c.oid ORDER BY 1), (SELECT count(*) FROM pg_seclabel WHERE objoid = c.oid),
             p.membership, m.version, (SELECT version FROM types),
             (SELECT concat(indkey, indimmediate) FROM pg_index WHERE indrelid = c.oid AND indisprimary),
             ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum)), 'UTF8')), 'base64')) AS version

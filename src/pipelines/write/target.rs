@@ -25,6 +25,7 @@ impl Target {
         {
             placement::check_copy(table, None).or_raise();
         }
+        crate::mirror::guard::forbid("load", table);
         let table = OpenRel::table(table, pg_sys::NoLock);
         Self { columns: columns::insertable(table.rel()), table, key: Vec::new() }
     }
