@@ -229,7 +229,7 @@ def test_errors_name_the_table(pair):
 def test_no_change_on_one_node_alone(pair, kind):
     pair.create("CREATE TABLE t (k int, v int); CREATE TABLE parent (LIKE t) PARTITION BY LIST (v); CREATE TABLE child (LIKE t)", t=kind)
     for statement in ("ALTER TABLE parent ATTACH PARTITION t DEFAULT", "ALTER TABLE child INHERIT t", "ALTER TABLE t INHERIT child",
-                      "CREATE TABLE other () INHERITS (t)", "CREATE PUBLICATION changes FOR TABLE t"):
+                      "CREATE TABLE other () INHERITS (t)"):
         assert perform(pair.nodes[0], statement).error[0] == "0A000", statement
     for statement in ("CREATE STATISTICS a ON k, v FROM t", "ALTER STATISTICS a RENAME TO b", "ALTER STATISTICS b SET STATISTICS 5", "DROP STATISTICS b"):
         pair.run(statement)

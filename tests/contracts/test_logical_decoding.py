@@ -1,4 +1,4 @@
-"""Logical slots beside columnar tables: whatever is done to these, heaps are decoded, and unpublished columnar tables are not; and a columnar table as a subscriber's."""
+"""Slots decode heaps and skip unpublished columnar tables. Columnar tables can subscribe."""
 
 import pytest
 

@@ -58,7 +58,7 @@ class Subscriber:
         self.await_copies()
 
     def await_copies(self):
-        process.wait_until(lambda: not self.server.query("SELECT FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')"), TIMEOUT, "the initial copy", 0.1)
+        process.wait_until(lambda: not self.server.query("SELECT FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')"), TIMEOUT, "table copies", 0.1)
 
     def verify(self, source, *tables):
         for table in tables:

@@ -86,8 +86,9 @@ def test_changes_of_distribution(two, make_server, method, options):
     subscriber = Subscriber(make_server, "t", options).follow(*two.servers)
     for write in ("UPDATE t SET v = 1", "TRUNCATE t"):
         assert sqlstate(db, f"{write}; SELECT orochi.undistribute_table('t')") == "55000"
-    for number, call in enumerate(["create_distributed_table('t', 'id', 5)", "create_reference_table('t')", "create_distributed_table('t', NULL)", "move_shard('t', 0, 2)",
-                                   "create_distributed_table('t', 'id', 3)", "create_hypertable('t', 'at', 2, migrate_data => true)", "undistribute_table('t')"]):
+    for number, call in enumerate(["create_distributed_table('t', 'id', 5)", "create_reference_table('t')", "create_distributed_table('t', NULL)",
+                                   "move_shard('t', 0, 2)", "create_distributed_table('t', 'id', 3)",
+                                   "create_hypertable('t', 'at', 2, migrate_data => true)", "undistribute_table('t')"]):
         two.query(f"SELECT orochi.{call}", node=number % 2 + 1)
         ok(db, f"UPDATE t SET v = v + 1; DELETE FROM t WHERE id % 20 = {number}")
         subscriber.verify(first, "t")
@@ -108,9 +109,9 @@ def test_distributing_a_published_table(two, make_server):
     ok(db, "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)")
     subscriber.alter("REFRESH PUBLICATION")
     ok(db, "UPDATE t SET v = 1; UPDATE later SET v = 2")
-    for statement in ("CREATE ROLE analyst SUPERUSER; ALTER MATERIALIZED VIEW sums OWNER TO analyst", "SELECT orochi.create_distributed_table('later', 'id', 3)",
-                      "TRUNCATE later; INSERT INTO later TABLE t", "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)", "DROP MATERIALIZED VIEW sums",
-                      "UPDATE later SET v = 3"):
+    for statement in ("CREATE ROLE clerk SUPERUSER; ALTER MATERIALIZED VIEW sums OWNER TO clerk", "SELECT orochi.create_distributed_table('later', 'id', 3)",
+                      "TRUNCATE later; INSERT INTO later TABLE t", "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)",
+                      "DROP MATERIALIZED VIEW sums", "UPDATE later SET v = 3"):
         ok(db, statement)
     subscriber.verify(two.servers[0], "t", "later")
 
@@ -119,7 +120,8 @@ def test_filtered_partitioned_table(two, make_server):
     two.query(f"""CREATE TABLE t {COLUMNS} PARTITION BY RANGE (at); CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (4); {DISTRIBUTE}; {FILL};
         CREATE PUBLICATION p FOR TABLE t (id, at, v) WHERE (id % 3 = 0) {VIA_ROOT}""")
     subscriber = Subscriber(make_server, "t").follow(*two.servers)
-    for statement in ("CREATE TABLE high PARTITION OF t FOR VALUES FROM (4) TO (8) USING columnar", "UPDATE t SET at = at + 2", "UPDATE t SET id = id + 1000", "TRUNCATE high", "TRUNCATE t"):
+    for statement in ("CREATE TABLE high PARTITION OF t FOR VALUES FROM (4) TO (8) USING columnar", "UPDATE t SET at = at + 2", "UPDATE t SET id = id + 1000",
+                      "TRUNCATE high", "TRUNCATE t"):
         two.query(statement)
         await_equal(two.query("SELECT id, at, v, NULL FROM t WHERE id % 3 = 0"), lambda: subscriber.server.query("TABLE t"), statement)
 

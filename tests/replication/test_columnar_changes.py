@@ -22,7 +22,8 @@ WRITES = [
     "UPDATE {t} SET body = NULL WHERE id = 701",
     "DELETE FROM {t} WHERE id = 703",
     "DELETE FROM {t} WHERE id % 3 = 0 RETURNING body",
-    "MERGE INTO {t} USING generate_series(1, 400) i ON id = i WHEN MATCHED AND i < 99 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 9 WHEN NOT MATCHED THEN INSERT VALUES (i, -i - 9)",
+    """MERGE INTO {t} USING generate_series(1, 400) i ON id = i WHEN MATCHED AND i < 99 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 9
+        WHEN NOT MATCHED THEN INSERT VALUES (i, -i - 9)""",
     "INSERT INTO {t} SELECT -2, -2, 0, body FROM toasted; UPDATE {t} SET body = body || 'x' WHERE id = -2; DELETE FROM {t} WHERE id = -2",
     "BEGIN; UPDATE {t} SET v = 2 WHERE id < 200; SAVEPOINT s; DELETE FROM {t}; ROLLBACK TO s; DELETE FROM {t} WHERE id < 150; COMMIT",
     "BEGIN; DELETE FROM {t}; ROLLBACK",
@@ -78,8 +79,8 @@ def test_copy(db, workers):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("publish", ["CREATE PUBLICATION p FOR TABLE parent", "CREATE PUBLICATION p FOR ALL TABLES", "ALTER PUBLICATION q ADD TABLES IN SCHEMA public",
-                                     "ALTER TABLE parent SET SCHEMA sent"])
+@pytest.mark.parametrize("publish", ["CREATE PUBLICATION p FOR TABLE parent", "CREATE PUBLICATION p FOR ALL TABLES",
+                                     "ALTER PUBLICATION q ADD TABLES IN SCHEMA public", "ALTER TABLE parent SET SCHEMA sent"])
 def test_publishing_reaches_a_running_statement(server, database, db, publish):
     ok(db, """CREATE TABLE parent (id int) PARTITION BY LIST (id); CREATE TABLE c PARTITION OF parent DEFAULT USING columnar;
         CREATE SCHEMA sent; CREATE PUBLICATION q FOR TABLES IN SCHEMA sent; SELECT pg_advisory_lock(301)""")

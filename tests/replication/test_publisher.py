@@ -71,7 +71,8 @@ def test_pipeline(source, make_server):
     source.query(f"CREATE TABLE t {COLUMNS} USING columnar; {HYPERTABLE}; CREATE PUBLICATION p FOR ALL TABLES {VIA_ROOT}")
     subscriber = Subscriber(make_server, "t").follow(source)
     path = write(source, "rows.json", "bad\n" + "".join(f'{{"id": {i % 300}, "at": {i % 6}, "v": {i}}}\n' for i in range(900)))
-    source.query(f"""SELECT orochi.start_pipeline(pipeline_id) FROM orochi.create_pipeline('load', 'file', 't', 'json', '{{"path": "{path}", "mode": "upsert"}}')""")
+    source.query(f"""SELECT orochi.start_pipeline(pipeline_id)
+        FROM orochi.create_pipeline('load', 'file', 't', 'json', '{{"path": "{path}", "mode": "upsert"}}')""")
     process.wait_until(lambda: source.scalar("SELECT max(v) FROM t") == "899", TIMEOUT, "the pipeline loads")
     subscriber.verify(source, "t")
 
@@ -128,6 +129,7 @@ def test_health_names_a_stalled_subscription(source, make_server, options, sympt
     ok(db, f"CREATE TABLE t {COLUMNS}; {HYPERTABLE}")
     ok(db, f"CREATE SUBSCRIPTION s CONNECTION '{upstream.dsn()}' PUBLICATION p WITH ({options})")
     upstream.query("INSERT INTO t VALUES (2, 0)")
-    process.wait_until(lambda: any(symptom in found.detail and found.status == "fail" for found in health.findings(db, "subscription").values()), TIMEOUT, symptom, 0.3)
+    process.wait_until(lambda: any(symptom in found.detail and found.status == "fail" for found in health.findings(db, "subscription").values()),
+                       TIMEOUT, symptom, 0.3)
     ok(db, "INSERT INTO t VALUES (0, 0); ALTER SUBSCRIPTION s ENABLE")
     health.await_findings(db, "subscription")
