@@ -63,6 +63,7 @@ VALUES = {
     '"any"': ("NULL", "5", "interval '1 day'", "interval '-300000 years'", "now()", "date 'infinity'", "'x'::text", "'2024-01-01'", "point '(1,1)'"),
     "cstring": values("cstring", "", "[1]", "\\x01"), "oid": values("oid", "0", "4294967295"), "name": values("name", "at"),
     "cstring[]": values("cstring[]", "{3}", "{}", "{{1},{2}}"), "bigint[]": values("bigint[]", "{1,2}", "{-1,NULL}", "{{1},{2}}", "{}"),
+    "text[]": values("text[]", "{}", "{NULL}", "{{a},{b}}", "{a.b.c.*}"),
     "real[]": values("real[]", "{1}", "{{1},{2}}", "{NULL}", "{}"),
     "double precision[]": values("float8[]", "{0.5}", "{NaN,NULL}", "{{1},{2}}", "{}"), "numeric[]": values("numeric[]", "{1}", "{NaN}", "{1e400}"),
     "vector": values("public.vector", "[1]", "[1,2,3]", "[0,0,0]", "[3e38,3e38,-3e38]"),
