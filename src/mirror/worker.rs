@@ -25,6 +25,7 @@ const SETTINGS: &[(&CStr, &CStr)] = &[
     (c"session_replication_role", c"replica"),
     (c"orochi.protect_mirrors", c"off"),
     (c"orochi.ignore_sealed_writes", c"on"),
+    (c"orochi.read_frozen", c"on"),
     (c"lock_timeout", c"0"),
 ];
 
@@ -109,6 +110,8 @@ fn work(mirror: Mirror, needs_sync: &mut bool) {
     if mirror.state != State::Running && (mirror.state == State::Failed || !mirror.owns_slot) {
         return;
     }
+    // A crash must not lose a mirror whose slot exists.
+    session::await_durability();
     let mut session = Session::open(mirror);
     if session.mirror.state != State::CutOver {
         session.check_source();
@@ -135,6 +138,7 @@ fn abandon_slot(mirror: Mirror) {
         server::transaction(|| {
             mirror.update("applied_lsn = NULL, retained_wal_bytes = NULL, safe_wal_bytes = NULL", &[])
         });
+        session::await_durability();
         let session = Session::open(mirror);
         slot::drop_slot(&session.control, &session.mirror.slot);
     }
