@@ -10,6 +10,9 @@ use crate::pg::{logical, server};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+/// The `application_name` of the ordinary connection through which Debezium reads its snapshots.
+const DEBEZIUM_SNAPSHOT: &std::ffi::CStr = c"Debezium General";
+
 pub const SUBSCRIPTION_HINT: &str =
     "Use orochi.create_mirror(), which writes to all nodes, or subscribe with a local table.";
 
@@ -69,7 +72,9 @@ pub fn is_shared(table: Oid) -> bool {
 
 /// Whether this session reads the initial contents of this node's stream.
 pub fn is_initial_copy() -> bool {
-    logical::is_replication_connection() || settings::read_scope() == settings::Scope::Node
+    logical::is_replication_connection()
+        || settings::read_scope() == settings::Scope::Node
+        || server::session_settings::equals(c"application_name", DEBEZIUM_SNAPSHOT)
 }
 
 /// Whether a write below the planner, as by a subscription, would miss some of a table's nodes.

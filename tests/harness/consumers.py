@@ -87,7 +87,7 @@ class Debezium:
                 "offset.storage.file.filename": f"{source.name}.offsets", "converter.schemas.enable": "false", "retriable.restart.connector.wait.ms": 1000,
                 # The settings of docs/guides/logical-replication.md.
                 "plugin.name": "pgoutput", "publication.name": "p", "publication.autocreate.mode": "disabled", "skipped.operations": "none",
-                "table.include.list": ",".join(f"public.{table}" for table in self.tables), "database.initial.statements": "SET orochi.read_scope = node",
+                "table.include.list": ",".join(f"public.{table}" for table in self.tables),
                 "lsn.flush.mode": "connector_and_driver", "heartbeat.interval.ms": 200, "offset.flush.interval.ms": 200, "status.update.interval.ms": 200}
             print(json.dumps(properties), file=self.process.stdin, flush=True)
         streaming = "SELECT FROM pg_stat_replication WHERE application_name LIKE 'Debezium%' AND state = 'streaming'"

@@ -204,6 +204,24 @@ def test_failover(installation, copies, make_server):
     subscriber.verify(standby, "t")
 
 
+def test_move_needs_refreshed_subscriptions(two, make_server):
+    db = two.connect()
+    ok(db, f"CREATE PUBLICATION p FOR ALL TABLES {VIA_ROOT}")
+    subscriber = Subscriber(make_server, "t").follow(*two.servers)
+    ok(db, f"CREATE TABLE t {COLUMNS}; {DISTRIBUTE}; {FILL}")
+    subscriber.server.query("ALTER SUBSCRIPTION from_node1 REFRESH PUBLICATION")
+    subscriber.await_copies()
+    process.wait_until(lambda: len(ok(db, "TABLE pg_replication_slots")) == 1, TIMEOUT, "the copy's slot is dropped")
+    calls = [f"SELECT orochi.move_shard('t', {shard}, {3 - moves.placement(two.servers[0], 't', shard)})" for shard in (0, 1)]
+    for call in (*calls, "SELECT orochi.create_distributed_table('t', 'id', 3)"):
+        assert "has not been refreshed" in perform(db, call).detail
+    subscriber.alter("REFRESH PUBLICATION")
+    subscriber.verify(two.servers[0], "t")
+    for call in (*calls, "UPDATE t SET v = 1"):
+        ok(db, call)
+    subscriber.verify(two.servers[0], "t")
+
+
 def test_read_scope(two):
     two.query(f"CREATE TABLE t {COLUMNS}; {DISTRIBUTE}; {FILL}; CREATE TABLE kinds AS SELECT 0 AS v; SELECT orochi.create_reference_table('kinds')")
     for query in ("SELECT id FROM t", "SELECT id FROM ONLY t JOIN kinds USING (v)", "SELECT v FROM kinds", "SELECT v FROM t WHERE id = 7"):

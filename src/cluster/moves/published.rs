@@ -4,7 +4,7 @@ use super::catalog;
 use super::progress::{self, Phase};
 use crate::cluster::map::moves::Move;
 use crate::cluster::stream;
-use crate::cluster::tables::replication::{consumers, subscriptions};
+use crate::cluster::tables::replication::{consumers, known_tables, subscriptions};
 use crate::pg::error::OrochiError;
 use crate::pg::logical::publication;
 use pgrx::PgSqlErrorCode;
@@ -13,10 +13,13 @@ use pgrx::PgSqlErrorCode;
 pub fn hand_over(running: &Move) -> Result<(), OrochiError> {
     let tables = catalog::tables(&running.group);
     subscriptions::check_departure(&tables)?;
-    let Some(map) = stream::cluster().filter(|_| tables.into_iter().any(publication::is_published)) else {
+    let Some(map) = stream::cluster().filter(|_| tables.iter().copied().any(publication::is_published)) else {
         return Ok(());
     };
     consumers::check_route(&map, running.source, running.target)?;
+    known_tables::check(&map, running.source, running.target, &tables)?;
+    // A later initial copy from the source would lack the moved rows.
+    known_tables::check(&map, running.target, running.source, &tables)?;
     progress::during(Phase::AwaitingConsumers, || consumers::await_confirmation(&map, running.source))
 }
 

@@ -7,6 +7,20 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Query, RTEKind, RangeTblEntry};
 use pgrx::pg_guard;
+use std::cell::RefCell;
+use std::sync::OnceLock;
+
+static OBSERVER: OnceLock<fn(&[pg_sys::Oid])> = OnceLock::new();
+
+thread_local! {
+    /// The tables that the running call has returned to a replication connection.
+    static LISTED: RefCell<Vec<pg_sys::Oid>> = const { RefCell::new(Vec::new()) };
+}
+
+/// `observer` gets each list that a replication connection has read. Once, in `_PG_init`.
+pub fn observe(observer: fn(&[pg_sys::Oid])) {
+    OBSERVER.get_or_init(|| observer);
+}
 
 /// False if a query cannot call a set-returning function. Raises nothing.
 ///
@@ -71,10 +85,19 @@ pub unsafe extern "C-unwind" fn orochi_publication_tables(call: FunctionCallInfo
             let what = "this signature of publication_tables() is for another version of PostgreSQL".into();
             OrochiError::Unsupported { what, hint: Some("Query pg_publication_tables.") }.raise();
         }
+        if (*(*call).flinfo).fn_extra.is_null() {
+            LISTED.take();
+        }
+        let observer = OBSERVER.get().filter(|_| super::is_replication_connection());
         loop {
             let row = pg_sys::pg_get_publication_tables(call);
-            let table = || pg_sys::GetAttributeByNum(row.cast_mut_ptr(), column, &mut false).value() as u32;
-            if (*call).isnull || !publication::is_internal(table().into()) {
+            if (*call).isnull {
+                observer.inspect(|observer| observer(&LISTED.take()));
+                return row;
+            }
+            let table = (pg_sys::GetAttributeByNum(row.cast_mut_ptr(), column, &mut false).value() as u32).into();
+            if !publication::is_internal(table) {
+                LISTED.with_borrow_mut(|listed| listed.extend(observer.map(|_| table)));
                 return row;
             }
         }

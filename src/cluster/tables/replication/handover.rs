@@ -1,6 +1,6 @@
 //! Conversions and node removals, which take published rows to another node's stream.
 
-use super::{consumers, publications, subscriptions};
+use super::{consumers, known_tables, publications, subscriptions};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::{settings, stream};
@@ -71,6 +71,9 @@ impl Handover {
                 consumers::check_route(&map, source, target)?;
                 if !consumers::slots(&map, source)?.is_empty() {
                     self.check_rows()?;
+                    if self.newcomer.is_none() {
+                        known_tables::check(&map, source, target, &self.tables)?;
+                    }
                 }
             }
         }
@@ -158,5 +161,6 @@ fn check_succession(map: &ClusterMap, node: NodeId, heir: NodeId, are_writes_pau
         });
     }
     consumers::check_route(map, node, heir)?;
+    known_tables::check(map, node, heir, &publications::published_tables())?;
     consumers::await_confirmation(map, node)
 }

@@ -2,11 +2,12 @@
 //!
 //! - [`publications`]: keeps their [`definition`] equal on all nodes. [`truncate`]: TRUNCATE of a table in several streams.
 //! - [`consumers`]: the slots of each node. [`handover`]: conversions and removals that take rows to another stream.
-//! - [`subscriptions`]: refuses those that would write one node only.
+//! - [`subscriptions`]: refuses those that would write one node only. [`known_tables`]: finds those that need a refresh.
 
 pub mod consumers;
 pub mod definition;
 mod handover;
+pub mod known_tables;
 pub mod publications;
 pub mod subscriptions;
 mod truncate;
@@ -23,6 +24,7 @@ use serde::de::DeserializeOwned;
 
 /// Once, in `_PG_init`.
 pub fn register() {
+    crate::pg::logical::listing::observe(known_tables::record);
     parts::register(Attachment { follow, ..Attachment::DEFAULT });
 }
 
