@@ -944,7 +944,7 @@ CREATE FUNCTION orochi_internal.receive_mirror(exported text) RETURNS void
 CREATE PROCEDURE orochi_internal.await_mirror(name text, kind text, timeout interval)
     LANGUAGE plpgsql AS $$
 DECLARE
-    deadline timestamptz := pg_catalog.clock_timestamp() + timeout;
+    deadline timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) timeout;
     request bigint;
     notices text[];
     notice text;
@@ -957,7 +957,7 @@ BEGIN
         COMMIT AND CHAIN;
         BEGIN
             PERFORM pg_catalog.pg_sleep(0.05);
-            withdraws := pg_catalog.clock_timestamp() > deadline IS TRUE;
+            withdraws := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) deadline IS TRUE;
         EXCEPTION WHEN query_canceled THEN
             withdraws := true;
         END;
