@@ -6,3 +6,4 @@ pub mod join;
 pub mod order;
 pub mod page_faults;
 pub mod shared_block;
+pub mod wide;

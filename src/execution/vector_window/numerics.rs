@@ -5,6 +5,7 @@ use crate::pg::error::OrochiError;
 use orochi_encoding::{Decimal, Selection};
 use orochi_kernels::batch::{Column, Decimals, Kind, Values, bounds};
 use orochi_kernels::order::Arena;
+use orochi_kernels::wide::Wide;
 
 /// The powers of ten that fit. Scales are indexes of this table.
 pub static POWERS: [i128; 39] = {
@@ -30,24 +31,9 @@ pub fn parse(digits: &[u8], weight: i16, scale: u16) -> Option<i128> {
 /// `sum / count` and its scale, as `numeric_div` computes them.
 #[inline]
 pub fn divide(sum: i128, scale: usize, count: i64) -> Option<(i128, usize)> {
-    // The weight and the value of the first base-10,000 digit.
-    let leading = |mut value: u128| {
-        let mut weight = 0;
-        while value > u128::from(u64::MAX) {
-            (value, weight) = (value / 10_000, weight + 1);
-        }
-        let mut value = value as u64;
-        while value >= 10_000 {
-            (value, weight) = (value / 10_000, weight + 1);
-        }
-        (weight, value)
-    };
-    let (magnitude, places, count) = (sum.unsigned_abs(), scale.div_ceil(4), count as u128);
-    let (dividend, divisor) = (leading(magnitude.checked_mul(POWERS[4 * places - scale] as u128)?), leading(count));
-    let weight = if sum == 0 { 0 } else { dividend.0 - places as i64 } - divisor.0 - i64::from(dividend.1 <= divisor.1);
-    let result_scale = Some((16 - 4 * weight).max(scale as i64) as usize).filter(|scale| *scale < POWERS.len())?;
-    let scaled = magnitude.checked_mul(POWERS[result_scale - scale] as u128)?.checked_add(count / 2)?;
-    Some((i128::try_from(scaled / count).ok()? * sum.signum(), result_scale))
+    let Wide { value, scale } =
+        Wide { value: sum, scale: scale as i32 }.divide(Wide { value: count.into(), scale: 0 })?;
+    ((scale as usize) < POWERS.len()).then_some((value, scale as usize))
 }
 
 /// A numeric in the short format, with a four-byte header.

@@ -1,6 +1,6 @@
 //! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
 
-use orochi_encoding::NumericParts;
+use crate::wide::Wide;
 use std::cmp::Ordering;
 
 /// Starts a 24-byte varlena that only sums accept in place of a numeric, which never has this header. A scale byte and a 120-bit integer follow.
@@ -18,20 +18,8 @@ pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
 }
 
 fn parse_digits(numeric: &[u8]) -> Option<(i128, u8)> {
-    let NumericParts::Finite { negative: is_negative, scale, weight, digits } = NumericParts::of(numeric)? else {
-        return None;
-    };
-    let scale = u32::from(scale);
-    let digits = digits.as_chunks().0;
-    let mantissa = digits
-        .iter()
-        .try_fold(0u128, |sum, digit| sum.checked_mul(10_000)?.checked_add(u16::from_le_bytes(*digit).into()))?;
-    let exponent = 4 * (i32::from(weight) + 1 - digits.len() as i32) + scale as i32;
-    let power = 10u128.checked_pow(exponent.unsigned_abs())?;
-    // The last base-10,000 digit is padded with zeros beyond the scale.
-    let magnitude = if exponent < 0 { mantissa / power } else { mantissa.checked_mul(power)? };
-    let fits = magnitude < 10u128.pow(MAX_DIGITS) && scale <= MAX_DIGITS;
-    fits.then(|| (if is_negative { -(magnitude as i128) } else { magnitude as i128 }, scale as u8))
+    let Wide { value, scale } = Wide::parse(numeric)?;
+    (value.unsigned_abs() < 10u128.pow(MAX_DIGITS) && scale as u32 <= MAX_DIGITS).then_some((value, scale as u8))
 }
 
 /// `value` times a power of ten, unless that overflows.
@@ -63,19 +51,7 @@ pub fn compare_scaled(a: (i64, u8), b: (i64, u8)) -> Ordering {
 
 /// A quotient with the scale that `numeric` division chooses: at least 16 significant digits, estimated from the leading base-10,000 digits.
 pub fn quotient(total: i128, scale: u8, count: u64) -> Option<(i128, u8)> {
-    let leading = |mut digit: u64| {
-        let mut weight = 0;
-        while digit >= 10_000 {
-            (digit, weight) = (digit / 10_000, weight + 1);
-        }
-        (digit, weight)
-    };
-    let magnitude = total.checked_abs()?;
-    let (digit, weight) = leading(shifted(magnitude, scale.next_multiple_of(4) - scale)?.try_into().ok()?);
-    let weight = if total == 0 { 0 } else { weight - i32::from(scale.div_ceil(4)) };
-    let (divisor_digit, divisor_weight) = leading(count);
-    let places = (16 - 4 * (weight - divisor_weight - i32::from(digit <= divisor_digit))).max(scale.into());
-    let places = u8::try_from(places).ok().filter(|places| u32::from(*places) <= MAX_DIGITS)?;
-    let rounded = (shifted(magnitude, places - scale)? as u128 + u128::from(count / 2)) / u128::from(count);
-    Some((rounded as i128 * total.signum(), places))
+    let Wide { value, scale } =
+        Wide { value: total, scale: scale.into() }.divide(Wide { value: count.into(), scale: 0 })?;
+    (scale as u32 <= MAX_DIGITS).then_some((value, scale as u8))
 }

@@ -1,9 +1,9 @@
 //! I/O casts between text and numbers or timestamps.
 
+use super::arguments::Output;
 use super::clock::{DAY, HOUR, MINUTE, SECOND, ZoneSource, ordinary, with_clock};
 use super::intervals::days_in_month;
 use super::numerics::Numerics;
-use super::wide::Wide;
 use super::{Arguments, Kernel, kernel};
 use crate::calendar::first_of_month;
 use crate::pg::pg_sys::{
@@ -11,6 +11,7 @@ use crate::pg::pg_sys::{
 };
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Bytes, Operand, Values, bounds, double_word};
+use orochi_kernels::wide::Wide;
 
 pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
     match (source, target) {
@@ -27,7 +28,7 @@ pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
         }
         (NUMERICOID, TEXTOID | VARCHAROID) => kernel(|arguments| {
             let values = Numerics::of(arguments, 0)?;
-            arguments.map_strings(|row, output| values.get(row)?.write_text(output))
+            arguments.map_strings(|row, output| write_numeric(values.get(row)?, output))
         }),
         (TEXTOID | VARCHAROID, INT2OID) => to_integer(i16::MAX.into()),
         (TEXTOID | VARCHAROID, INT4OID) => to_integer(i32::MAX.into()),
@@ -108,4 +109,21 @@ fn parse_timestamp(text: &[u8]) -> Option<(i64, Option<i64>)> {
         _ => return None,
     };
     Some((ordinary(local)?, offset))
+}
+
+/// Appends the text of a numeric.
+pub fn write_numeric(number: Wide, output: &mut Output) -> Option<()> {
+    let (mut buffer, scale) = (itoa::Buffer::new(), number.scale as usize);
+    let digits = buffer.format(u64::try_from(number.value.unsigned_abs()).ok()?).as_bytes();
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+    if number.value < 0 {
+        output.push(b"-")?;
+    }
+    output.push(if whole.is_empty() { b"0" } else { whole })?;
+    if scale > 0 {
+        output.push(b".")?;
+        (fraction.len()..scale).try_for_each(|_| output.push(b"0"))?;
+        output.push(fraction)?;
+    }
+    Some(())
 }

@@ -2,10 +2,10 @@
 
 use super::arrays::{Element, elements};
 use super::jsonb_format::{Json, Type};
-use super::wide::Rounding;
 use super::{Arguments, Kernel, kernel};
 use crate::pg::pg_sys;
 use orochi_kernels::batch::{Values, double_word, same_bytes};
+use orochi_kernels::wide::Rounding;
 
 /// Limits the recursion and the work per element of `@>`.
 const MAX_CONTAINED_BYTES: usize = 512;
@@ -122,7 +122,7 @@ fn finish(arguments: &Arguments<'_>, found: &[Option<Json<'_>>], outcome: Outcom
             let Some(json) = found[row] else { return Some(()) };
             match json.r#type {
                 Type::String => output.push(json.data),
-                Type::Number => json.number()?.write_text(output),
+                Type::Number => super::casts::write_numeric(json.number()?, output),
                 Type::False => output.push(b"false"),
                 Type::True => output.push(b"true"),
                 Type::Null => arguments.null(row),

@@ -3,9 +3,9 @@
 //! A container has a header, an entry for each child, and the children's data. An object's keys precede its values, sorted by length and then by bytes.
 
 use super::arguments::Output;
-use super::wide::Wide;
 use orochi_encoding::canonical_numeric;
 use orochi_kernels::batch::same_bytes;
+use orochi_kernels::wide::Wide;
 use std::cmp::Ordering;
 
 /// The count in a header, and the length or end offset in an entry.

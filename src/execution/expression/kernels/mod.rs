@@ -20,9 +20,7 @@ pub mod regex;
 pub mod strings;
 mod substring;
 pub mod timestamps;
-pub mod wide;
-
-use crate::pg::pg_sys::Oid;
+pub use crate::pg::pg_sys::Oid;
 pub use arguments::Arguments;
 use orochi_kernels::batch::Values;
 

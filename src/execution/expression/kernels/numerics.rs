@@ -2,7 +2,6 @@
 //!
 //! Results that do not fit `Decimals` pass between these kernels *packed*, as two words per row. Other consumers get them [`unpacked`].
 
-use super::wide::{QUOTIENT_DIGITS, Rounding, Wide, power};
 use super::{Arguments, Kernel, kernel};
 use crate::execution::expression::datums::{VARLENA, owned_bytes};
 use crate::pg::error::OrochiError;
@@ -12,6 +11,7 @@ use orochi_kernels::aggregate::SUMMAND_HEADER;
 use orochi_kernels::batch::{
     Bytes, Column, Comparison, Decimals, Kind, Operand, Values, double, double_word, each, float4,
 };
+use orochi_kernels::wide::{QUOTIENT_DIGITS, Rounding, Wide, power};
 use std::rc::Rc;
 
 /// PostgreSQL rounds a quotient to at least 16 digits. For a smaller dividend, that cannot move it onto or across a half or a whole number.

@@ -1,6 +1,5 @@
 //! Numerics as scaled 128-bit integers, with PostgreSQL's result scales.
 
-use super::arguments::Output;
 use orochi_encoding::NumericParts;
 
 const POWERS: [u128; 39] = {
@@ -125,22 +124,6 @@ impl Wide {
             }
         }
         Self::signed(digits.len() < text.len(), magnitude.into(), scale as i32)
-    }
-
-    pub fn write_text(self, output: &mut Output) -> Option<()> {
-        let (mut buffer, scale) = (itoa::Buffer::new(), self.scale as usize);
-        let digits = buffer.format(u64::try_from(self.value.unsigned_abs()).ok()?).as_bytes();
-        let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
-        if self.value < 0 {
-            output.push(b"-")?;
-        }
-        output.push(if whole.is_empty() { b"0" } else { whole })?;
-        if scale > 0 {
-            output.push(b".")?;
-            (fraction.len()..scale).try_for_each(|_| output.push(b"0"))?;
-            output.push(fraction)?;
-        }
-        Some(())
     }
 
     /// Rounds a float to significant digits and drops trailing zeros, like `printf("%.*g")`.
