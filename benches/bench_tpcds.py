@@ -15,7 +15,7 @@ Then the plans are looked at. A query is wholly vectorised if in its plan withou
 
 where a node of PostgreSQL's does not count against it that the planner has taken although ours was possible. That, and the reason otherwise, is what
 EXPLAIN (VERBOSE) says as "Not Vectorized". Duplicates that a UNION removes are an aggregation; window functions, sorts and other set operations are
-always PostgreSQL's. The other queries are listed with their reasons.
+not counted. The other queries are listed with their reasons.
 
 Exits with 1 if a result differs or, at full size, if fewer than 85 queries are wholly vectorised or a time limit is missed.
 """

@@ -9,8 +9,8 @@ use crate::cluster::tables::{
     statements, write_pause,
 };
 use crate::cluster::{self, write};
+use crate::columnar;
 use crate::columnar::write::write_buffer;
-use crate::columnar::{self};
 use crate::hypertable::{self, guard};
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;

@@ -45,13 +45,17 @@ fn to_double(integer: i64) -> f64 {
     f64::from_bits(MAGIC.to_bits().wrapping_add_signed(integer)) - MAGIC
 }
 
-/// The nearest double to the quotient of an integer within [`LIMIT`] and a power of ten, given the nearest double to the latter's inverse: a division by few short
-/// steps. The product with the inverse is off by up to two units in the last place, the first step leaves less than one, and then the second step gives the
-/// nearest number (Markstein, "Computation of elementary functions on the IBM RISC System/6000 processor", IBM J. Res. Dev. 34, 1990).
+/// The inverse of a power of ten, as the sum of two doubles.
+fn inverse(divisor: f64) -> (f64, f64) {
+    let high = 1.0 / divisor;
+    (high, (-high).mul_add(divisor, 1.0) / divisor)
+}
+
+/// The correctly rounded quotient, in two operations. That holds because the last significand bit of each power is zero (Brisebarre, Muller and Raina,
+/// "Accelerating correctly rounded floating-point division when the divisor is known in advance", IEEE Trans. Computers 53, 2004).
 #[inline(always)]
-fn quotient(integer: f64, divisor: f64, inverse: f64) -> f64 {
-    let nearer = |quotient: f64| (-quotient).mul_add(divisor, integer).mul_add(inverse, quotient);
-    nearer(nearer(integer * inverse))
+fn quotient(integer: f64, (high, low): (f64, f64)) -> f64 {
+    integer.mul_add(high, integer * low)
 }
 
 /// A type of floating-point numbers.
@@ -237,8 +241,8 @@ pub(super) fn decode<F: Float, const LEN: usize>(
     if exponents.e == 0 {
         convert(integers, out, |integer| bytes_of(F::narrow(to_double(integer) * factor)));
     } else if has_fma() {
-        let inverse = 1.0 / divisor;
-        convert(integers, out, |integer| bytes_of(F::narrow(quotient(to_double(integer), divisor, inverse))));
+        let inverse = inverse(divisor);
+        convert(integers, out, |integer| bytes_of(F::narrow(quotient(to_double(integer), inverse))));
     } else {
         convert(integers, out, |integer| bytes_of(F::narrow(to_double(integer) / divisor)));
     }
@@ -267,8 +271,17 @@ mod unit {
         for divisor in POWERS {
             let check = |integer: f64| {
                 let expected = (integer / divisor).to_bits();
-                assert_eq!(quotient(integer, divisor, 1.0 / divisor).to_bits(), expected, "{integer} / {divisor}");
+                assert_eq!(quotient(integer, inverse(divisor)).to_bits(), expected, "{integer} / {divisor}");
             };
+            // The hardest cases: the quotient is nearly halfway between two doubles if the integer times a power of two is nearly a multiple of `fives`.
+            let fives = (divisor as u128 >> (divisor as u128).trailing_zeros()) as u64;
+            let mut halved = 1;
+            for _ in 0..110 {
+                halved = (halved + halved % 2 * fives) / 2;
+                let residues =
+                    (1..200).flat_map(|distance| [halved * distance % fives, fives - halved * distance % fives]);
+                residues.map(|integer| integer as f64).filter(|integer| *integer < LIMIT).for_each(check);
+            }
             for _ in 0..200_000 {
                 let integer = (random() >> (random() % 51)) as f64;
                 check(integer);

@@ -228,7 +228,7 @@ pub(super) fn decode_sums(
 ) -> Result<()> {
     /// Four offsets of this width add up within 16 bits.
     const MAX_NARROW_WIDTH: u8 = 14;
-    const MAX_PATCHES: usize = 4;
+    const MAX_PATCHES: usize = 20;
     let mut ahead = cursor.fork();
     let (head, base) = (ahead.u8()?, unzigzag(ahead.varint()?));
     let (width, count) = (head & !PATCHED, if head & PATCHED == 0 { 0 } else { ahead.varint()? as usize });
@@ -244,6 +244,10 @@ pub(super) fn decode_sums(
         }
     }
     *cursor = ahead;
+    if width == 0 && patches[..count].is_sorted_by_key(|(row, _)| *row) {
+        prefix_sums::of_constant(&patches[..count], before, base, full);
+        return Ok(());
+    }
     unpack(cursor, width, 0, offsets.rows_mut())?;
     prefix_sums::of_offsets(offsets, &patches[..count], before, base, full);
     Ok(())

@@ -53,6 +53,20 @@ kernel! {
     }
 }
 
+kernel! {
+    /// Each difference is `step`, plus its patch if it has one, as for the timestamps of regular measurements. The patches are in row order.
+    pub(super) fn of_constant(patches: &[(usize, i64)], before: i64, step: i64, out: &mut [i64; MAX_VECTOR_ROWS]) {
+        let (mut start, mut sum) = (0, before);
+        for &(end, patch) in patches.iter().chain(&[(MAX_VECTOR_ROWS, 0)]) {
+            for value in &mut out[start..end] {
+                sum = sum.wrapping_add(step);
+                *value = sum;
+            }
+            (start, sum) = (end, sum.wrapping_add(patch));
+        }
+    }
+}
+
 #[cfg(test)]
 mod unit {
     use crate::bytes::Cursor;
@@ -61,10 +75,16 @@ mod unit {
     #[test]
     fn sums_do_not_depend_on_width_or_patches() {
         for width in 0..18 {
-            for (base, outliers) in [(0, 0), (-77, 1), (i64::MAX - (1 << 20), 2), (10_000_000, 3), (5, 5)] {
+            for (base, outliers) in
+                [(0, 0), (-77, 1), (i64::MAX - (1 << 20), 2), (10_000_000, 3), (5, 5), (9, 20), (9, 21)]
+            {
                 let mut expected: Vec<i64> =
                     (0..1024).map(|row| base + (!(row / 5 * 7919) & ((1 << width) - 1))).collect();
-                [1023, 0, 127, 3, 500].into_iter().take(outliers).for_each(|row| expected[row] = -(1 << 50));
+                [1023, 0, 127, 3, 500]
+                    .into_iter()
+                    .chain(600..)
+                    .take(outliers)
+                    .for_each(|row| expected[row] = -(1 << 50));
                 let (mut bytes, mut found) = (Vec::new(), [0; 1024]);
                 Frame::of(&expected).encode(&expected, &mut Vec::new(), &mut bytes).unwrap();
                 let mut cursor = Cursor::new(&bytes, "test");

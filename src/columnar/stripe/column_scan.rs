@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 /// A smaller vector is decoded in less time than the cache misses of a lookup take.
-const MIN_CACHED_BYTES: u32 = 256;
+const MIN_CACHED_BYTES: u32 = 512;
 const PREFETCH_BYTES: usize = 8 << 10;
 
 thread_local! {

@@ -11,7 +11,7 @@ const MAX_BYTES: u64 = 32 << 10;
 pub struct Window {
     offset: u64,
     bytes: AlignedBuf,
-    /// The number of vectors to read. It doubles while access is sequential.
+    /// The number of vectors to read. It grows while access is sequential.
     vectors: usize,
 }
 
@@ -31,7 +31,7 @@ impl Window {
         let end_of = |entry: &VectorEntry| entry.offset.saturating_add(entry.stored_len.into());
         let buffered = self.offset + self.bytes.as_slice().len() as u64;
         if entry.offset < self.offset || end_of(entry) > buffered {
-            self.vectors = if entry.offset == buffered { (self.vectors * 2 + 1).min(64) } else { 0 };
+            self.vectors = if entry.offset == buffered { (self.vectors * 8 + 7).min(64) } else { 0 };
             let mut end = end_of(entry);
             for next in following.iter().take(self.vectors) {
                 if next.offset != end || end_of(next) - entry.offset > MAX_BYTES {

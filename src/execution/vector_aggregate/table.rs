@@ -82,10 +82,10 @@ impl Table {
         }
         self.aggregates.grow(self.groups.len())?;
         let runs = if keys.is_empty() { &self.all_rows } else { self.groups.runs() };
-        let members = match (runs, self.groups.short_runs()) {
+        let members = match (runs, self.groups.ranges()) {
             ([(_, only)], _) => Members::One(*only),
             (_, []) => Members::Each(&self.members[..]),
-            (_, short) => Members::Runs(&self.members[..], short),
+            (_, ranges) => Members::Runs(&self.members[..], ranges),
         };
         Ok((&mut self.aggregates, Assignment { members, runs }))
     }

@@ -55,13 +55,23 @@ impl Changes {
         if most == 0 {
             return None;
         }
-        let mut differs = *rows;
+        let mut differs = Selection::first(MAX_ROWS);
         differs.keep(&self.differs, |differs| *differs);
-        // A row whose neighbour does not count has nothing to be compared with.
-        let alone = rows.and_not(&behind(rows));
-        let heads = differs.or(&self.edges).and(rows).or(&alone);
+        differs.insert(0);
+        let heads = next_selected(&differs.or(&self.edges), rows);
         (heads.count() <= most).then_some(heads)
     }
+}
+
+/// Moves each mark to the first of `rows` at or after it. An addition carries it across the gap.
+fn next_selected(marks: &Selection, rows: &Selection) -> Selection {
+    let (mut words, mut carry) = (*marks.words(), false);
+    for (word, selected) in words.iter_mut().zip(rows.words()) {
+        let sum;
+        (sum, carry) = (*word & !selected).carrying_add(!selected, carry);
+        *word = (*word | sum) & selected;
+    }
+    Selection::from_words(words)
 }
 
 /// The rows behind those of the set.
@@ -110,11 +120,11 @@ mod unit {
         let mut changes = Changes::none();
         assert!(columns.iter().all(|column| changes.add(column)));
         let mut rows = Selection::first(1000);
-        rows.remove(500);
+        [0, 500, 510].into_iter().chain(560..790).for_each(|row| rows.remove(row));
         let heads = changes.heads(&rows).expect("few changes");
         let key = |row: usize| (row / 100, row / 130, row / 77 % 2, row / 64 == 3);
         for row in rows.iter() {
-            let begins = row == 0 || row == 501 || key(row) != key(row - 1);
+            let begins = rows.before(row).is_none_or(|previous| key(row) != key(previous));
             assert_eq!(heads.contains(row), begins, "{row}");
         }
         changes.add_words(&std::array::from_fn(|row| row as u64));

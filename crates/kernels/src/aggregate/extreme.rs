@@ -131,7 +131,7 @@ impl Extremes {
         if let Some(words) = column.words() {
             if let (Order::Float8, Operand::Each(floats)) = (self.order, words) {
                 let add = if self.wanted.is_gt() { Self::add_floats::<true> } else { Self::add_floats::<false> };
-                if add(self, floats, rows, members).is_some() {
+                if add(self, floats, column.has_only_moderate_floats(), rows, members).is_some() {
                     return;
                 }
             }
@@ -209,7 +209,11 @@ impl Extremes {
                 return best.into_iter().for_each(|best| consider(self, group, best));
             }
             let mut best = |run: Range<usize>, group: u32| {
-                let words = words.get(run).unwrap_or_default().iter().copied();
+                let words = words.get(run).unwrap_or_default();
+                if words.len() >= 32 {
+                    return consider(self, group, if is_greatest { greatest(words) } else { least(words) });
+                }
+                let words = words.iter().copied();
                 if let Some(best) = if is_greatest { words.max() } else { words.min() } {
                     consider(self, group, best);
                 }
@@ -240,8 +244,15 @@ impl Extremes {
     }
 
     /// Returns `None`, and adds nothing, if a value may be NaN.
-    fn add_floats<const IS_MAX: bool>(&mut self, words: &[i64], rows: &Selection, members: Members<'_>) -> Option<()> {
-        let span = words.get(rows.at_or_after(0)?..=rows.before(MAX_ROWS)?).filter(|span| !has_nan(span))?;
+    fn add_floats<const IS_MAX: bool>(
+        &mut self,
+        words: &[i64],
+        is_finite: bool,
+        rows: &Selection,
+        members: Members<'_>,
+    ) -> Option<()> {
+        let span =
+            words.get(rows.at_or_after(0)?..=rows.before(MAX_ROWS)?).filter(|span| is_finite || !has_nan(span))?;
         let kept = self.kept.as_mut_slice();
         if let Members::One(group) = members {
             let value = match span.len() == rows.count() {

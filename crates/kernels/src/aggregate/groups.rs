@@ -38,8 +38,8 @@ pub struct Groups {
     processes: usize,
     /// The runs of the last batch.
     runs: Vec<(Selection, u32)>,
-    /// The same if they are shorter, but most rows are in the group of the one before.
-    short_runs: Vec<Run>,
+    /// The same as ranges of rows, also if there are many.
+    ranges: Vec<Run>,
     /// The group behind that of the last row that was asked about.
     next: u32,
 }
@@ -138,7 +138,7 @@ impl Groups {
             dense: Dense::default(),
             processes: 1,
             runs: Vec::new(),
-            short_runs: Vec::new(),
+            ranges: Vec::new(),
             next: 0,
             any_null: false,
             has_null_group: false,
@@ -230,9 +230,9 @@ impl Groups {
         &self.runs
     }
 
-    /// The same where there are too many for that, but most rows are in the group of the one before. Otherwise nothing.
-    pub fn short_runs(&self) -> &[Run] {
-        &self.short_runs
+    /// The runs of the last batch, however short, if most rows are in the group of the previous row. Otherwise nothing.
+    pub fn ranges(&self) -> &[Run] {
+        &self.ranges
     }
 
     /// Says for each of the rows which group it belongs to. Groups get their numbers in the order of their first rows.
@@ -243,7 +243,7 @@ impl Groups {
         groups: &mut [u32; MAX_ROWS],
     ) -> Result<(), OutOfMemory> {
         self.runs.clear();
-        self.short_runs.clear();
+        self.ranges.clear();
         let known = self.count;
         if let Some(first) = rows.at_or_after(0).filter(|_| columns.iter().all(|column| column.same)) {
             let mut row = Selection::none();
@@ -294,7 +294,7 @@ impl Groups {
             Level::Avx2 => 4,
             Level::Baseline => 1,
         };
-        if self.count <= limit && self.runs.is_empty() && self.short_runs.is_empty() && rows.count() >= MAX_ROWS / 2 {
+        if self.count <= limit && self.runs.is_empty() && self.ranges.is_empty() && rows.count() >= MAX_ROWS / 2 {
             for group in 0..self.count {
                 let mut members = *rows;
                 members.keep(groups, |found| *found == group);
@@ -346,9 +346,8 @@ impl Groups {
             }
             if few {
                 self.runs.push((Selection::first(end).and_not(&Selection::first(first)), group));
-            } else {
-                self.short_runs.push(Run { start: first as u16, end: end as u16, group });
             }
+            self.ranges.push(Run { start: first as u16, end: end as u16, group });
         }
         Ok(())
     }

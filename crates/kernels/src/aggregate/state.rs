@@ -4,7 +4,7 @@ use super::exact::{Server, Sums};
 use super::extreme::Extremes;
 pub use super::extreme::Order;
 use super::floats::{AllMoments, FloatSums, MODERATE, Moments, Overflow};
-use super::members::{FEW_GROUPS, Members, each_run, reduce_few};
+use super::members::{FEW_GROUPS, Members, each_run, reduce_few, side_by_side};
 use super::sketches::{Sketch, Sketches};
 use super::squares::Squares;
 use super::wire::Reader;
@@ -234,6 +234,15 @@ impl Aggregate {
             (_, None) => {}
         }
         Ok(())
+    }
+
+    /// Whether one call of [`Self::add`] for all runs of a batch is faster than a call for each.
+    pub fn reduces_runs(&self, argument: &Column, rows: &Selection, members: Members<'_>) -> bool {
+        matches!(
+            (&self.function, members),
+            (Function::Extreme { order: Order::Words | Order::Float8, .. }, Members::Runs(..))
+        ) && argument.nulls.is_empty()
+            && argument.words().is_some_and(|words| side_by_side(words, rows).is_some())
     }
 
     /// Whether it adds floats of double precision, and nothing else.

@@ -102,6 +102,11 @@ impl Bytes {
     /// The entries that some non-null rows refer to.
     pub fn used_entries(&self, rows: &Selection) -> Selection {
         let Some(codes) = self.codes.as_deref() else { return *rows };
+        if rows.count() <= 32 {
+            let mut entries = Selection::none();
+            rows.iter().for_each(|row| entries.insert(codes[row].into()));
+            return entries;
+        }
         let mut entries = Selection::first(self.starts.len());
         if self.starts.len() <= 8 {
             return entries.filter(|entry| {

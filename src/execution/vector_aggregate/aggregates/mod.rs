@@ -225,16 +225,19 @@ impl Aggregates {
             return accumulator.add(arguments, rows, assignment.members);
         }
         let Evaluator::Kernel(kernel, _) = self.calls[call].evaluator else { return Ok(()) };
+        let reduces_runs = arguments
+            .first()
+            .is_some_and(|argument| self.kernels[kernel].reduces_runs(argument, rows, assignment.members));
         let mut add = |rows: &Selection, members| match rows.is_empty() {
             true => Ok(()),
             false => {
                 self.kernels[kernel].add(arguments.first().copied(), rows, members, &mut self.server).map_err(trouble)
             }
         };
-        match assignment.runs {
-            [] => add(rows, assignment.members),
-            runs => runs.iter().try_for_each(|(run, group)| add(&rows.and(run), Members::One(*group))),
+        if reduces_runs || assignment.runs.is_empty() {
+            return add(rows, assignment.members);
         }
+        assignment.runs.iter().try_for_each(|(run, group)| add(&rows.and(run), Members::One(*group)))
     }
 
     /// The concatenated states of some mergeable calls, for the selected groups of a range.
