@@ -850,6 +850,11 @@ CREATE TABLE orochi_internal.mirror (
     source_system      text,
     timeline           bigint,
     applied_lsn        pg_lsn,
+    -- Once the source has restarted, it must still have this commit.
+    last_commit        jsonb,
+    source_started     text,
+    -- True after a restore, until the targets have been compared with the source.
+    is_restored        boolean NOT NULL DEFAULT false,
     current_as_of      timestamptz,
     changes            bigint NOT NULL DEFAULT 0,
     -- As last measured on the source.

@@ -2,7 +2,7 @@
 
 use super::local;
 use super::schema::{Definition, Name};
-use super::source::Lsn;
+use super::source::{LastCommit, Lsn};
 use crate::cluster::hosted;
 use crate::pg::catalog::relation_exists;
 use crate::pg::error::OrochiError;
@@ -58,6 +58,9 @@ pub struct Mirror {
     pub source_system: Option<String>,
     pub timeline: Option<u32>,
     pub applied_lsn: Option<Lsn>,
+    pub last_commit: Option<LastCommit>,
+    pub source_started: Option<String>,
+    pub is_restored: bool,
     pub pid: Option<i32>,
     pub error: Option<Report>,
 }

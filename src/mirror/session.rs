@@ -14,6 +14,8 @@ use crate::cluster::connection::standby;
 use crate::cluster::fence;
 use crate::pg::error::OrRaise;
 use crate::pg::server::{self, worker};
+use pgrx::JsonB;
+use serde_json::json;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::time::{Duration, Instant};
@@ -50,6 +52,8 @@ pub struct Session {
     /// Has no open transaction.
     pub control: Source,
     pub applier: Option<Applier>,
+    /// DDL has spoiled a synchronization, so the next one keeps it out.
+    pub blocks_source_ddl: bool,
     head: Head,
 }
 
@@ -64,7 +68,7 @@ impl Session {
         let (endpoint, tables) =
             server::transaction(|| (Endpoint::new(&mirror.connection, mirror.owner), mirror.tables()));
         let control = Source::connect(&endpoint);
-        Self { head: Head::read(&control), mirror, tables, endpoint, control, applier: None }
+        Self { head: Head::read(&control), mirror, tables, endpoint, control, applier: None, blocks_source_ddl: false }
     }
 
     /// Stores the state of the slot, and checks that it can continue the mirror.
@@ -72,6 +76,11 @@ impl Session {
         server::transaction(|| self.measure());
         let history =
             self.or_stop(slot::check(&self.control, &Source::connect_for_replication(&self.endpoint), &self.mirror));
+        let started = self.control.value("pg_postmaster_start_time()", &[]);
+        if self.mirror.source_started != started && self.mirror.state == State::Running {
+            self.or_stop(slot::check_continuity(&self.endpoint, &self.control, &self.mirror));
+            self.mirror.source_started = started;
+        }
         (self.mirror.source_system, self.mirror.timeline) = (Some(history.system), Some(history.timeline));
     }
 
@@ -89,6 +98,10 @@ impl Session {
         *needs_sync |= self.mirror.applied_lsn.is_none() || !self.is_schema_current();
         self.complete_copies(needs_sync);
         server::transaction(|| sync::label_targets(&self.tables));
+        if self.mirror.is_restored {
+            verify::invalidate_differing(self);
+            self.complete_copies(needs_sync);
+        }
         while self.mirror.state == State::Running {
             worker::reload_settings();
             worker::report_statistics();
@@ -179,9 +192,10 @@ impl Session {
         let previous = self.head;
         self.measure();
         let reached = [previous, self.head].into_iter().filter(|head| head.position <= applier.position);
-        let time = reached.map(|head| head.time).chain(applier.commit_time).max();
+        let time = reached.map(|head| head.time).chain(applier.last_commit.and_then(|last| last.time)).max();
         let age =
             time.map(|time| Duration::from_micros((self.head.time - time).max(0) as u64) + self.head.seen.elapsed());
+        self.mirror.last_commit = applier.last_commit.or(self.mirror.last_commit);
         self.checkpoint(applier.position, age, std::mem::take(&mut applier.changes));
     }
 
@@ -218,7 +232,8 @@ impl Session {
     /// Stores the position of this transaction's rows. `age` is the time since the source was there.
     pub fn checkpoint(&mut self, position: Lsn, age: Option<Duration>, changes: u64) {
         let assignments = "applied_lsn = $1::pg_lsn, current_as_of = greatest(current_as_of, clock_timestamp() - $2 * interval '1 s'),
-            changes = changes + $3, source_system = $4, timeline = $5, owns_slot = true, error = CASE WHEN $6 OR is_waiting THEN NULL ELSE error END";
+            changes = changes + $3, source_system = $4, timeline = $5, owns_slot = true, last_commit = $7, source_started = $8,
+            error = CASE WHEN $6 OR is_waiting THEN NULL ELSE error END";
         let mirror = &mut self.mirror;
         // The error may be that of the initial copy, or of a change that has not been sent again yet.
         let has_recovered = self.tables.iter().all(|table| table.state != TableState::Copying)
@@ -232,6 +247,8 @@ impl Session {
             system.into(),
             timeline.into(),
             has_recovered.into(),
+            mirror.last_commit.map(|last| JsonB(json!(last))).into(),
+            mirror.source_started.as_deref().into(),
         ];
         mirror.update(assignments, &arguments);
         (mirror.applied_lsn, mirror.owns_slot) = (Some(position), true);

@@ -7,14 +7,24 @@ use super::schema::tables::Migration;
 use super::schema::{Definition, inheritance, types};
 use super::session::{Session, report_activity};
 use super::source::catalog::Selection;
-use super::source::{Snapshot, Source, slot};
+use super::source::{LastCommit, Snapshot, Source, slot};
 use super::target::Target;
 use super::{errors, guard, membership, settings};
-use crate::pg::server::{self, worker};
+use crate::pg::server::{self, process, worker};
+use crate::pg::transaction::subtransaction;
+use pgrx::PgSqlErrorCode;
+use std::ffi::CStr;
 use std::time::Duration;
 
 /// A long copy or verification takes new snapshots, so that complete tables keep up, and the source can vacuum and discard WAL.
 pub const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(60);
+
+/// Shorter than deadlock detection takes, so that the worker gives way before a reader fails.
+const BRIEF_LOCK_TIMEOUT: &CStr = c"250ms";
+const BRIEF_LOCK_ATTEMPTS: u32 = 12;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// While the source's DDL waits for the worker, the worker must not wait for a long local query.
+const PINNED_LOCK_TIMEOUT: &CStr = c"5s";
 
 /// What happens to one table on the way to the snapshot.
 struct Step {
@@ -33,18 +43,23 @@ pub fn synchronize(session: &mut Session) -> Snapshot {
     let snapshot = Snapshot::take(&session.endpoint, &session.control, &session.mirror);
     report_activity("synchronizing");
     let mut steps = plan(session, &snapshot);
-    // Altering several tables can deadlock with readers. The worker then yields, and tries another order.
-    steps.sort_by_cached_key(|_| server::random::number());
+    let pins = std::mem::take(&mut session.blocks_source_ddl);
+    let may_be_copied =
+        |step: &&Step| step.table.state == TableState::Resyncing || step.old.version != step.table.definition.version;
+    steps.iter().filter(|step| pins && may_be_copied(step)).for_each(|step| snapshot.pin(&step.table));
     let targets = Vec::from_iter(session.mirrored().filter_map(|table| table.target));
     server::transaction(|| steps.iter().for_each(|step| types::follow(&step.old, &step.table.definition, &targets)));
     let lanes = Vec::from_iter(steps.iter().filter_map(Step::lane));
     let applier = (!lanes.is_empty()).then(|| session.open_stream(lanes, Some(snapshot.position)));
     server::transaction(|| {
-        let altered = steps.iter().filter(|step| step.old.columns != step.table.definition.columns);
-        let altered = Vec::from_iter(altered.filter_map(|step| step.table.target));
-        let all = session.tables.iter().filter_map(|table| table.target).collect();
-        inheritance::unlink(all, &Vec::from_iter(steps.iter().map(|step| &step.table)), &altered);
-        steps.iter_mut().for_each(Step::begin);
+        if pins {
+            server::set_for_transaction(c"lock_timeout", PINNED_LOCK_TIMEOUT);
+        }
+        steps.iter_mut().filter(|step| step.damage == Damage::All).for_each(Step::clear);
+        yielding_to_readers(|| alter_targets(session, &mut steps));
+        if applier.is_none() {
+            session.mirror.last_commit = Some(LastCommit { position: snapshot.position, time: None });
+        }
         let changes = applier.map_or(0, |mut applier| {
             while applier.position < snapshot.position {
                 applier.collect(|_| false);
@@ -53,15 +68,43 @@ pub fn synchronize(session: &mut Session) -> Snapshot {
             let needs_copy =
                 |step: &&mut Step| applier.lanes.get(&step.table.source_oid).is_some_and(|lane| lane.needs_copy);
             steps.iter_mut().filter(needs_copy).for_each(Step::clear);
+            session.mirror.last_commit = applier.last_commit.or(session.mirror.last_commit);
             applier.changes
         });
         steps.iter_mut().for_each(|step| step.finish(session, &snapshot));
+        snapshot.unpin_all();
         session.tables = session.mirror.tables();
         inheritance::link(&Vec::from_iter(session.mirrored()));
         label_targets(&session.tables);
         session.checkpoint(snapshot.position, Some(snapshot.taken.elapsed()), changes);
     });
     snapshot
+}
+
+fn alter_targets(session: &Session, steps: &mut [Step]) {
+    // After a deadlock with readers, another order may succeed.
+    steps.sort_by_cached_key(|_| server::random::number());
+    let altered = steps.iter().filter(|step| step.old.columns != step.table.definition.columns);
+    let altered = Vec::from_iter(altered.filter_map(|step| step.table.target));
+    let all = session.tables.iter().filter_map(|table| table.target).collect();
+    inheritance::unlink(all, &Vec::from_iter(steps.iter().map(|step| &step.table)), &altered);
+    steps.iter_mut().for_each(Step::begin);
+}
+
+/// Runs DDL, whose locks on several tables and nodes can deadlock with readers. Only the last attempt insists on them.
+fn yielding_to_readers(mut ddl: impl FnMut()) {
+    let conflicts = [PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, PgSqlErrorCode::ERRCODE_T_R_DEADLOCK_DETECTED];
+    for _ in 0..BRIEF_LOCK_ATTEMPTS {
+        if subtransaction::catch_any(&conflicts, || {
+            server::with_setting(c"lock_timeout", Some(BRIEF_LOCK_TIMEOUT), &mut ddl)
+        })
+        .is_ok()
+        {
+            return;
+        }
+        process::wait(LOCK_RETRY_DELAY);
+    }
+    ddl();
 }
 
 /// A restore may have omitted the labels.
@@ -151,9 +194,6 @@ impl Step {
     }
 
     fn begin(&mut self) {
-        if self.damage == Damage::All {
-            self.clear();
-        }
         self.needs_primary_key = self.migrate(|migration| migration.begin(self.damage == Damage::All));
     }
 
@@ -168,7 +208,9 @@ impl Step {
         } else if table.state == TableState::Resyncing {
             (self.table.rows_copied, self.table.state) = (copy("true"), TableState::Ready);
         }
-        self.migrate(|migration| migration.finish(self.needs_primary_key));
+        if self.old.version != self.table.definition.version || self.old.columns != self.table.definition.columns {
+            yielding_to_readers(|| self.migrate(|migration| migration.finish(self.needs_primary_key)));
+        }
         self.table.save();
     }
 }

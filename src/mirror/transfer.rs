@@ -39,7 +39,7 @@ fn restore_mirror(dumped: &str) {
     audit::transactional("restore_mirror", |operation| {
         operation.object(name);
         sql::check_new(name);
-        let import = "SELECT orochi_internal.import_mirror(d || jsonb_build_object('state', 'paused', 'owns_slot', false, 'connection', d -> 'source',
+        let import = "SELECT orochi_internal.import_mirror(d || jsonb_build_object('state', 'paused', 'owns_slot', false, 'is_restored', true, 'connection', d -> 'source',
             'owner', CASE WHEN pg_has_role($2, to_regrole(d ->> 'owner'), 'USAGE') THEN d ->> 'owner' ELSE $2::regrole::text END)) FROM CAST($1 AS jsonb) d";
         catalog::execute(import, &[dumped.into(), user.into()]);
     });

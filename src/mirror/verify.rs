@@ -22,8 +22,26 @@ const MAX_EXAMPLE_CHARS: usize = 100;
 /// Its number, its row count and its sum of hashes.
 type Bucket = (u32, u64, String);
 
-/// Compares each table at a snapshot, so the source's writers go on.
 pub fn serve(session: &mut Session, request: &Request) {
+    if let Some(results) = at_snapshots(session, Some(request)) {
+        request.attempt(|| server::transaction(|| request.complete(&[results.summary(session)])));
+    }
+}
+
+/// A restore may have omitted rows. Has the next synchronization copy those tables again.
+pub fn invalidate_differing(session: &mut Session) {
+    at_snapshots(session, None);
+    server::transaction(|| {
+        for table in session.tables.iter_mut().filter(|table| table.is_mirrored() && table.problem.is_some()) {
+            table.invalidate();
+            table.save();
+        }
+        session.mirror.update("is_restored = false", &[]);
+    });
+}
+
+/// Compares each table at a snapshot, so the source's writers go on. `None` if the request was answered with an error.
+fn at_snapshots(session: &mut Session, request: Option<&Request>) -> Option<Results> {
     let (mut results, mut snapshot) = (Results::default(), sync::synchronize(session));
     let mut synchronized = Instant::now();
     while let Some(index) = results.next_table(session) {
@@ -36,11 +54,12 @@ pub fn serve(session: &mut Session, request: &Request) {
             continue;
         }
         let read = |table: &Table| snapshot.read(control, mirror, table, |reader| compare(reader, table));
-        if request.attempt(|| results.add(table, read)).is_none() {
-            return;
+        match request {
+            Some(request) => request.attempt(|| results.add(table, read))?,
+            None => results.add(table, read),
         }
     }
-    request.attempt(|| server::transaction(|| request.complete(&[results.summary(session)])));
+    Some(results)
 }
 
 /// Compares all tables, which `locker` keeps from changing. Raises an error if any differs, and otherwise returns a summary.

@@ -71,15 +71,20 @@ fn claim(id: i32) -> bool {
 fn run(id: i32) {
     let read = || server::transaction(|| Mirror::read("mirror_id = $1", id.into()));
     let (mut needs_sync, mut failures, memory) = (false, 0, worker::WorkMemory::new());
+    let mut blocks_source_ddl = false;
     while let Some(before) = read() {
         let (started, position) = (Instant::now(), before.applied_lsn);
-        let Ok(Err(error)) = memory.guarded(|| errors::attempt(|| work(before, &mut needs_sync))) else { return };
+        let Ok(Err(error)) = memory.guarded(|| errors::attempt(|| work(before, &mut needs_sync, blocks_source_ddl)))
+        else {
+            return;
+        };
         let Some(mirror) = read() else { return };
         failures = if mirror.error.is_none() && mirror.applied_lsn != position && is_copied(&mirror) {
             1
         } else {
             failures + 1
         };
+        blocks_source_ddl = needs_sync && errors::is_schema_change(&error);
         needs_sync |= errors::is_schema_change(&error);
         // A first error is not reported: concurrent DDL on the source can cause almost any, and the next session follows it.
         if failures == 1 && mirror.state == State::Running {
@@ -106,13 +111,14 @@ fn is_copied(mirror: &Mirror) -> bool {
     server::transaction(|| mirror.tables()).iter().all(|table| table.state != TableState::Copying)
 }
 
-fn work(mirror: Mirror, needs_sync: &mut bool) {
+fn work(mirror: Mirror, needs_sync: &mut bool, blocks_source_ddl: bool) {
     if mirror.state != State::Running && (mirror.state == State::Failed || !mirror.owns_slot) {
         return;
     }
     // A crash must not lose a mirror whose slot exists.
     session::await_durability();
     let mut session = Session::open(mirror);
+    session.blocks_source_ddl = blocks_source_ddl;
     if session.mirror.state != State::CutOver {
         session.check_source();
     }

@@ -1,5 +1,6 @@
 """Preflight, privileges, protection of targets, lost slots, dumps and the cutover."""
 
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -221,3 +222,40 @@ def test_cutover_refuses_writers_and_can_be_abandoned(pair):
         assert "being written to" in refusal.result()
     pair.here("CALL orochi.cutover_mirror('m', verify => false)")
     assert pair.here("INSERT INTO copy.t DEFAULT VALUES; SELECT count(*), max(id) FROM copy.t") == [("101", "102")]
+
+
+def test_restore_without_rows_is_copied_again(pair):
+    pair.there(TABLE)
+    pair.create()
+    pair.call("pause_mirror")
+    restored = Pair(pair.source, pair.source_database, pair.server, f"{pair.database}_restored")
+    pair.server.create_database(restored.database, extension=False)
+    pair.server.psql(pair.server.run("pg_dump", "--exclude-table-data=t", pair.server.dsn(pair.database)).stdout, restored.database)
+    assert not restored.here("TABLE t")
+    restored.call("resume_mirror")
+    restored.check("t")
+    restored.drop()
+    pair.server.query(f"DROP DATABASE {restored.database} WITH (FORCE)")
+
+
+@pytest.mark.parametrize(("lost", "other"), [("DELETE FROM t", "SELECT"), ("SELECT", "DELETE FROM t"), ("DELETE FROM t", "UPDATE t SET v = 0")])
+def test_source_reverted_to_a_file_system_snapshot(own, lost, other):
+    """It keeps its timeline and its slot, and has passed the mirror's position again."""
+    own.create()
+    data, image = own.source.data, own.source.root / "image"
+    own.source.stop()
+    subprocess.run(["cp", "-a", data, image], check=True)
+    own.source.start()
+    own.there(f"{lost}; SELECT pg_switch_wal()")
+    own.check("t")
+    own.call("pause_mirror")
+    own.source.stop()
+    data.rename(own.source.root / "discarded")
+    image.rename(data)
+    own.source.start()
+    own.there(other)
+    own.there("SELECT pg_switch_wal(); CHECKPOINT;" * 3)
+    own.call("resume_mirror")
+    assert "was restored" in own.fails("55000", WAIT)
+    own.call("resync_mirror")
+    own.check("t")

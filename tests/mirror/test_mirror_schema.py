@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from harness import settings
+from harness import process, settings
 from harness.mirrors import LARGE
 from harness.session import perform
 
@@ -166,3 +166,28 @@ def test_random_ddl(pair, key):
             statement = chance.choice([f"ALTER TABLE t {ddl}", f"UPDATE t SET {x} = {n} WHERE id % 9 = {n % 9}"]) if n > 1 else "VACUUM FULL t"
             print(statement, perform(session, statement).status)
         pair.check("t")
+
+
+def test_enum_labels_swapped_and_swapped_back(pair):
+    pair.there("CREATE TYPE mood AS ENUM ('a', 'b'); CREATE TABLE t (id int PRIMARY KEY, m mood)")
+    pair.create()
+    pair.call("pause_mirror")
+    swap = ";".join(f"ALTER TYPE mood RENAME VALUE '{old}' TO '{new}'" for old, new in ("ax", "ba", "xb"))
+    for statement in (swap, "INSERT INTO t VALUES (1, 'a')", swap):
+        pair.there(statement)
+    pair.call("resume_mirror")
+    pair.check("t")
+
+
+def test_continuous_ddl_does_not_stall_a_slow_mirror(pair):
+    """Catching up takes longer than the pause between two rewrites."""
+    pair.there("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0); CREATE TABLE slow (id serial PRIMARY KEY)")
+    pair.create()
+    pair.here("ALTER TABLE slow ADD CHECK (id > 1 OR pg_sleep(3)::text = '')")
+
+    def has_followed():
+        pair.there("ALTER TABLE t ALTER v TYPE int USING v + 1; INSERT INTO slow DEFAULT VALUES")
+        return pair.here("TABLE slow")
+
+    process.wait_until(has_followed, 90, "the mirror commits", 1)
+    pair.check("t", "slow")

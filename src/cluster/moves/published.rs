@@ -2,6 +2,7 @@
 
 use super::catalog;
 use super::progress::{self, Phase};
+use crate::cluster::map;
 use crate::cluster::map::moves::Move;
 use crate::cluster::stream;
 use crate::cluster::tables::replication::{consumers, known_tables, subscriptions};
@@ -13,9 +14,12 @@ use pgrx::PgSqlErrorCode;
 pub fn hand_over(running: &Move) -> Result<(), OrochiError> {
     let tables = catalog::tables(&running.group);
     subscriptions::check_departure(&tables)?;
-    let Some(map) = stream::cluster().filter(|_| tables.iter().copied().any(publication::is_published)) else {
+    let Some(map) = map::current()?.filter(|_| tables.iter().copied().any(publication::is_published)) else {
         return Ok(());
     };
+    if stream::cluster().is_none() {
+        return consumers::forbid(&map, [running.source, running.target]);
+    }
     consumers::check_route(&map, running.source, running.target)?;
     known_tables::check(&map, running.source, running.target, &tables)?;
     // A later initial copy from the source would lack the moved rows.

@@ -9,7 +9,7 @@ mod write;
 pub use lane::Lane;
 
 use super::source::pgoutput::{self, Message};
-use super::source::{Lsn, Stream};
+use super::source::{LastCommit, Lsn, Stream};
 use super::{errors, settings};
 use crate::pg::error::OrRaise;
 use std::collections::BTreeMap;
@@ -22,8 +22,9 @@ pub struct Applier {
     pub position: Lsn,
     /// No transaction after it is collected.
     limit: Lsn,
-    /// The source's time of the last collected commit.
-    pub commit_time: Option<i64>,
+    pub last_commit: Option<LastCommit>,
+    /// Where the current transaction commits.
+    commit: Lsn,
     /// The number of changed rows since the caller has reset it.
     pub changes: u64,
     /// The memory of all batches.
@@ -40,7 +41,8 @@ impl Applier {
             lanes: lanes.into_iter().map(|lane| (lane.table.source_oid, lane)).collect(),
             position,
             limit: limit.unwrap_or(Lsn(u64::MAX)),
-            commit_time: None,
+            last_commit: None,
+            commit: position,
             changes: 0,
             bytes: 0,
             is_in_transaction: false,
@@ -64,9 +66,10 @@ impl Applier {
             }
             Message::Keepalive(_) | Message::Other => {}
             Message::Begin { commit } if commit >= self.limit => self.position = self.limit,
-            Message::Begin { .. } => self.is_in_transaction = true,
+            Message::Begin { commit } => (self.commit, self.is_in_transaction) = (commit, true),
             Message::Commit { end, time } => {
-                (self.position, self.commit_time, self.is_in_transaction) = (end, Some(time), false)
+                (self.position, self.is_in_transaction) = (end, false);
+                self.last_commit = Some(LastCommit { position: self.commit, time: Some(time) });
             }
             Message::Relation(table, attributes) => {
                 self.described = Some(table);

@@ -12,6 +12,9 @@ pub struct Type {
     pub oid: u32,
     pub name: Name,
     shape: Shape,
+    /// The OID and `xmin` of each enum label, which also show a rename that was reverted.
+    #[serde(default)]
+    label_versions: Vec<String>,
 }
 
 /// The number, name and type of a composite type's attribute.
@@ -58,7 +61,8 @@ impl Type {
             (Shape::Enum(old), Shape::Enum(new)) => old.iter().all(|label| new.contains(label)),
             (old, new) => old == new,
         };
-        self.oid == after.oid && !(is_extended && self.name == after.name)
+        let keeps_labels = self.label_versions.iter().all(|version| after.label_versions.contains(version));
+        self.oid == after.oid && !(is_extended && keeps_labels && self.name == after.name)
     }
 
     fn exists(&self) -> bool {

@@ -31,7 +31,8 @@ SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.
                 UNION ALL SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid
                 UNION ALL SELECT rngtypid FROM pg_range r WHERE t.typtype = 'm' AND to_jsonb(r) ->> 'rngmultitypid' = t.oid::text) p (part)
             WHERE part >= 16384)
-        SELECT json_agg(json_build_object('oid', t.oid::bigint, 'name', json_build_object('schema', n.nspname, 'name', t.typname), 'shape', CASE
+        SELECT json_agg(json_build_object('oid', t.oid::bigint, 'name', json_build_object('schema', n.nspname, 'name', t.typname),
+            'label_versions', ARRAY(SELECT concat_ws(' ', oid, xmin) FROM pg_enum WHERE enumtypid = t.oid ORDER BY oid), 'shape', CASE
             WHEN e.extname IS NOT NULL OR t.typtype = 'b' OR (SELECT relkind <> 'c' FROM pg_class WHERE oid = t.typrelid) THEN json_build_object('external', coalesce(e.extname, ''))
             WHEN t.typtype = 'e' THEN json_build_object('enum', ARRAY(SELECT json_build_array(oid::bigint, enumlabel) FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder))
             WHEN t.typtype = 'd' THEN json_build_object('domain', concat(format_type(t.typbasetype, t.typtypmod), ' COLLATE ' || nullif(t.typcollation, 0)::regcollation))

@@ -2,6 +2,7 @@
 
 pub mod catalog;
 mod connection;
+mod continuity;
 mod endpoint;
 pub mod pgoutput;
 pub mod slot;
@@ -9,6 +10,7 @@ mod snapshot;
 mod stream;
 
 pub use connection::Source;
+pub use continuity::LastCommit;
 pub use endpoint::{Endpoint, require_privilege, without_secrets};
 pub use snapshot::Snapshot;
 pub use stream::Stream;
@@ -48,6 +50,12 @@ impl TryFrom<String> for Lsn {
         let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
         let parsed = text.split_once('/').and_then(|(high, low)| Some(Self(half(high)? << 32 | half(low)?)));
         parsed.ok_or_else(|| format!("\"{text}\" is not a WAL position."))
+    }
+}
+
+impl serde::Serialize for Lsn {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

@@ -84,23 +84,45 @@ pub fn check(control: &Source, replication: &Source, mirror: &Mirror) -> Result<
     check_position(control, mirror)?;
     match history.includes(replication, mirror.timeline.unwrap_or_default(), applied) {
         true => Ok(history),
-        false => Err(format!("The source was restored or failed over to a state before position {applied}.")),
+        false => Err(went_back(applied)),
     }
 }
 
-fn check_position(control: &Source, mirror: &Mirror) -> Result<(), String> {
+fn went_back(applied: Lsn) -> String {
+    format!("The source was restored or failed over to a state before position {applied}.")
+}
+
+/// Fails like [`check`] if the slot would send other transactions than those that the mirror has applied.
+pub fn check_continuity(endpoint: &Endpoint, control: &Source, mirror: &Mirror) -> Result<(), String> {
+    let Some((applied, last)) = mirror.applied_lsn.zip(mirror.last_commit) else { return Ok(()) };
+    if check_position(control, mirror)?.max(last.position) >= applied {
+        return Ok(());
+    }
+    let (replication, confirmed) = start(endpoint, control, mirror, last.position)?;
+    let is_replayed = last.is_replayed(&mut Stream::new(replication, confirmed), confirmed, applied);
+    if is_replayed { Ok(()) } else { Err(went_back(applied)) }
+}
+
+/// Returns the slot's position.
+fn check_position(control: &Source, mirror: &Mirror) -> Result<Lsn, String> {
     let cause = match Slot::read(control, &mirror.slot) {
         None => "no longer exists",
         Some(slot) if slot.is_lost => "was invalidated, for example by max_slot_wal_keep_size",
         Some(slot) if slot.is_ahead_of(mirror) => "is ahead of this database, which has missed changes",
-        Some(_) => return Ok(()),
+        Some(slot) => return Ok(slot.confirmed_flush_lsn.unwrap_or_default()),
     };
     Err(format!("Replication slot \"{}\" on the source {cause}.", mirror.slot))
 }
 
 /// Streams from the mirror's position, which must be durable. Fails like [`check`].
 pub fn stream(endpoint: &Endpoint, control: &Source, mirror: &Mirror) -> Result<Stream, String> {
-    let (replication, start) = (Source::connect_for_replication(endpoint), mirror.applied_lsn.unwrap_or_default());
+    let applied = mirror.applied_lsn.unwrap_or_default();
+    start(endpoint, control, mirror, applied).map(|(replication, _)| Stream::new(replication, applied))
+}
+
+/// Also returns the slot's position.
+fn start(endpoint: &Endpoint, control: &Source, mirror: &Mirror, start: Lsn) -> Result<(Source, Lsn), String> {
+    let replication = Source::connect_for_replication(endpoint);
     check(control, &replication, mirror)?;
     await_release(control, &mirror.slot);
     let (slot, publication) = (quote(&mirror.slot), quote(mirror.publication()).replace('\'', "''"));
@@ -109,7 +131,7 @@ pub fn stream(endpoint: &Endpoint, control: &Source, mirror: &Mirror) -> Result<
         "START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names '{publication}')"
     ));
     // PostgreSQL silently skips ahead to the slot's position. Nobody else can move that any more.
-    check_position(control, mirror).map(|()| Stream::new(replication, start))
+    check_position(control, mirror).map(|confirmed| (replication, confirmed))
 }
 
 fn await_release(control: &Source, name: &str) {

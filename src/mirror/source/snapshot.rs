@@ -29,7 +29,7 @@ impl Snapshot {
         let created = replication.run(&format!("CREATE_REPLICATION_SLOT {} {options}", quote(&name)));
         let [_, position, snapshot, _] = &created[..] else { errors::protocol("The slot has no snapshot.").raise() };
         reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY");
-        reader.run(&format!("SET TRANSACTION SNAPSHOT '{snapshot}'; SAVEPOINT unlocked"));
+        reader.run(&format!("SET TRANSACTION SNAPSHOT '{snapshot}'; SAVEPOINT unpinned; SAVEPOINT unlocked"));
         Self {
             reader,
             position: position.clone().try_into().map_err(errors::protocol).or_raise(),
@@ -48,7 +48,19 @@ impl Snapshot {
         result
     }
 
-    /// Releases the locks that would block DDL on the source.
+    /// Blocks DDL on a table until [`Self::unpin_all`]. It does not wait, because that could deadlock with DDL.
+    pub fn pin(&self, table: &Table) {
+        self.reader.run(&format!(
+            "LOCK TABLE {} IN ACCESS SHARE MODE NOWAIT; RELEASE unlocked; SAVEPOINT unlocked",
+            table.definition.sql_source()
+        ));
+    }
+
+    pub fn unpin_all(&self) {
+        self.reader.run("ROLLBACK TO unpinned; SAVEPOINT unlocked");
+    }
+
+    /// Releases the other locks that would block DDL on the source.
     pub fn unlock(&self) {
         self.reader.run("ROLLBACK TO unlocked");
     }

@@ -53,6 +53,19 @@ fn refusal(sqlstate: PgSqlErrorCode, detail: String, hint: &'static str) -> Oroc
     }
 }
 
+/// Fails if one of the nodes has consumers. At cluster version 1, they would receive moved rows as inserts.
+pub fn forbid(map: &ClusterMap, nodes: [NodeId; 2]) -> Result<(), OrochiError> {
+    for node in nodes {
+        if let Some(slot) = slots(map, node)?.first() {
+            let detail =
+                format!("Slot \"{}\" on node {node} cannot follow them before all nodes are upgraded.", slot.name);
+            let hint = "Finish the upgrade, or list unrelated slots in orochi.ignored_slots.";
+            return Err(refusal(PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint));
+        }
+    }
+    Ok(())
+}
+
 /// Fails unless the consumers of `source` can follow its rows to `target`.
 pub fn check_route(map: &ClusterMap, source: NodeId, target: NodeId) -> Result<(), OrochiError> {
     let (old, new) = (slots(map, source)?, slots(map, target)?);
